@@ -12,7 +12,7 @@ use crate::format::{
 };
 use crate::partition::sync_if_exists;
 use crate::segment::{LogLocation, Segment};
-use crate::storage::{Storage, StorageFile, if_exists, sync_file};
+use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_file};
 use crate::txn_index::AbortedTransaction;
 
 /// The suffixes of a segment's files. `.log` comes first, because recovery looks for it.
@@ -44,6 +44,9 @@ impl<F: StorageFile> SegmentWriter<F> {
         location: &LogLocation<S>,
         base: Offset,
     ) -> io::Result<Self> {
+        // After a crash, an earlier swap's renames may not be durable yet. If a power loss undid them, recovery would
+        // see this file beside the `.swap` files and delete them, although the segments that they replace are gone.
+        sync_dir_entries(&*location.storage, &location.dir)?;
         let file =
             Arc::new(location.storage.create(&cleaned_path(&location.dir, base, LOG_SUFFIX))?);
         let segment = Segment::cleaned(base, Arc::clone(&file));

@@ -133,6 +133,42 @@ fn crash_during_compaction_loses_no_value() {
     assert!(images > 500, "{images}");
 }
 
+/// Recovery completes a swap, and the next pass begins before anything else has synced the directory.
+#[test]
+fn power_loss_in_the_pass_after_a_recovered_swap_loses_no_value() {
+    let baseline = scripted_log();
+    let (end, before) = (baseline.log.end_offset(), data_records(&baseline.storage));
+    let mut swaps = 0;
+    for number in 1.. {
+        let mut scripted = scripted_log();
+        scripted.storage.lose_power_at_sync(scripted.storage.syncs() + number);
+        if compact(&mut scripted, end).is_some() {
+            break;
+        }
+        let killed = scripted.storage.crash(CrashMode::Everything);
+        if !file_names(&killed).iter().any(|name| name.ends_with(".swap")) {
+            continue;
+        }
+        swaps += 1;
+        for sync in 1..=2 {
+            let disk = killed.crash(CrashMode::Everything);
+            let (mut log, _) =
+                try_open(&disk, &Arc::new(config()), false, end.0, false).expect("opens");
+            disk.lose_power_at_sync(disk.syncs() + sync);
+            assert!(run_cleaner(&mut log, None, end, 3000, 100, &mut Vec::new()).is_err());
+            for mode in (0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }) {
+                check(
+                    &disk.crash(mode),
+                    &before,
+                    end,
+                    &format!("syncs {number} and {sync}, {mode:?}"),
+                );
+            }
+        }
+    }
+    assert!(swaps > 3, "{swaps}");
+}
+
 #[test]
 fn compaction_survives_any_io_error() {
     let baseline = scripted_log();
