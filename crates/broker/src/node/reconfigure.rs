@@ -84,7 +84,9 @@ pub(crate) fn validate_security(
     });
     // Otherwise a client could read any secret that a config provider can. Stored configs count too, because a change
     // can make them apply for the first time.
-    let is_exposed = |key: &str| if is_resolved { may_be_quoted(key) } else { !is_sensitive(key) };
+    let is_exposed = |key: &str| {
+        if is_resolved { may_be_quoted(key, layers.texts()) } else { !is_sensitive(key) }
+    };
     let mut references =
         layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|it| it.0);
     match references.find(|key| is_security_config(key) && is_exposed(key)) {
@@ -98,11 +100,14 @@ pub(crate) fn validate_security(
 
 /// Whether a validation error may quote a part of this config's value. The JAAS options of OAUTHBEARER and GSSAPI include
 /// paths.
-fn may_be_quoted(key: &str) -> bool {
+fn may_be_quoted(key: &str, texts: &Texts) -> bool {
+    // With a dot in a listener name, a key's mechanism is ambiguous.
+    let is_ambiguous =
+        texts.get("listener.security.protocol.map").is_some_and(|map| map.contains('.'));
     let has_only_passwords = ["plain", "scram-sha-256", "scram-sha-512"]
         .iter()
         .any(|mechanism| key.split('.').nth(3) == Some(mechanism));
-    !is_sensitive(key) || key.ends_with("sasl.jaas.config") && !has_only_passwords
+    !is_sensitive(key) || key.ends_with("sasl.jaas.config") && (is_ambiguous || !has_only_passwords)
 }
 
 /// Whether a config defines listeners or their security settings.
@@ -289,4 +294,25 @@ fn resolve_config(parts: &NodeParts, layers: &Layers) -> Result<(BrokerConfig, T
 /// Formats an error together with its source, such as the reason why a file is unreadable.
 pub(super) fn with_cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_passwords_and_keys_are_never_quoted() {
+        for (listener, key, expected) in [
+            ("A", "ssl.keystore.location", true),
+            ("A", "ssl.keystore.password", false),
+            ("A", "plain.sasl.jaas.config", false),
+            ("A", "gssapi.sasl.jaas.config", true),
+            ("A", "sasl.jaas.config", true),
+            ("A.PLAIN", "gssapi.sasl.jaas.config", true),
+        ] {
+            let map = ("listener.security.protocol.map".into(), format!("{listener}:SASL_SSL"));
+            let key = format!("listener.name.{}.{key}", listener.to_lowercase());
+            assert_eq!(may_be_quoted(&key, &[map].into()), expected, "{key}");
+        }
+    }
 }
