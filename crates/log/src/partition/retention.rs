@@ -234,10 +234,19 @@ impl<S: Storage> PartitionLog<S> {
             // An earlier deletion, or the next segment's directory entry, may not be durable yet.
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
-        let base = self.segments.remove(0).base();
+        let first = self.segments.remove(0);
+        let (base, [_, _, txn_index_bytes]) = (first.base(), first.index_bytes());
+        drop(first);
         self.set_log_start(self.log_start.max(self.segments[0].base()));
         self.dir_unsynced = true;
         self.cursors.clear();
+        if 0 < txn_index_bytes {
+            // Otherwise a power loss could restore the records without the index of their aborted transactions.
+            let (storage, dir) = (&*self.location.storage, &self.location.dir);
+            if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))
+                .map_err(io::Error::other)?;
+            unless_shortage(sync_dir_entries(storage, dir))?;
+        }
         remove_segment(&self.location, base).map_err(io::Error::other)?;
         self.remove_snapshots(|at| at == base)?;
         if was_active {

@@ -34,7 +34,8 @@ pub(super) fn finish_swaps<S: Storage>(
     let (swaps, files): (Vec<_>, Vec<_>) =
         all.partition(|entry| offset_of(entry, SWAP_SUFFIX).is_some());
     *entries = files;
-    if swaps.is_empty() {
+    // With `.cleaned` files, an interrupted recovery may have removed `.swap` files without syncing that.
+    if swaps.is_empty() && cleaned_from.is_none() {
         return Ok(Vec::new());
     }
     let (invalid, valid): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|entry| {
