@@ -14,7 +14,7 @@ use ottla_log::storage::if_exists;
 use ottla_log::{
     Checkpoint, FsStorage, LogError, RelocateError, Relocation, Shortage, Storage, future_dir_name,
 };
-use ottla_sys::threads::Mutex;
+use ottla_sys::threads::{Mutex, MutexGuard};
 use ottla_types::{DirectoryId, ErrorCode, Offset, TopicPartition, Uuid};
 
 use super::data_dir::DataDir;
@@ -110,7 +110,7 @@ pub struct MoveView<S: Storage = FsStorage> {
 /// All moves in progress.
 pub(super) struct Moves<S: Storage> {
     active: Mutex<BTreeMap<TopicPartition, Arc<Move<S>>>>,
-    /// Held while a move is started or cancelled, so that each replica has at most one.
+    /// Held while a move is started, resumed or cancelled, so that each replica has at most one.
     change_lock: Mutex<()>,
     /// Preferred directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
@@ -207,7 +207,15 @@ impl<S: Storage> LogDirectories<S> {
         partition: &Arc<Partition<S>>,
         target: usize,
     ) -> Result<(), MoveError> {
-        let _guard = self.moves.change_lock.lock();
+        self.begin_move_locked(&self.moves.change_lock.lock(), partition, target)
+    }
+
+    fn begin_move_locked(
+        &self,
+        _change_lock: &MutexGuard<'_, ()>,
+        partition: &Arc<Partition<S>>,
+        target: usize,
+    ) -> Result<(), MoveError> {
         let name = partition.topic_partition();
         // The partition may have been deleted, and its name may belong to another topic by now.
         if self.partitions.by_id(partition.id()).is_none() {
@@ -268,6 +276,7 @@ impl<S: Storage> LogDirectories<S> {
         target: usize,
         relocation: Relocation<S>,
     ) {
+        debug_assert!(self.move_of(partition).is_none(), "a replica has at most one move");
         let entry = Move {
             partition: partition.clone(),
             target,
@@ -286,8 +295,23 @@ impl<S: Storage> LogDirectories<S> {
         self.mover_signal().wake();
     }
 
+    /// Returns the change lock if an earlier run left a future log of `name`. Call this before the partition becomes
+    /// visible to requests, or one could start a second move before the first is resumed.
+    pub(super) fn lock_interrupted_move(
+        &self,
+        name: &TopicPartition,
+    ) -> Option<MutexGuard<'_, ()>> {
+        let has_future = |dir: &DataDir<S>| dir.unclaimed.lock().futures.contains_key(name);
+        self.dirs.iter().any(has_future).then(|| self.moves.change_lock.lock())
+    }
+
     /// Resumes a move from an earlier run. If its future log is unusable, the copy starts over.
-    pub(super) fn resume_move(&self, partition: &Arc<Partition<S>>, config: &PartitionConfig) {
+    pub(super) fn resume_move(
+        &self,
+        change_lock: &MutexGuard<'_, ()>,
+        partition: &Arc<Partition<S>>,
+        config: &PartitionConfig,
+    ) {
         let name = partition.topic_partition();
         for (target, dir) in self.dirs.iter().enumerate() {
             let Some(path) = dir.unclaimed.lock().futures.remove(name) else { continue };
@@ -314,7 +338,7 @@ impl<S: Storage> LogDirectories<S> {
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "the future log is unusable; restarting the copy");
                     self.delete_log(target, name, path);
-                    if let Err(error) = self.begin_move(partition, target) {
+                    if let Err(error) = self.begin_move_locked(change_lock, partition, target) {
                         tracing::error!(partition = %name, ?error, "failed to restart the replica move; abandoning it");
                     }
                 }

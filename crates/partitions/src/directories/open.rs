@@ -239,9 +239,12 @@ impl<S: Storage> LogDirectories<S> {
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_to(offset));
         partition.sync_soon();
         partition.track_flush_age();
+        let change_lock = self.lock_interrupted_move(&request.name);
         self.partitions.insert(partition.clone());
         self.offline.lock().remove(&request.id);
-        self.resume_move(&partition, &request.config);
+        if let Some(change_lock) = change_lock {
+            self.resume_move(&change_lock, &partition, &request.config);
+        }
         // The directory's failure may have been handled before the partition was registered.
         if dir.is_offline() {
             partition.fail();
