@@ -44,7 +44,6 @@ enum Benchmark {
     Log(log::Arguments),
 }
 
-/// Runs the selected benchmark.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     match &arguments.benchmark {

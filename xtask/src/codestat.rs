@@ -180,7 +180,7 @@ fn quantile(sorted: &[usize], percent: usize) -> usize {
     sorted.get(at).copied().unwrap_or(0)
 }
 
-/// Formats `part / whole` with `decimals` decimal places, using integer arithmetic to avoid float rounding errors.
+/// Formats a ratio with `decimals` decimal places, using integer arithmetic to avoid float rounding errors.
 fn ratio(numerator: usize, denominator: usize, decimals: u32) -> String {
     let scale = 10_usize.pow(decimals);
     let scaled = (numerator * scale + denominator / 2) / denominator.max(1);

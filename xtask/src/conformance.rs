@@ -53,7 +53,6 @@ pub(crate) fn cluster_variable() -> (&'static str, String) {
     (TARGET_VARIABLE, "cluster".to_string())
 }
 
-/// Runs the selected conformance tests.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(name) = &arguments.peer {
         peers::require(&workspace::load()?, name)?;

@@ -32,11 +32,11 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
 ];
 
 const CORES: &str = "cores";
-/// The two wings stand side by side: neither may depend on the other.
+/// The node and tools layers are independent: neither may depend on the other.
 const NODE: &str = "node";
 const TOOLS: &str = "tools";
 
-/// Foundation crates that are not pure: one wraps system calls, and one is written to by all threads.
+/// Foundation crates that are not pure: `sys` wraps system calls, and all threads write to `metrics`.
 const IMPURE: [&str; 2] = ["sys", "metrics"];
 
 /// Every crate with its layer and the index of its tier, from the bottom up.
@@ -47,7 +47,6 @@ fn crates() -> impl Iterator<Item = (&'static str, &'static str, usize)> {
         .flat_map(|(index, (layer, tier))| tier.iter().map(move |name| (*name, layer, index)))
 }
 
-/// The layer and tier of a crate.
 fn position(name: &str) -> Option<(&'static str, usize)> {
     crates().find(|it| it.0 == name).map(|(_, layer, tier)| (layer, tier))
 }
@@ -68,7 +67,7 @@ pub(crate) fn is_embeddable(name: &str) -> bool {
     position(name).zip(position("client")).is_some_and(|(own, client)| own.1 <= client.1)
 }
 
-/// Dependencies that only the listed crates may have, and what others do instead.
+/// Restricted dependencies, each with the crates that may use it and the advice for all other crates.
 const RESERVED: &[(&str, &[&str], &str)] = &[
     (
         "tokio",
@@ -169,7 +168,7 @@ fn check(package: &Package) -> Vec<String> {
         }
         let Some(used) = dependency.name.strip_prefix("ottla-") else { continue };
         let Some((layer, tier)) = position(used) else { continue };
-        // All tests may use the testkit, and a crate's tests enable its features by depending on it.
+        // All tests may use the testkit, and a crate may dev-depend on itself to enable features for its tests.
         let is_exempt = dependency.dev && (used == "testkit" || used == name);
         if (own_tier <= tier || (own_layer, layer) == (TOOLS, NODE)) && !is_exempt {
             violations.push(format!(
@@ -180,7 +179,7 @@ fn check(package: &Package) -> Vec<String> {
     violations
 }
 
-/// Reports each crate that [`RESERVED`] lists for a dependency that it does not have.
+/// Reports stale entries in [`RESERVED`]: crates that are allowed a dependency but do not use it.
 fn unused_exceptions(packages: &[Package]) -> Vec<String> {
     let uses = |user: &str, name: &str| {
         let package = packages.iter().find(|package| package.short_name == user);

@@ -18,7 +18,7 @@ use crate::{peers, process};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest glibc that Rust supports, released in 2012 and used by RHEL 7.
 const GLIBC: &str = "2.17";
-/// A guard against unnoticed growth.
+/// The size limit of the binary, so that growth does not go unnoticed.
 const BINARY_BYTES_MAX: u64 = 30 << 20;
 
 /// Options of `cargo xtask dist`.

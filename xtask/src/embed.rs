@@ -19,7 +19,6 @@ use crate::{dag, process};
 use packages::write_if_changed;
 use readme::Readme;
 
-/// The time limit for running an example.
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The crate that is also fetched from git.

@@ -52,7 +52,6 @@ pub(crate) enum PeerStatus {
     ChecksumMismatch(String),
 }
 
-/// Why a fetch failed.
 enum FetchError {
     Registry(String),
     ChecksumMismatch(String),
@@ -265,8 +264,8 @@ pub(crate) fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|v| v == "true" || v == "1")
 }
 
-/// Fails on a checksum mismatch, and in CI also on a missing peer, unless its registry was unreachable and the peer is
-/// not marked `required_in_ci`. Outside CI a missing peer is skipped with a message.
+/// Always fails on a checksum mismatch. In CI, also fails if a peer is missing, or if the registry of a peer marked
+/// `required_in_ci` is unreachable. Outside CI, a missing peer is skipped with a message.
 pub(crate) fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Result<()> {
     let fatal: Vec<&str> = statuses
         .iter()

@@ -11,7 +11,6 @@ use anyhow::{Context, Result};
 pub(crate) struct Source {
     /// The path relative to the repository root.
     pub(crate) path: String,
-    /// The file's contents.
     pub(crate) text: String,
     /// The text with comments and literals blanked out. Character and line positions are preserved.
     pub(crate) code: Vec<char>,
@@ -23,7 +22,6 @@ pub(crate) struct Source {
     pub(crate) test: Vec<bool>,
 }
 
-/// A function found in a source file.
 pub(crate) struct Function {
     pub(crate) name: String,
     /// The number of lines from the signature to the closing brace.
@@ -31,7 +29,6 @@ pub(crate) struct Function {
 }
 
 impl Source {
-    /// Parses the contents of a source file.
     pub(crate) fn parse(path: &str, text: String) -> Self {
         let blanked = blank(&text);
         let lines = text.lines().count();
@@ -52,7 +49,6 @@ impl Source {
         is_test_path(&self.path)
     }
 
-    /// Returns the number of lines of production code.
     pub(crate) fn production_lines(&self) -> usize {
         if self.is_test_file() { 0 } else { self.test.iter().filter(|t| !**t).count() }
     }

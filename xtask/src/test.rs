@@ -36,7 +36,6 @@ pub(crate) struct Arguments {
     changed: Option<String>,
 }
 
-/// The time limit for one test program.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The number of test programs that run concurrently. They often wait for their child processes.
@@ -54,7 +53,6 @@ pub(crate) struct TestProgram {
     tests: Vec<String>,
 }
 
-/// The executables produced by one build.
 pub(crate) struct BuildArtifacts {
     pub(crate) programs: Vec<TestProgram>,
     /// The `ottla` binary.

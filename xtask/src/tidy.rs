@@ -12,7 +12,6 @@ use crate::workspace;
 
 pub(crate) use rules::unfinished;
 
-/// A violation of one rule.
 pub(crate) struct Violation {
     /// `path:line`, or a path.
     pub(crate) location: String,

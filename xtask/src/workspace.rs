@@ -9,7 +9,6 @@ use crate::process;
 
 /// The workspace as `cargo metadata` describes it.
 pub(crate) struct Workspace {
-    /// Root directory of the repository.
     pub(crate) root: PathBuf,
     /// Cargo's target directory.
     pub(crate) target: PathBuf,
@@ -25,17 +24,14 @@ pub(crate) struct Package {
     pub(crate) name: String,
     /// The directory that contains its `Cargo.toml`.
     pub(crate) dir: PathBuf,
-    /// Whether it may be published.
     pub(crate) is_publishable: bool,
     /// Direct dependencies of every kind.
     pub(crate) dependencies: Vec<Dependency>,
 }
 
-/// One direct dependency.
 pub(crate) struct Dependency {
     /// Package name.
     pub(crate) name: String,
-    /// Whether it is a dev-dependency.
     pub(crate) dev: bool,
 }
 

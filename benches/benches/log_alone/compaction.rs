@@ -31,7 +31,7 @@ pub(crate) fn run(harness: &mut Harness) {
             old_segments.push(log.complete_compaction(cleaned).unwrap());
         }
     });
-    // Both brokers delete old segments asynchronously, so the rate of Kafka's log cleaner excludes this too.
+    // Not timed: both brokers delete old segments asynchronously, and Kafka's reported rate excludes deletion too.
     old_segments.into_iter().for_each(|files| files.remove().unwrap());
     let stats = job.stats();
     assert!(stats.written_bytes < stats.read_bytes);

@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// More than any contestant writes or holds in memory.
+/// The amount of memory to touch before a measurement: more than any contestant writes or holds in memory.
 const WARM_UP_BYTES: usize = 2 << 30;
 
 /// One implementation to measure. It receives an empty directory.
@@ -39,7 +39,6 @@ impl Harness {
         Self { round, parent_dir, scale: Scale::new(short) }
     }
 
-    /// Prints one result.
     pub(crate) fn report(&self, workload: &str, contestant: &str, value: f64, unit: &str) {
         let round = self.round;
         println!(
@@ -86,7 +85,6 @@ impl Harness {
         drop(black_box(vec![1_u8; self.scale.apply(WARM_UP_BYTES)]));
     }
 
-    /// Creates an empty directory that is removed on drop.
     pub(crate) fn temp_dir(&self) -> TempDir {
         let path = self.parent_dir.join(format!("ottla-bench-log-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
@@ -114,7 +112,6 @@ impl Drop for TempDir {
     }
 }
 
-/// Measures how long `action` takes.
 pub(crate) fn timed<T>(action: impl FnOnce() -> T) -> (Duration, T) {
     let start = Instant::now();
     let result = action();

@@ -155,7 +155,6 @@ pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
     Ok(voters)
 }
 
-/// Parses a list of `host:port` entries.
 pub(crate) fn bootstrap_servers(
     name: &str,
     entries: &[String],

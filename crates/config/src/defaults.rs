@@ -189,7 +189,6 @@ impl Loader {
     }
 }
 
-/// Settings of a node without a configuration.
 const BUILT_IN_DEFAULTS: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),

@@ -68,8 +68,9 @@ impl Layers {
     /// Combines the static settings with these dynamic configs from the metadata log.
     ///
     /// Never fails, because stored configs must not stop a broker: configs that are invalid or not dynamic are ignored
-    /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored or, failing
-    /// that, an entire target, the cluster default first. If that drops a security config, [`Self::resolved`] fails.
+    /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored first. If that
+    /// is not enough, the cluster-wide defaults or, as a last resort, the per-broker configs are ignored. If this drops
+    /// a security config, [`Self::resolved`] fails.
     pub fn with_dynamic(&self, cluster: &Texts, broker: &Texts) -> (Self, Vec<ConfigError>) {
         let mut ignored = Vec::new();
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
@@ -293,7 +294,7 @@ impl Layers {
         self.validate_cleaner_threads(new)
     }
 
-    /// Applies the same rule to cleaner threads, with Kafka's error messages.
+    /// Like [`Self::validate_thread_counts`], for `log.cleaner.threads`, with Kafka's error messages.
     fn validate_cleaner_threads(&self, new: &Self) -> Result<(), ConfigError> {
         let name = "log.cleaner.threads";
         let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
@@ -526,7 +527,7 @@ mod tests {
             let properties = format!("listeners={listeners};{map}:{protocol}");
             let outcome = check(Target::Broker, &properties);
             assert!(outcome.contains(expected), "{properties}: {outcome}");
-            // Invalid listeners that reach the metadata unvalidated cause only the listener configs to be ignored.
+            // If invalid listeners are stored without validation, only the listener configs are ignored.
             let stored = texts(&format!("{properties};ssl.client.auth=required"));
             let (layers, ignored) = node().with_dynamic(&Texts::new(), &stored);
             assert_eq!(ignored.is_empty(), expected == "fine", "{properties}");

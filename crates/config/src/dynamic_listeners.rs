@@ -16,7 +16,7 @@ pub fn is_listener_config(name: &str) -> bool {
 }
 
 /// The dynamic configs to fall back to when a broker's dynamic listeners are invalid. The broker then uses its static
-/// listeners, minus those that the dynamic configs removed or replaced and were allowed to.
+/// listeners, except for any that the dynamic configs validly removed or replaced.
 pub(crate) fn without_additions(static_config: &Texts, dynamic: &Texts) -> Texts {
     let mut fallback = dynamic.clone();
     fallback.retain(|name, _| !is_listener_config(name));

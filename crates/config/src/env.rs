@@ -34,7 +34,6 @@ pub(crate) fn key_for_setting(variable: &str, value: &str) -> Option<String> {
     (!value.trim().is_empty() || accepts_empty()).then_some(key)
 }
 
-/// Whether a variable uses the prefix of Bitnami's image.
 pub(crate) fn is_bitnami(variable: &str) -> bool {
     variable.starts_with(BITNAMI_PREFIX)
 }

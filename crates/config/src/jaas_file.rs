@@ -60,7 +60,8 @@ pub(crate) fn settings(
         else {
             continue;
         };
-        // The first custom module applies to all mechanisms, so that any listener that uses SASL rejects it.
+        // Custom login modules are unsupported. Apply the first one to all mechanisms, so that every SASL listener
+        // rejects it.
         let custom = section.modules.iter().find(|module| mechanisms(module).is_empty());
         let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
         let modules = section.modules.iter().map(|module| (module, mechanisms(module)));
@@ -176,7 +177,7 @@ fn read_quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) ->
             break;
         }
         let escaped = rest.next_if(|_| next == '\\');
-        // Java expands properties in a value after removing the backslashes.
+        // Drop the backslash before `$`, `{` and `}`: Java unescapes a value before it expands properties.
         contents.extend((!matches!(escaped, Some('$' | '{' | '}'))).then_some(next));
         contents.extend(escaped);
         *line += usize::from(escaped == Some('\n'));

@@ -70,7 +70,6 @@ impl SystemProperties {
         Self(all)
     }
 
-    /// Path of the JAAS file, if there is one.
     pub(crate) fn jaas_file(&self) -> Option<&str> {
         let path = unquoted(self.0.get(JAAS_FILE)?);
         // In Java, `==` means that only this file is used.

@@ -352,7 +352,8 @@ impl Loader {
             }
             let base = table::listener_base(name).unwrap_or(name);
             match table::broker_keys().find(|key| key.name == base) {
-                // Their effect depends on the listeners, so `warn_about_suspicious_settings` checks them.
+                // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
+                // them.
                 Some(key) if key.is_of_secure_listeners() => {}
                 Some(key) => self.report_inert_key(name, &setting.origin, key.status),
                 None if is_component_key(name) => {}

@@ -40,7 +40,7 @@ enum ProviderKind {
     Env,
     File,
     Directory,
-    /// Strimzi declares its provider in every file, so only a reference to it is an error.
+    /// Strimzi's provider. Strimzi always declares it, so declaring it is allowed; referring to it is an error.
     Kubernetes,
 }
 

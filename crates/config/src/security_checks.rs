@@ -111,7 +111,7 @@ pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> O
     }
 }
 
-/// Whether the value is not empty, the default, or a built-in class.
+/// Whether the value is non-empty, differs from the default, and does not name a built-in class.
 fn is_customized(key: &Key, text: &str) -> bool {
     let Ok(value) = key.parse(text) else { return false };
     let is_empty = value == Value::Null || text.trim().is_empty();

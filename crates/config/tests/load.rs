@@ -288,7 +288,7 @@ fn misspelled_critical_key_prevents_startup() {
         "listener.security.protocols.map=PLAINTEXT:SSL",
         "listener.security.protocol.map",
     );
-    // If the correct key is also set, the misspelling is only a notice. A variable may belong to another program.
+    // A misspelling is only a notice if the correct key is also set, or if it may be another program's variable.
     let with_correct_key = "listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nlistener=x\nport=1\n---\nenv KAFKA_LISTENERR=x\n";
     let output = check(&format!("{COMBINED}{with_correct_key}"));
     assert!(output.contains("note f:6: unknown key listener; did you mean listeners?"), "{output}");

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Reads zero until it is started. Changes to the system clock during the run do not affect it.
+/// The time since the start of the run; zero until then. Changes to the system clock do not affect it.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(OnceLock<(Instant, Duration)>);
 

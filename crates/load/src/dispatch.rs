@@ -59,7 +59,7 @@ pub(crate) struct ScenarioRunner {
 
 struct DispatchState {
     pacer: Pacer,
-    /// One per producer or VU. Together they hold at most one iteration per VU.
+    /// One inbox per producer or VU. In total, the inboxes hold at most one iteration per VU.
     inboxes: Vec<Option<UnboundedSender<Iteration>>>,
     workers: JoinSet<()>,
     readers: JoinSet<()>,

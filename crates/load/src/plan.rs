@@ -45,7 +45,6 @@ pub struct Plan {
 #[derive(Clone)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
-    /// Human-readable description.
     pub(crate) description: String,
     pub(crate) executor: Executor,
     pub(crate) start: Duration,

@@ -55,7 +55,6 @@ pub(crate) struct Row {
     pub(crate) values: Aggregate,
 }
 
-/// The result of one threshold condition.
 pub(crate) struct ConditionResult<'a> {
     pub(crate) name: &'a str,
     pub(crate) condition: &'a str,

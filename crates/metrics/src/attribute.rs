@@ -9,16 +9,13 @@ use crate::snapshot::{Reading, Series};
 /// The value of an MBean attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Scalar {
-    /// An integer.
     Integer(i64),
-    /// A floating-point number.
     Float(f64),
-    /// A string.
     Text(Cow<'static, str>),
 }
 
 impl Series {
-    /// The MBean attributes of a series. Usually just one if each attribute of the MBean is a separate series.
+    /// The MBean attributes of a series. A series that is itself an attribute usually yields only one.
     pub(crate) fn attributes(&self) -> Vec<(&'static str, Scalar)> {
         let definition = self.definition;
         let attribute_name = if definition.is_attribute { definition.name } else { "Value" };

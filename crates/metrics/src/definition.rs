@@ -169,7 +169,7 @@ impl Definition {
         self
     }
 
-    /// Adds an attribute with the rate per second. Only for counters that are attributes themselves.
+    /// Adds an attribute with the rate per second. Applies only to counters defined with [`Self::attribute`].
     #[must_use]
     pub const fn rate(mut self, attribute: &'static str) -> Self {
         self.rate = Some(attribute);

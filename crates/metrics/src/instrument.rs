@@ -63,7 +63,6 @@ impl Counter {
     }
 }
 
-/// Number of shards of a hot counter.
 const SHARDS: usize = 8;
 
 /// The current thread's shard; shards are assigned round-robin.
@@ -340,7 +339,6 @@ fn rotate(samples: &mut [Sample; 2], now: Duration) {
     }
 }
 
-/// Duration of one sample window.
 const SAMPLE_WINDOW: Duration = Duration::from_secs(30);
 
 fn new_window() -> Box<[AtomicU32]> {
@@ -359,7 +357,6 @@ fn bucket(value: u64) -> usize {
     ((u64::from(shift) + 1) * SUB_BUCKETS + sub) as usize
 }
 
-/// The midpoint of a bucket.
 fn midpoint(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     if bucket < SUB_BUCKETS {

@@ -89,7 +89,6 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
     parts.filter(|part| !part.is_empty())
 }
 
-/// An element of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GlobToken {
     Star,

@@ -46,7 +46,6 @@ pub struct Pieces {
     writer: Option<Writer>,
 }
 
-/// Target chunk size in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Extra capacity for the last series of a chunk and its family header.
 const CHUNK_HEADROOM: usize = 1 << 10;
@@ -89,7 +88,7 @@ impl Writer {
         Self { text, family: None }
     }
 
-    /// Writes series until the chunk is full. Returns the rest of the family in that case.
+    /// Writes series until the chunk is full. Returns the unwritten rest of the family if the chunk fills up.
     fn fill_chunk(&mut self, mut family: Family) -> Option<Family> {
         match &mut family {
             Family::Series(all) => {

@@ -81,7 +81,6 @@ struct Filter {
     excluded_attributes: Vec<(ObjectName, Vec<String>)>,
 }
 
-/// The cached result for an attribute.
 #[derive(Debug)]
 struct CachedResult {
     /// The attribute value for which the result is valid; `None` if the result does not depend on the value.
@@ -98,7 +97,6 @@ struct Bean<'a> {
     labels: &'a [(String, String)],
 }
 
-/// A line of the output.
 struct Line<'a> {
     bean: Bean<'a>,
     attribute: &'a str,
@@ -164,7 +162,7 @@ impl MetricsRules {
             let (key, mut outcomes) = cache.remove_entry(&key).unwrap_or((key, Vec::new()));
             let bean = Bean::new(series, &key[..length], &extra_labels);
             if !bean.labels.is_empty() {
-                // The labels may have changed.
+                // The extra labels come from attribute values, so cached results may be stale.
                 outcomes.clear();
             }
             self.refresh_results(&bean, &attributes, &mut outcomes);

@@ -18,7 +18,7 @@ use crate::{
     text,
 };
 
-/// One object's labels and its value for each definition of a list. NaN values are omitted from the output.
+/// One object's labels and its value for each metric definition. NaN values are omitted from the output.
 pub type Row = (Labels, Vec<f64>);
 
 /// The labels of a series, in the order of the definition's tags, as returned by `pairs` of a [`label`](crate::label)
@@ -57,7 +57,6 @@ pub struct Series {
     pub rates: Option<Box<Rates>>,
 }
 
-/// Where a series' labels are stored.
 #[derive(Clone, Debug)]
 enum LabelStorage {
     Owned(Labels),
@@ -115,7 +114,7 @@ pub(crate) struct Column {
     next: usize,
 }
 
-/// The labels of many objects, one row each. Lists for the same objects can share a table.
+/// The labels of many objects, one row each. Several [`Columns`] for the same objects can share a table.
 #[derive(Debug, Default)]
 pub struct LabelTable {
     /// Values of all labels, concatenated.
@@ -207,13 +206,11 @@ impl FromIterator<Row> for Columns {
 }
 
 impl Snapshot {
-    /// Adds series to a family.
     pub(crate) fn add(&mut self, name: String, mut series: Vec<Series>) {
         sort(&mut series);
         self.put(name, Family::Series(series.into_iter()));
     }
 
-    /// Adds a column for each of the definitions.
     pub(crate) fn add_columns(&mut self, definitions: &[&'static Definition], columns: Columns) {
         let columns = Arc::new(columns);
         for (at, definition) in definitions.iter().enumerate() {

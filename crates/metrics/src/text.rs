@@ -115,12 +115,10 @@ impl TextWriter {
         };
     }
 
-    /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Reserves capacity for this many more bytes.
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.out.reserve(bytes);
     }

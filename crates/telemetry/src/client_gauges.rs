@@ -11,7 +11,6 @@ use crate::{Telemetry, register_gauge, register_table};
 
 type CounterMetric = fn(&TelemetryCounts) -> u64;
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::CLIENT_INSTANCES, &[], |s| {
         count(s.client_metrics.counts().clients)

@@ -195,7 +195,6 @@ impl ClientMetrics {
         render_points(format, sent)
     }
 
-    /// The current counters.
     pub(crate) fn counts(&self) -> TelemetryCounts {
         let state = self.state.lock();
         TelemetryCounts { clients: state.clients.len(), ..state.counts }

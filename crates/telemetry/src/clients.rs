@@ -1,7 +1,7 @@
 //! Tracks open connections: client software, address, traffic, and the API versions each has used.
 //!
-//! This is informational only; no decision depends on it. A request usually costs one read of a bit that is already
-//! set.
+//! This is informational only; no decision depends on it. Recording a request usually costs one atomic load, because
+//! its version is already marked as used.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -58,7 +58,6 @@ impl ClientConnections {
         self.open.lock().remove(&client.key());
     }
 
-    /// All open connections.
     pub(crate) fn all(&self) -> Vec<Arc<ClientConnection>> {
         self.open.lock().values().cloned().collect()
     }
@@ -100,7 +99,6 @@ impl ClientConnection {
         self.software.get()
     }
 
-    /// The listener name.
     pub(crate) fn listener(&self) -> &Arc<str> {
         &self.connection.listener
     }

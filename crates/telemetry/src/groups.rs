@@ -12,7 +12,6 @@ use crate::{Telemetry, register_gauge};
 type GroupMetric = fn(&GroupMetrics) -> usize;
 type CounterMetric = fn(&Counters) -> u64;
 
-/// Registers the coordinator's gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_legacy_names(telemetry);
     let partitions: [(_, GroupMetric); 3] = [
@@ -67,7 +66,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     crate::shares::register(telemetry);
     register_gauge(telemetry, &names::OFFSET_COUNT, &[], move |s| count(group_metrics(s).offsets));
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
-    // Kafka reports NaN if there was no recent load.
+    // Kafka reports NaN if no coordinator partition was loaded recently.
     register_gauge(telemetry, &names::COORDINATOR_LOAD_AVG, &[], move |s| {
         loads(s).map_or(f64::NAN, |(mean, _)| mean)
     });

@@ -122,7 +122,6 @@ impl BoundHttp {
     }
 }
 
-/// Size of the accept backlog.
 const BACKLOG: u32 = 1024;
 
 impl HttpServer {
@@ -145,7 +144,7 @@ impl HttpServer {
             routes =
                 routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
         }
-        // Health probes cannot authenticate, so these routes expose no names.
+        // Health probes cannot authenticate, so these routes are public and must not reveal names.
         let routes = routes
             .route("/startupz", get(started))
             .route("/livez", get(|| async { "ok\n" }))
@@ -376,8 +375,8 @@ async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     }
 }
 
-/// A node that rejects records stays ready: consumers still read from it, and operators need it reachable to free
-/// space.
+/// The readiness probe. A node that rejects writes stays ready: consumers still read from it, and operators must reach
+/// it to free disk space.
 async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     let (status, text) = readiness(&telemetry);
     (

@@ -1,8 +1,8 @@
 //! Consumer lag and broker list metrics, under the names of a common Kafka exporter. As with that exporter, each value
 //! appears only once across all brokers.
 //!
-//! Only the coordinator has a group's committed offsets, and only a replica has a partition's end offset. So a broker
-//! that is both reports the lag in records and the age of the oldest unconsumed record.
+//! Only the coordinator has a group's committed offsets, and only a replica has a partition's end offset. So the lag in
+//! records and the age of the oldest unconsumed record are reported only if the coordinator also hosts a replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use crate::gauges::{count, number};
 use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
 use crate::{Telemetry, register_table};
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_table(telemetry, &[&names::GROUP_OFFSET], |s| {
         rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed(offset.0)])))
@@ -51,7 +50,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_table(telemetry, &[&names::BROKER_INFO], broker_info);
 }
 
-/// Number of active brokers, reported only by the first of them.
+/// Number of active brokers, reported only by the active broker with the lowest id.
 fn brokers(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let active = || image.brokers().values().filter(|broker| broker.is_active());
@@ -59,7 +58,7 @@ fn brokers(telemetry: &Telemetry) -> Columns {
     first.map(|_| -> Row { (Vec::new(), vec![count(active().count())]) }).into_iter().collect()
 }
 
-/// This broker and its first listener, while it serves clients.
+/// This broker's id and the address of its first listener, reported only while the broker is active.
 fn broker_info(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let registration = image.broker(telemetry.node.id()).filter(|broker| broker.is_active());

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::Telemetry;
 
-/// The snapshot. It lives as long as a render holds it.
+/// A snapshot of all partitions, which is freed when no render holds it any more.
 #[derive(Debug)]
 pub(crate) struct PartitionOverview {
     pub(crate) partitions: Vec<PartitionSnapshot>,
@@ -23,7 +23,6 @@ pub(crate) struct PartitionOverview {
 /// The current snapshot, if there is one.
 pub(crate) type CachedOverview = Mutex<Weak<PartitionOverview>>;
 
-/// The snapshot of one partition.
 #[derive(Debug)]
 pub(crate) struct PartitionSnapshot {
     pub(crate) partition: Arc<Partition>,

@@ -18,7 +18,6 @@ type ProcessMetric = fn(&ProcessUsage) -> f64;
 type SocketMetric = fn(&StatsSnapshot) -> u64;
 type PoolMetric = fn(&MemoryBudget) -> usize;
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     usage(telemetry);
     register_socket_metrics(telemetry);
@@ -114,8 +113,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// The idle ratio since the last sample. Samples are a minimum time apart, so that a reading does not mostly
-    /// measure itself.
+    /// The idle ratio since the last sample. Samples are at least `IDLE_WINDOW` apart; otherwise the ratio would mostly
+    /// reflect the work of reading the metrics.
     fn next(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
         let elapsed = at.since(self.at);
         if IDLE_WINDOW <= elapsed {

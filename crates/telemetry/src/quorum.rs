@@ -19,7 +19,6 @@ type StatusMetric = fn(&QuorumStatus) -> f64;
 type ChannelCounter = fn(&ChannelMetrics) -> &Counter;
 type LatencyMetric = fn(&QuorumMetrics, Duration) -> Option<f64>;
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_raft_state(telemetry);
     latencies(telemetry);

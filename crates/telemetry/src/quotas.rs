@@ -22,7 +22,6 @@ const KINDS: [(QuotaKind, &[&Definition]); 4] = [
     ),
 ];
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (kind, definitions) in KINDS {
         register_table(telemetry, definitions, move |s| {

@@ -8,7 +8,6 @@ use ottla_metrics::{Columns, Row, label, table as names};
 use crate::gauges::{count, number};
 use crate::{Telemetry, register_gauge, register_table};
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let sessions = |s: &Telemetry| s.coordinators.shares.partitions.sessions.lock().sizes();
     register_gauge(telemetry, &names::SHARE_SESSIONS, &[], move |s| count(sessions(s).0));

@@ -14,10 +14,9 @@ use crate::{Telemetry, register_gauge};
 /// Padding added to the maximum transaction timeout before an open transaction is considered late, as in Kafka.
 const LATE_TRANSACTION_PADDING: Duration = Duration::from_secs(5 * 60);
 
-/// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let loads = |s: &Telemetry| s.coordinators.transactions.load_times();
-    // Kafka reports NaN if there was no recent load.
+    // Kafka reports NaN if no coordinator partition was loaded recently.
     register_gauge(telemetry, &names::TRANSACTION_LOAD_AVG, &[], move |s| {
         loads(s).map_or(f64::NAN, |(mean, _)| mean)
     });

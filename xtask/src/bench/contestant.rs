@@ -55,7 +55,6 @@ impl Broker {
     }
 }
 
-/// Returns the options that set these properties.
 pub(super) fn options(properties: &[(&str, &str)]) -> NodeOptions {
     properties.iter().fold(NodeOptions::default(), |all, (name, value)| all.with(name, value))
 }
@@ -70,7 +69,7 @@ pub(super) struct Contestant {
     pub(super) name: String,
     pub(super) bootstrap: String,
     pub(super) nodes: Vec<Node>,
-    /// The bootstrap servers and client flags of `ottla load`, if it must not use `bootstrap`.
+    /// The bootstrap servers and client flags that `ottla load` uses instead of `bootstrap`, if set.
     load_target: Option<Vec<String>>,
     processes: Vec<Process>,
     dir: TempDir,
@@ -244,7 +243,8 @@ pub(super) fn run_load(
     Ok(summary)
 }
 
-/// Fails unless every record was acknowledged. Others have no latency sample, which would improve the result.
+/// Fails unless every record was acknowledged. Unacknowledged records have no latency sample, so they would make the
+/// result look better.
 fn check_complete(summary: &Value) -> Result<()> {
     // The default `gracefulStop`; only a run that abandons iterations lasts this long.
     const GRACEFUL_STOP_MS: f64 = 30_000.0;

@@ -21,7 +21,7 @@ impl Driver {
         if let Some(program) = prebuilt.filter(|program| program.is_file()) {
             return Ok(Self(program));
         }
-        // Selecting the server too keeps the features of dependencies as they are, so that they are not rebuilt.
+        // Also select the server, so that dependencies keep the same features and are not rebuilt.
         let packages = ["--package", "ottla-server", "--package", "ottla-benches"];
         let mut build = process::cargo(&workspace.root, &["build", "--release", "--bin", PROGRAM]);
         process::run(build.args(packages))?;

@@ -53,7 +53,8 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
             add(&scenario, "CPU, µs/record", Some(cpu * 1e6 / f64::from(RECORDS)));
             add(&scenario, "records/s", seconds.map(|seconds| f64::from(RECORDS) / seconds));
         }
-        // Kafka redelivers when the other member's fetch expires, so its result would only reflect a client config.
+        // Skip Kafka: it redelivers only when the other member's fetch expires, so the result would just reflect a
+        // client config.
         if broker.name != KAFKA {
             let micros = driver.run(&["queues", "release", bootstrap, "100"])?["p50"].as_f64();
             add("Redelivery of a released record", "p50, ms", micros.map(|micros| micros / 1e3));

@@ -34,8 +34,8 @@ const E2E_P99: Metric = Metric("end-to-end p99, ms", |it| stat(it, "kafka_e2e_la
 const PRODUCE_P50: Metric = Metric("produce p50, ms", |it| produce_latency(it, "med"));
 const PRODUCE_P99: Metric = Metric("produce p99, ms", |it| produce_latency(it, "p(99)"));
 
-/// The produce latency of the scenario named `load`. A file with other producers has a threshold on it, which adds it
-/// to the summary.
+/// The produce latency of the scenario named `load`. A file with several producing scenarios sets a threshold on this
+/// submetric, so that it appears in the summary.
 fn produce_latency(summary: &Value, name: &str) -> Option<f64> {
     stat(summary, "kafka_produce_duration{scenario:load}", name)
         .or_else(|| stat(summary, "kafka_produce_duration", name))

@@ -16,7 +16,6 @@ pub(crate) fn for_each_message(messages: &[Message]) -> String {
     )
 }
 
-/// Generates the enum of API keys.
 pub(crate) fn api_keys(messages: &[Message]) -> (&'static str, String) {
     let mut requests: Vec<&Message> =
         messages.iter().filter(|message| message.kind == "request").collect();
@@ -152,7 +151,6 @@ impl std::fmt::Display for ApiKey {
 }
 "#;
 
-/// Generates the enum of metadata records.
 pub(crate) fn metadata_records(messages: &[Message]) -> (&'static str, String) {
     let mut sorted: Vec<&Message> = messages.iter().collect();
     sorted.sort_by_key(|message| message.key);

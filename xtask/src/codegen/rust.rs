@@ -67,7 +67,7 @@ pub(super) fn default_number(default: Option<&str>) -> String {
     }
 }
 
-/// Returns an element's minimum encoded size over all versions that have an array of it.
+/// Returns the minimum encoded size of an array element, over all versions that use its type.
 pub(super) fn min_size(message: &Message, ty: &Type) -> usize {
     let used = |version: &i16| {
         let mut fields = message.structs.iter().flat_map(|inner| &inner.fields);

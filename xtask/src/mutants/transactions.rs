@@ -96,7 +96,7 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     },
 ];
 
-/// Mutants that the tests' simulations are too short to detect.
+/// Mutants that the short simulation runs in the regular tests do not detect.
 pub(crate) const RARE: [Mutant; 1] = [Mutant {
     name: "OffsetFetch ignores pending transactional offsets",
     file: "group/src/shard/fetch.rs",

@@ -99,8 +99,8 @@ fn build_go_program(
 ) -> Result<(), FetchError> {
     fn command(sources: &Path, dir: &Path) -> Command {
         let mut command = Command::new("env");
-        // An older compiler fetches the version that go.mod names. Without -modcacherw the module cache is read-only
-        // and cannot be deleted.
+        // GOTOOLCHAIN=auto lets an older Go fetch the toolchain that go.mod names. Without -modcacherw the module cache
+        // is read-only and cannot be deleted.
         command.args(["GOTOOLCHAIN=auto", "GOFLAGS=-mod=readonly -modcacherw -buildvcs=false"]);
         command.args(["CGO_ENABLED=0", "GOWORK=off", "GOMODCACHE="]);
         // All programs share one build cache, so that Go's standard library is compiled once.

@@ -17,7 +17,7 @@ const IMPURE_CALLS: [(&str, &str); 9] = [
     ("rand::", "take the random number as an argument"),
 ];
 
-/// Paths that may make one of these calls.
+/// Paths that are exempt from an entry of [`IMPURE_CALLS`], each with the permitted call.
 const PURITY_EXCEPTIONS: [(&str, &str); 3] = [
     ("crates/log/src/storage/", "std::fs::"),
     // An injected fault, for tests.
@@ -26,7 +26,6 @@ const PURITY_EXCEPTIONS: [(&str, &str); 3] = [
     ("crates/codec/src/records.rs", "std::fs::"),
 ];
 
-/// Checks one source.
 pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
     module_comment(source, violations);
     unfinished_work(source, violations);
@@ -34,7 +33,7 @@ pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
     if source.path.starts_with("crates/") || source.path.starts_with("benches/") {
         banned_in_tests(source, violations);
     }
-    // Crate `types` matches on integers, which needs a catch-all.
+    // The `types` crate is exempt: it matches on integers, which requires a catch-all arm.
     if source.path.ends_with("/src/error_code.rs") && !source.path.starts_with("crates/types/") {
         no_catch_all(source, violations);
     }
@@ -57,7 +56,8 @@ fn file_length(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Kafka's offsets, timestamps and producer ids are all `i64`, and easy to mix up. Sizes and counts are unsigned.
+/// Rejects `i64` in public signatures, because Kafka's offsets, timestamps and producer ids are easy to mix up. Sizes
+/// and counts are unsigned.
 fn bare_integers(source: &Source, violations: &mut Vec<Violation>) {
     if source.is_test_file() || !crate_name(source).is_some_and(dag::is_typed) {
         return;
@@ -96,9 +96,9 @@ fn crate_name(source: &Source) -> Option<&str> {
     source.path.strip_prefix("crates/")?.split('/').next()
 }
 
-/// The word in a line that marks unfinished work.
+/// Returns the marker of unfinished work in a line, if any.
 pub(crate) fn unfinished(line: &str) -> Option<&'static str> {
-    // Spelled in two halves so that this file does not find itself.
+    // Split with `concat!`, so that this rule does not flag its own source.
     const MARKS: [&str; 4] =
         [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("HA", "CK")];
     let is_word = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '_');
@@ -182,7 +182,7 @@ fn banned_in_tests(source: &Source, violations: &mut Vec<Violation>) {
         ("thread::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
         ("time::sleep(", "wait for a condition with `ottla_testkit::wait_for`"),
     ];
-    // A benchmark sleeps to keep its pace, not to wait for a result.
+    // Benchmarks are exempt: they sleep for pacing, not to wait for a result.
     let whole_file = source.is_test_file() && !source.path.contains("/benches/");
     let code: String = source.code.iter().collect();
     for (at, line) in code.lines().enumerate() {
@@ -208,7 +208,7 @@ fn no_catch_all(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Whether a line begins an arm of a `match` that is `_` or only a name.
+/// Whether a line starts a `match` arm whose pattern is `_` or a bare binding.
 fn is_catch_all(line: &str) -> bool {
     let Some((pattern, _)) = line.trim_start().split_once(" =>") else { return false };
     let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';

@@ -9,7 +9,6 @@ use crate::dag;
 use crate::source::{self, Source};
 use crate::workspace::Workspace;
 
-/// Checks documents and files.
 pub(super) fn check(
     workspace: &Workspace,
     sources: &[Source],
@@ -50,7 +49,7 @@ fn crates_are_described(workspace: &Workspace, violations: &mut Vec<Violation>) 
     Ok(())
 }
 
-/// Every external crate in `[workspace.dependencies]` needs a row.
+/// Every external crate in `[workspace.dependencies]` needs a row in docs/decisions/dependencies.md.
 fn dependencies_are_explained(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let page = read(root, "docs/decisions/dependencies.md")?;
     for name in external_crates(&read(root, "Cargo.toml")?) {
@@ -72,7 +71,7 @@ fn external_crates(manifest: &str) -> Vec<String> {
     names.filter(|n| !n.starts_with("ottla-") && !n.starts_with('#')).map(String::from).collect()
 }
 
-/// Clippy reads the nearest `clippy.toml` only, so each core needs a complete copy.
+/// Clippy reads only the nearest `clippy.toml`, so each pure crate needs a complete copy.
 fn cores_share_clippy_config(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let path = |core: &str| format!("crates/{core}/clippy.toml");
     let cores = dag::pure_crates();
@@ -133,7 +132,7 @@ fn no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
 
 /// Rejects absolute paths from a developer's machine.
 fn no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
-    // Spelled in halves so that this file does not find itself.
+    // Split with `concat!`, so that this rule does not flag its own source.
     const HOMES: [&str; 3] = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
     for ending in [".rs", ".md", ".toml", ".java", ".xml", ".txt", ".py", ".go", ".mjs"] {
         for path in source::files(root, ending)? {

@@ -61,7 +61,6 @@ pub(crate) struct Network {
     dir: TempDir,
 }
 
-/// The options for starting one container.
 #[derive(Clone, Default)]
 pub(crate) struct LaunchOptions {
     pub(crate) host: String,

@@ -23,7 +23,7 @@ const LIST_OFFSETS: i16 = 6;
 
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The end of a partition that ListOffsets looks up.
+/// Which offset ListOffsets looks up: the earliest or the latest.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LogEnd {
     Start,
@@ -148,7 +148,7 @@ pub(crate) fn wait_for_coordinator(client: &mut RawClient, group: &str) -> Resul
     }
 }
 
-/// Returns when `due` has passed since `start`; the kernel's timers are some 50 microseconds late.
+/// Blocks until `due` has elapsed since `start`. Kernel timers fire about 50 microseconds late.
 pub(crate) fn wait_for_due(start: Instant, due: Duration) {
     while let Some(early) = due.checked_sub(start.elapsed()) {
         thread::park_timeout(early);

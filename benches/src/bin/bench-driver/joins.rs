@@ -74,7 +74,6 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// State common to all members of a group.
 struct Shared {
     /// Lets the members join only when all of them are connected.
     connected: Barrier,
@@ -273,5 +272,5 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
     }
 }
 
-/// The member epoch with which a member must_leave.
+/// The member epoch that a member sends to leave the group.
 const LEAVE: i32 = -1;

@@ -428,7 +428,8 @@ impl DirConfig {
 
 impl NetworkConfig {
     fn read(r: &mut Reader<'_>, texts: &Texts) -> Self {
-        // Kafka's default allows only a tenth of a large batch to be in flight at a time.
+        // Ignore Kafka's default buffer size unless it is set explicitly: it allows only a tenth of a large batch to be
+        // in flight at a time.
         let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
         Self {
             send_buffer_bytes: buffer("socket.send.buffer.bytes"),

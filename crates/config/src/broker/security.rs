@@ -334,7 +334,6 @@ impl SaslConfig {
     }
 }
 
-/// The settings with which a node obtains its own OAuth tokens.
 fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
     let is_oauth_key =
         |name: &str| name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.");

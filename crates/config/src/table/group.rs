@@ -5,7 +5,6 @@
 
 use crate::key::{Key, boolean, int, list, long, short, string};
 
-/// Group coordinator configs: groups, committed offsets and their internal topics.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("group.coordinator.rebalance.protocols").or("classic,consumer,streams").list(&["consumer", "classic", "share", "streams"], false)

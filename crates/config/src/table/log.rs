@@ -5,7 +5,6 @@
 
 use crate::key::{Check, Key, boolean, class, double, int, list, long, string};
 
-/// Log directories, topic management and the defaults for topic configs.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("log.dir").or("/tmp/kafka-logs").list(&[], false).high()

@@ -99,7 +99,7 @@ pub fn broker_synonyms(name: &str) -> Vec<String> {
 /// Extracts `KEY` from `listener.name.X.KEY`, also stripping the mechanism prefix of SASL keys.
 pub fn listener_base(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    // Only OAUTHBEARER has this many keys; they are valid with or without the mechanism prefix.
+    // OAUTHBEARER has too many keys to list in `PER_MECHANISM_KEYS`; they are valid with or without its prefix.
     let rest = rest.strip_prefix("oauthbearer.").unwrap_or(rest);
     let with_mechanism = PER_MECHANISM_KEYS.iter().find(|key| rest.ends_with(*key));
     Some(with_mechanism.copied().unwrap_or(rest))

@@ -5,7 +5,6 @@
 
 use crate::key::{Key, int, list, long, string};
 
-/// Listeners, sockets and connection limits.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("listeners").or("PLAINTEXT://:9092").list(&[], false).high().per_broker()

@@ -5,7 +5,6 @@
 
 use crate::key::{Check, Key, boolean, int, list, long, string};
 
-/// Node identity and roles, the KRaft quorum, and the metadata log.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("process.roles").required().list(&["broker", "controller"], false).high()

@@ -4,7 +4,6 @@
 
 use crate::key::{Check, Key, boolean, long, password, string};
 
-/// Ottla-specific keys.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"]).high().cluster_wide()

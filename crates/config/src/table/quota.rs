@@ -5,7 +5,6 @@
 
 use crate::key::{Key, class, int, list, long, string};
 
-/// Quotas, metrics and telemetry.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("quota.window.num").or("11").at_least(1).low()

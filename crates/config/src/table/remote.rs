@@ -5,7 +5,6 @@
 
 use crate::key::{Check, Key, boolean, double, int, long, string};
 
-/// Tiered storage.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     boolean("remote.log.storage.system.enable").or("false").unsupported("tiered storage")

@@ -5,7 +5,6 @@
 
 use crate::key::{Key, boolean, int, long, string};
 
-/// Replication between brokers.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("num.replica.fetchers").or("1").at_least(1).high().cluster_wide()

@@ -11,7 +11,6 @@ const NO_TICKET_RENEWAL: &str = "the system's Kerberos library obtains tickets o
 /// The unsupported feature that a key requires if it names a class other than Kafka's built-in ones.
 const JAVA_CLASS_LOADING: &str = "loading Java classes";
 
-/// Authorization, TLS, SASL and delegation tokens.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("authorizer.class.name").or("").low()

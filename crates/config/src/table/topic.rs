@@ -5,7 +5,6 @@
 
 use crate::key::{Check, Key, boolean, double, hours, int, list, long, minutes, same, string};
 
-/// Configs of a topic.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("cleanup.policy").or("delete").list(&["compact", "delete"], true)

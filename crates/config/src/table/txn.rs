@@ -5,7 +5,6 @@
 
 use crate::key::{Key, boolean, int, short};
 
-/// Transactions and producer ids.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("transaction.max.timeout.ms").or("900000").at_least(1).high()

@@ -98,7 +98,8 @@ impl Reader {
             .chunk_by(|one, next| one.due == next.due)
             .filter(|_| runner.scenario.measures(Metric::EndToEnd))
         {
-            // Skip records from before the run. Also compare run IDs, because stamps are truncated to microseconds.
+            // Skip records from before the run. A matching run ID always passes, because stamps are truncated to
+            // microseconds and may appear to precede the start.
             let due = chunk
                 .first()
                 .filter(|stamp| stamp.run_id == runner.shared.run_id || start <= stamp.due);
@@ -218,7 +219,8 @@ pub(crate) async fn start_readers(
             assigned_counts.push(assigned);
         }
     }
-    // The setup timeout bounds this wait. With several segments, their members own some of the partitions.
+    // The setup timeout bounds this wait. In a partial execution segment, the consumers of the other segments own some
+    // of the partitions.
     let assigned = || {
         assigned_counts
             .iter()

@@ -130,8 +130,8 @@ impl Journal {
         self.count_chunk(writer, chunk, (&report, expected, read_back), verdict);
     }
 
-    /// Adds a chunk's results to the verdict. `expected` records had to be in the log, and `read_back` records were
-    /// found.
+    /// Adds a chunk's results to the verdict. `expected` is the number of records that must be in the log, and
+    /// `read_back` the number found.
     fn count_chunk(
         &self,
         writer: &WriterState,

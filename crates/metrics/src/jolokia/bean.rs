@@ -20,7 +20,6 @@ pub(super) struct Beans<'a> {
     by_name: OnceCell<BTreeMap<String, Bean>>,
 }
 
-/// One MBean.
 pub(super) struct Bean {
     pub(super) name: ObjectName,
     /// A single series, or one series per attribute.

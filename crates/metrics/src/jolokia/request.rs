@@ -5,14 +5,12 @@ use serde_json::{Map, Value, json};
 use super::options::{Options, java_to_string};
 use crate::object_name::ObjectName;
 
-/// One request.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) action: Action,
     pub(super) options: Options,
 }
 
-/// The operation of a request.
 #[derive(Debug)]
 pub(super) enum Action {
     Version,
@@ -34,7 +32,6 @@ impl Action {
     }
 }
 
-/// The requested attributes.
 #[derive(Debug)]
 pub(super) enum Attributes {
     /// A single attribute: the response contains only its value.

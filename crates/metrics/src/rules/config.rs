@@ -56,7 +56,6 @@ pub(super) struct ExtraMetric {
     pub(super) description: Option<String>,
 }
 
-/// The keys of one rule.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct RuleConfig {
@@ -125,7 +124,6 @@ const TOP_LEVEL_KEYS: [&str; 11] = [
     "rules",
 ];
 
-/// Keys of a rule.
 const RULE_KEYS: [&str; 9] = [
     "pattern",
     "name",
@@ -138,7 +136,6 @@ const RULE_KEYS: [&str; 9] = [
     "cache",
 ];
 
-/// Keys with a boolean value.
 const BOOLEAN_KEYS: [&str; 5] = [
     "lowercaseOutputName",
     "lowercaseOutputLabelNames",

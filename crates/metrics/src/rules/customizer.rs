@@ -113,7 +113,7 @@ pub(super) fn labels(
 }
 
 impl<'a> Bean<'a> {
-    /// Creates the bean for a series from its string form, with its extra labels from `added`.
+    /// Creates the bean for a series. `text` is its string form, under which `added` holds its extra labels.
     pub(super) fn new(series: &'a Series, text: &'a str, added: &'a ExtraLabels) -> Self {
         Self { series, text, labels: added.get(text).map_or(&[], Vec::as_slice) }
     }

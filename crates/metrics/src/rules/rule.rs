@@ -147,7 +147,6 @@ impl Rule {
     }
 }
 
-/// The outcome of a rule.
 #[derive(Debug)]
 pub(super) enum RuleMatch {
     /// The rule does not match; the next rule is tried.
@@ -175,7 +174,7 @@ impl Pattern {
             let regex = RegexBuilder::new(text).unicode(false).build();
             regex.map_err(|error| error.to_string())
         };
-        // The first `.*` is greedy, which affects the contents of the groups.
+        // The first `.*` is greedy, which affects what the capture groups match.
         let full_regex = compile(&format!("^.*(?:{text}).*$"))?;
         let halves =
             text.rfind(ATTRIBUTE_SEPARATOR).map(|at| text.split_at(at + ATTRIBUTE_SEPARATOR.len()));

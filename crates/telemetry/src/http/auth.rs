@@ -44,7 +44,7 @@ impl HttpCredentials {
             "bearer" => (self.user.clone(), Secret::from(provided.trim()), &self.token),
             _ => return false,
         };
-        // The comparison takes the same time whether or not the user and secret are known.
+        // The comparison takes constant time, even for an unknown user or an unconfigured secret.
         let expected = expected.as_ref().filter(|_| user == self.user);
         PlainMessage::new(&user, provided).check(expected).is_ok()
     }

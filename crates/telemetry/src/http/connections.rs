@@ -11,8 +11,8 @@ use ottla_tls::ServerTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Maximum number of concurrent handshakes. A further one aborts the oldest, so that idle connections cannot lock out
-/// health probes.
+/// Maximum number of concurrent TLS handshakes. At the limit, a new handshake aborts the oldest, so that idle
+/// connections cannot lock out health probes.
 const MAX_HANDSHAKES: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);

@@ -11,13 +11,11 @@ use tokio::time::Instant;
 use super::Part;
 use super::response::{self, CollectorResponse};
 
-/// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection that has been idle for longer is not reused.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(90);
 /// Initial retry backoff if the collector specifies no delay; doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// Maximum number of response bytes to read.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 pub(super) struct Collector {
@@ -29,7 +27,6 @@ pub(super) struct Collector {
     not_before: Instant,
 }
 
-/// The outcome of a push.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PushOutcome {
     Accepted,

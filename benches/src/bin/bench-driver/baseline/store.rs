@@ -20,7 +20,7 @@ pub(super) struct Store {
 pub(super) struct Topic {
     pub(super) file: Arc<File>,
     pub(super) partitions: Vec<Vec<StoredBatch>>,
-    /// The file length, and the length that consumers may read.
+    /// The file length. Consumers may read only up to `visible`.
     pub(super) written: u64,
     visible: u64,
 }
