@@ -23,7 +23,7 @@ pub struct MetadataFiles {
 pub struct UnusableFile {
     /// The file.
     pub path: PathBuf,
-    /// The cause; its kind is `InvalidData` if the content is at fault.
+    /// The cause; its kind is `InvalidData` if the file is corrupt or records are missing.
     pub error: io::Error,
 }
 

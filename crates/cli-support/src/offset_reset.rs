@@ -21,7 +21,7 @@ pub enum ResetTarget {
     Timestamp(Timestamp),
     /// These committed offsets, or the latest offset for a partition without one.
     Committed(PartitionOffsets),
-    /// These offsets, clamped to the log range; outside it, consumers would apply `auto.offset.reset`.
+    /// These offsets, clamped to the log range, since an out-of-range offset would trigger `auto.offset.reset`.
     Explicit(PartitionOffsets),
 }
 
@@ -54,8 +54,8 @@ pub enum Leaderless {
     Wait,
 }
 
-/// Returns the new offsets, and the partitions that fell back to the latest offset. Waits for missing leaders, so that no
-/// partition is skipped.
+/// Returns the new offsets, and the partitions that fell back to the latest offset. Waits for leaderless partitions to
+/// get a leader, so that no partition is skipped.
 pub async fn plan(
     admin: &Admin,
     partitions: &[Partition],

@@ -17,11 +17,8 @@ pub(crate) struct OffsetRow {
     pub line: usize,
     /// The group, if the file has a group column.
     pub group: Option<String>,
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionIndex,
-    /// The offset.
     pub offset: Offset,
 }
 

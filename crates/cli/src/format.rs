@@ -53,7 +53,6 @@ impl Format {
         Ok(Self(pieces))
     }
 
-    /// Writes one record.
     pub(crate) fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         for piece in &self.0 {
             match piece {

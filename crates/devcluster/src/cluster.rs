@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     network: Network,
     /// SIGCHLD, which signals that a child process may have exited.
     child_exits: Signal,
-    /// Keeps the ports of stopped nodes reserved against other clusters.
+    /// Prevents other clusters from taking the ports of stopped nodes.
     _ports: FreePorts,
 }
 
@@ -84,7 +84,6 @@ impl Cluster {
         Ok(Self { id: id.unwrap_or_default(), nodes, network, child_exits, _ports: ports })
     }
 
-    /// Starts all nodes.
     pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
         let mut all = 0..self.nodes.len();
         all.try_for_each(|at| self.start(at))

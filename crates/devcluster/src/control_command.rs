@@ -21,7 +21,6 @@ POST /heal              remove all network faults
 GET  /                  show the cluster's state
 ";
 
-/// A control command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ControlCommand {
     /// Only return the state.
@@ -32,7 +31,6 @@ pub(crate) enum ControlCommand {
     Routes(PairSelector, RouteChange),
 }
 
-/// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeAction {
     Kill,
@@ -44,8 +42,8 @@ pub(crate) enum NodeAction {
     Slow(Duration),
 }
 
-/// Selects node pairs: all pairs, those involving one node, or a single pair. If `is_bidirectional` is false, only the direction
-/// from the first node is selected.
+/// Selects node pairs: all pairs, those involving one node, or a single pair. If `is_bidirectional` is false, only the
+/// direction from the first node is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PairSelector {
     pub(crate) first: Option<NodeId>,
@@ -53,7 +51,6 @@ pub(crate) struct PairSelector {
     pub(crate) is_bidirectional: bool,
 }
 
-/// A change to a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteChange {
     SetState(RouteState),

@@ -10,7 +10,6 @@ pub fn read_sync_delays(input: impl BufRead, apply: impl Fn(Duration)) {
     numbers.map(Duration::from_millis).for_each(apply);
 }
 
-/// Writes a delay.
 pub(crate) fn write_sync_delay(mut output: impl Write, delay: Duration) -> std::io::Result<()> {
     writeln!(output, "{}", delay.as_millis())
 }

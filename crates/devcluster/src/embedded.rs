@@ -1,7 +1,8 @@
 //! The nodes and the network of a development cluster, driven directly by the calling process.
 //!
-//! Unlike `ottla dev`, it runs any `ottla` binary, supports a single node, and reports exit statuses. It neither formats
-//! directories nor waits for nodes: the caller edits each `server.properties` and formats before the first start.
+//! Unlike `ottla dev`, this runs any `ottla` binary, supports a single node, and reports exit statuses. It does not
+//! wait for nodes to be ready. Before the first start, the caller edits each `server.properties` and formats the
+//! directories.
 
 use std::io;
 use std::path::{Path, PathBuf};

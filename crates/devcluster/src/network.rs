@@ -111,7 +111,7 @@ impl Network {
         }
     }
 
-    /// Forwards one connection. Each side sees it close on its own socket.
+    /// Forwards one connection until it closes, fails or is reset.
     async fn forward(self, inbound: TcpStream, peer: SocketAddr, to: NodeId, target: u16) {
         let processes = self.processes.clone();
         let proxy = inbound.local_addr();

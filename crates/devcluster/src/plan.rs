@@ -11,7 +11,6 @@ use ottla_types::NodeId;
 /// Maximum replication factor for internal and new topics, matching Kafka's default for internal topics.
 const MAX_REPLICATION_FACTOR: u32 = 3;
 
-/// Size of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterSize {
     /// Number of brokers.
@@ -30,7 +29,6 @@ pub(crate) struct NodeSpec {
     pub(crate) client_port: Option<u16>,
     /// The inter-broker listener.
     pub(crate) broker: Option<Listener>,
-    /// The controller listener.
     pub(crate) controller: Option<Listener>,
     /// Port for metrics and health checks.
     pub(crate) http_port: u16,
@@ -47,7 +45,6 @@ pub(crate) struct Listener {
     pub(crate) proxy: u16,
 }
 
-/// Allocates ports.
 pub(crate) trait PortAllocator {
     /// Returns a free port for a node's listener.
     fn free_port(&mut self) -> io::Result<u16>;

@@ -1,13 +1,13 @@
 //! Allocates ports for programs that need them before they start, and need the same ones after a restart.
 //!
 //! The kernel assigns ephemeral ports to outgoing connections, so a restarting node could lose a port in that range.
-//! These ports lie below it, in blocks. The first port of a block stays bound as long as the allocator lives, which
-//! reserves the block against other processes that use the same scheme.
+//! The allocator therefore takes blocks of ports below that range. It keeps the first port of each block bound for its
+//! lifetime, so that allocators in other processes skip the block.
 
 use std::io;
 use std::net::TcpListener;
 
-/// The lowest port allocated, and the start of Linux's ephemeral range (`ip_local_port_range`).
+/// Ports are allocated from here up to the start of Linux's ephemeral range (`ip_local_port_range`).
 const FIRST_PORT: u16 = 10_240;
 const EPHEMERAL_START: u16 = 32_768;
 

@@ -1,7 +1,7 @@
 //! A dev cluster node, running as a child process.
 //!
-//! The node exits with its parent: by SIGTERM if there is time, or else the kernel kills it. The kernel does so when
-//! the thread that started the node exits, so only the main thread may start nodes.
+//! The parent normally stops the node with SIGTERM. As a fallback, the kernel kills the node when the thread that
+//! started it exits, so only the main thread may start nodes.
 
 use std::fs::File;
 use std::io;
@@ -58,7 +58,7 @@ impl NodeProcess {
         std::os::unix::process::CommandExt::arg0(&mut command, "ottla");
         command.arg("server").arg(self.spec.properties_file());
         command.args(["--parent", &std::process::id().to_string()]);
-        // Each node is configured by its properties file, which these variables would override.
+        // `KAFKA_*` variables would override the node's properties file.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"KAFKA_") {
                 command.env_remove(name);
@@ -84,7 +84,6 @@ impl NodeProcess {
         input.map_or(Ok(()), |input| write_sync_delay(input, delay))
     }
 
-    /// Sends a signal.
     pub(crate) fn send_signal(&mut self, notice: ProcessSignal) -> io::Result<()> {
         let pid = self.pid().ok_or_else(|| io::Error::other("not running"))?;
         send_signal(pid, notice)?;

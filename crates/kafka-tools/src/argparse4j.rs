@@ -26,9 +26,7 @@ pub(crate) enum ValueType {
 pub(crate) struct Argument {
     /// The argument's names, with dashes; the long name comes first.
     pub names: &'static [&'static str],
-    /// The type of its value.
     pub value: ValueType,
-    /// Whether the argument is required.
     pub required: bool,
     /// The help text.
     pub about: &'static str,
@@ -49,7 +47,6 @@ pub(crate) const fn number(names: &'static [&'static str], about: &'static str) 
     Argument { names, value: ValueType::Number, required: false, about }
 }
 
-/// Makes the argument required.
 pub(crate) const fn required(argument: Argument) -> Argument {
     Argument { required: true, ..argument }
 }
@@ -61,7 +58,6 @@ pub(crate) struct CommandSpec {
     pub name: &'static str,
     /// The help text.
     pub about: &'static str,
-    /// The accepted arguments.
     pub arguments: &'static [Argument],
     /// Long names of the mutually exclusive arguments.
     pub exclusive: &'static [&'static str],
@@ -74,7 +70,6 @@ pub(crate) struct CommandSpec {
 pub(crate) struct Grammar {
     /// The top-level command.
     pub tool: CommandSpec,
-    /// The subcommands.
     pub commands: &'static [CommandSpec],
 }
 
@@ -87,7 +82,6 @@ pub(crate) enum ParseError {
     Invalid { usage: String, message: String },
 }
 
-/// A parsed command line.
 #[derive(Debug, Default)]
 pub(crate) struct ParsedArgs {
     /// The selected subcommand.
@@ -118,7 +112,6 @@ impl ParsedArgs {
 }
 
 impl Grammar {
-    /// Parses a command line.
     pub(crate) fn parse(&self, args: &[String]) -> Result<ParsedArgs, ParseError> {
         let mut parsed = ParsedArgs::default();
         let rest = self.parse_options(&self.tool, args, &mut parsed)?;

@@ -48,7 +48,6 @@ impl Properties {
         }
     }
 
-    /// Sets a config.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.0.push((key.to_owned(), value.to_owned()));
     }

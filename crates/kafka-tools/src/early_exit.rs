@@ -34,7 +34,7 @@ impl EarlyExit {
         Self::Exit { out: out.into(), err: String::new(), code: 1 }
     }
 
-    /// Exits silently with `code`, the exit code of a JVM terminated by the signal.
+    /// Exits silently after a signal; `code` is the exit code that a JVM would have for that signal.
     pub(crate) fn signal(code: u8) -> Self {
         Self::Exit { out: String::new(), err: String::new(), code }
     }

@@ -60,7 +60,7 @@ fn scala_trie_order(keys: Vec<String>, level: u32) -> Vec<String> {
     let (leaves, children): (Vec<_>, Vec<_>) =
         slots.into_values().partition(|keys| keys.len() == 1);
     let child_keys = children.into_iter().flat_map(|keys| {
-        // The last level has two bits; keys with the same hash stay in insertion order.
+        // Level 6 uses the last two bits of the hash; keys with the same hash stay in insertion order.
         if level < 6 { scala_trie_order(keys, level + 1) } else { keys }
     });
     leaves.into_iter().flatten().chain(child_keys).collect()

@@ -10,11 +10,9 @@ use std::fmt::Write;
 /// The kind of an option's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Argument {
-    /// No argument.
     None,
     /// A required argument, with its placeholder in the usage message.
     Required(&'static str),
-    /// An optional argument.
     Optional(&'static str),
 }
 
@@ -23,7 +21,6 @@ pub(crate) enum Argument {
 pub(crate) struct OptionSpec {
     /// The option's name, without dashes.
     pub name: &'static str,
-    /// The argument it takes.
     pub argument: Argument,
     /// The help text.
     pub about: &'static str,

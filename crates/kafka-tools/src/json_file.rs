@@ -9,12 +9,9 @@ use serde_json::Value;
 
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// A parsed file.
 #[derive(Debug)]
 pub(crate) struct JsonFile {
-    /// The parsed JSON.
     pub value: Value,
-    /// The file's path.
     path: String,
     /// The line number of each object in the arrays of the top-level object.
     lines: Vec<usize>,
@@ -23,7 +20,7 @@ pub(crate) struct JsonFile {
 /// Why a file cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileError {
-    /// The file could not be read; in a message, this string follows the file name.
+    /// The file could not be read; holds the text to append to the file name in a message.
     Io(String),
     /// The file is not valid JSON; holds the parser's error.
     Syntax(String),

@@ -128,7 +128,6 @@ impl AclArgs {
     }
 }
 
-/// One row of the ACL listing.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct AclRow {

@@ -83,7 +83,6 @@ impl Report {
         self.findings.push(Finding { check, verdict, detail: detail.into(), advice: None });
     }
 
-    /// Adds a finding with advice.
     fn add_with_advice(
         &mut self,
         check: &'static str,

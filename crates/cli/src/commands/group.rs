@@ -287,7 +287,6 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Loads the group's offsets from a file.
 async fn load_offsets_file(
     admin: &Admin,
     path: &str,

@@ -249,7 +249,6 @@ fn select_topics<'m>(
     Ok(topics)
 }
 
-/// The partitions selected by the arguments.
 fn select_partitions<'m>(
     metadata: &'m ClusterMetadata,
     args: &MoveArgs,

@@ -211,7 +211,8 @@ impl LineProducer {
             if tokio::time::timeout(timeout, self.await_oldest()).await.is_err() {
                 break;
             }
-            // The other records have been retried for at least as long, or are queued behind this one.
+            // After a connection error, stop waiting: the remaining records have been retried for at least as long as
+            // the failed record, or are queued behind it.
             if self.first_error.as_ref().is_some_and(|(_, error)| error.is_connection()) {
                 timeout = Duration::ZERO;
             }
@@ -306,7 +307,6 @@ fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
     failure
 }
 
-/// The delivery result of a record.
 type DeliveryResult = Result<Acknowledged, Arc<ClientError>>;
 
 type Lines = tokio::sync::mpsc::Receiver<std::io::Result<Vec<u8>>>;

@@ -60,7 +60,7 @@ struct VoterChange {
     directory: String,
     endpoints: Vec<String>,
     outcome: &'static str,
-    /// The outcome in the text output; scripts rely on the values of `outcome`.
+    /// The wording of the outcome in text output. Separate from `outcome`, whose values scripts rely on.
     #[serde(skip)]
     summary: &'static str,
 }

@@ -13,7 +13,6 @@ use crate::output::TableRow;
 use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
-/// The quota keys.
 const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",
     "consumer_byte_rate",
@@ -190,7 +189,7 @@ pub(crate) async fn run(
     Ok(Exit::Ok)
 }
 
-/// Rewords the controller's errors about IP quotas. They are Kafka's, and do not name the actual mistake.
+/// Rewords the controller's errors about IP quotas, which copy Kafka's messages and do not name the actual mistake.
 fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
     const IP_QUOTA: &str = "connection_creation_rate";
     let is_invalid = error.code() == Some(ErrorCode::InvalidRequest);

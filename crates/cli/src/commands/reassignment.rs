@@ -106,7 +106,7 @@ pub(super) struct PlannedReassignment {
     pub(super) to: Vec<NodeId>,
 }
 
-/// How far to execute the reassignments.
+/// Whether to start the reassignments, and whether to wait for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExecutionMode {
     /// Only print the plan: `--dry-run`.
@@ -180,7 +180,7 @@ pub(super) async fn execute_throttled(
     Ok(exit)
 }
 
-/// Executes the reassignments as far as `mode` specifies, and prints the outcome of each.
+/// Executes the reassignments according to `mode`, and prints the outcome of each.
 async fn execute(
     admin: &Admin,
     plan: &[PlannedReassignment],

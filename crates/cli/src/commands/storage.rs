@@ -49,7 +49,7 @@ struct FeatureLevelRow {
 }
 
 impl Render for Vec<FeatureLevelRow> {
-    /// In the format of kafka-storage.
+    /// Matches the output of `kafka-storage version-mapping`.
     fn text(&self, text: &mut Text) {
         for row in self {
             let release = row.release.map(|name| format!(" ({name})")).unwrap_or_default();

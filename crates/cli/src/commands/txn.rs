@@ -210,7 +210,7 @@ struct OpenTransaction {
     transactional_id: Option<String>,
     /// Seconds since the producer's last write to the partition.
     silent_for_seconds: u64,
-    /// Whether the transaction is unknown to every coordinator, so that only an operator can end it.
+    /// Whether no coordinator tracks the transaction for this partition, so that only an operator can end it.
     hangs: bool,
 }
 
@@ -280,8 +280,8 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
             });
         }
     }
-    // List transactions after describing the producers: a transaction that was open then and is known to a coordinator
-    // now is not hanging.
+    // Describe the producers before listing the transactions; otherwise, a transaction that starts between the two
+    // requests would be reported as hanging.
     let listed = if open_txns.is_empty() { Vec::new() } else { admin.list_transactions().await? };
     let by_producer: BTreeMap<ProducerId, TransactionListing> =
         listed.into_iter().map(|it| (it.producer, it)).collect();

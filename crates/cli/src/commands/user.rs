@@ -175,8 +175,8 @@ async fn set_password(
     Ok(())
 }
 
-/// Reads the password from redirected stdin. A terminal would echo it, and an argument would appear in the process
-/// list.
+/// Reads the password from redirected stdin, because a terminal would echo it and a command-line argument would appear
+/// in the process list.
 fn password(user: &str) -> Result<Secret, Failure> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {

@@ -18,7 +18,6 @@ use selection::{
     AclEntries, AclEntry, AclsByResource, ResourcePattern, patterns, principals, requested_acls,
 };
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
     with_argument(
@@ -101,7 +100,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ACTIONS: [&str; 3] = ["add", "remove", "list"];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(&options, "This tool helps to manage acls on kafka.")?;

@@ -11,13 +11,11 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
     with_argument("command-config", "file", "A properties file with client configs."),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, "This tool helps to retrieve broker version information.")?;

@@ -9,7 +9,6 @@ use crate::java::hash_order;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -40,7 +39,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 const CONFIGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(

@@ -55,7 +55,6 @@ const GRAMMAR: Grammar = Grammar {
     ],
 };
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
         ParseError::Help(text) => EarlyExit::stdout(text.trim_end()),

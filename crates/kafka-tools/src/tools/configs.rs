@@ -15,7 +15,6 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing_topics;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
     with_argument(
@@ -99,7 +98,6 @@ const UNSUPPORTED: &str = "org.apache.kafka.common.errors.UnsupportedVersionExce
 const SECRET_KEY_PARTS: [&str; 5] =
     ["password", "secret", "jaas.config", "keystore.key", "scram-sha-"];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     execute(arguments).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } => {
@@ -117,8 +115,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-/// Joins the command line with secrets redacted. Everything after an argument's first secret key is hidden, since the
-/// end of a password cannot be found if the argument is malformed.
+/// Joins the command line with secrets redacted. Once an argument contains a secret config key, the rest of that
+/// argument is hidden, since the end of a password cannot be found in a malformed argument.
 fn redact_secrets(arguments: &[String]) -> String {
     let redacted = arguments.iter().map(|argument| {
         let lower = argument.to_ascii_lowercase();

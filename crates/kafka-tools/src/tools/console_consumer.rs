@@ -26,7 +26,6 @@ use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_bytes, print_error, print_line};
 use formatter::Formatter;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("topic", "String: topic", "The topic to consume from."),
     with_argument(
@@ -100,7 +99,6 @@ const KIP_848_NOTICE: &str = "The consumer rebalance protocol (KIP-848) is produ
     group.protocol=consumer to try it out. See \
     https://kafka.apache.org/documentation/#consumer_rebalance_protocol";
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(
@@ -217,7 +215,7 @@ fn check_required_options(options: &Options) -> ToolResult<Option<i32>> {
     Ok(partition)
 }
 
-/// Collects the consumer configs from the options. `deprecated_config_option` is the deprecated name of `--command-config`.
+/// Collects the consumer configs from the options. `deprecated_config_option` is the old name of `--command-config`.
 pub(super) fn consumer_properties(
     options: &Options,
     deprecated_config_option: &str,
@@ -543,7 +541,7 @@ fn print_records(
 
 /// Timeout of one poll; Ctrl-C interrupts it.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout of the final commit, as in Kafka's consumer. The shorter one below applies once `--timeout-ms` has expired.
+/// Timeout of the final commit, as in Kafka's consumer. `SHORT_CLOSE_TIMEOUT` applies once `--timeout-ms` has expired.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.

@@ -23,7 +23,6 @@ use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 use line_reader::{LineReader, stdin_lines};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("topic", "topic", "REQUIRED: the topic to produce to."),
     with_argument(
@@ -78,7 +77,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(

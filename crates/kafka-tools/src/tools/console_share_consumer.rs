@@ -17,7 +17,6 @@ use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_bytes, print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -80,7 +79,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("enable-systest-events", "Print shutdown_complete on exit, for Kafka's system tests."),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(

@@ -18,7 +18,6 @@ use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{capitalized, print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -100,10 +99,8 @@ pub(super) const RESET_SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-/// A list of topic-partitions.
 pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).and_then(check_available);
     let options = options.map_err(|text| option_exception(&text))?;

@@ -25,7 +25,6 @@ const MAX_LIFETIME: &str = "max-life-time-period";
 const RENEW_PERIOD: &str = "renew-time-period";
 const EXPIRY_PERIOD: &str = "expiry-time-period";
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "String", "REQUIRED: the brokers to connect to."),
     with_argument(
@@ -68,7 +67,6 @@ const ACTIONS: [(&str, &[&str], &[&str]); 4] = [
     ("describe", &[], &[RENEW_PERIOD, MAX_LIFETIME, "hmac", EXPIRY_PERIOD]),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(

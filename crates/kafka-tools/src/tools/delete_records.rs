@@ -14,7 +14,6 @@ use crate::json_file::{FileError, JsonFile};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -34,7 +33,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     delete(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
 }

@@ -20,7 +20,6 @@ use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 use records::DumpOptions;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("cluster-metadata-decoder", "Decode the records as cluster metadata."),
     flag(
@@ -62,7 +61,6 @@ static STORAGE_FILES: Table = Table::new(ottla_log::SCHEMA);
 const ABOUT: &str = "This tool helps to parse a log file and dump its contents to the console, \
                      useful for debugging a seemingly corrupt log segment.";
 
-/// Runs the tool.
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     help_or_version(&options, ABOUT)?;
@@ -176,7 +174,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     Ok(())
 }
 
-/// The max timestamp and last offset of each batch, or of only the first batch.
+/// The max timestamp and last offset of each batch; stops after the first batch if `first_only` is set.
 fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<(i64, i64)> {
     let mut found = Vec::new();
     let _ = ottla_cli_support::segment_file::walk_batches(log.clone(), |_, batch, _| {

@@ -67,7 +67,6 @@ const GRAMMAR: Grammar = Grammar {
     ],
 };
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     // Exceptions are printed without their class.
     execute(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))

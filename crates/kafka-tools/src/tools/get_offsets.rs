@@ -14,7 +14,6 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -40,10 +39,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     match print_offsets(arguments).await {
-        // The message of a wrapping exception includes the class of its cause.
+        // Print only the message; for a wrapping exception, it already includes the class of the cause.
         Err(exit) => {
             Err(exit.catch(|message, _| EarlyExit::stderr(format!("Error occurred: {message}"))))
         }

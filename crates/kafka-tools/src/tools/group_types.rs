@@ -9,12 +9,11 @@ use crate::java::hash_order;
 use crate::joptsimple::Options;
 use crate::output::{capitalized, print_line};
 
-/// A group type.
 pub(super) struct GroupType {
     /// The type's name in ListGroups.
     pub(super) name: &'static str,
     pub(super) states: &'static [&'static str],
-    /// How Kafka's tool describes a group id that is not of this type.
+    /// Kafka's error text for a group of another type, such as "is not a share group".
     pub(super) wrong_type_message: &'static str,
 }
 
@@ -100,7 +99,7 @@ impl GroupType {
         Ok(())
     }
 
-    /// Deletes those of the groups that are empty and of this type, and returns their ids. After a partial failure,
+    /// Deletes the groups in `ids` that are empty and of this type, and returns their IDs. After a partial failure,
     /// `suffix` is appended to the printed list of deleted groups.
     pub(super) async fn delete(
         &self,

@@ -9,7 +9,6 @@ use crate::java::hash_order;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{capitalized, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -36,7 +35,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("streams", "Only streams groups."),
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     options.require_at_parse_time(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;

@@ -15,7 +15,6 @@ use crate::java_time::{format_local, now, to_strftime};
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_bytes;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "object-name",
@@ -60,7 +59,6 @@ struct MBeanQuery<'a> {
     attributes: Option<&'a str>,
 }
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, "Dump JMX values to standard output.")?;
@@ -149,7 +147,7 @@ impl<'a> MBeanQuery<'a> {
         }
     }
 
-    /// Returns the values by `MBEAN:ATTRIBUTE`, and the object names that match no MBean.
+    /// Returns the attribute values, keyed by `MBEAN:ATTRIBUTE`, and the object names that match no MBean.
     async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
         let read_error = |reason: String| {
             EarlyExit::stderr(format!(

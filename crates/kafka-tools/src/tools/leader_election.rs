@@ -17,7 +17,6 @@ use crate::json_file::{
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "host:port", "REQUIRED: the brokers to connect to."),
     with_argument("admin.config", "config file", "(Deprecated) Use --command-config."),
@@ -48,7 +47,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 /// Options that select partitions; exactly one of them is required.
 const PARTITION_OPTIONS: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     elect(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
 }

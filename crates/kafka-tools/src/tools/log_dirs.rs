@@ -13,7 +13,6 @@ use crate::java::{hash_order, hash_order_by, partition_hash};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
     with_argument("command-config", "file", "A properties file with admin client configs."),
@@ -32,7 +31,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, ABOUT)?;

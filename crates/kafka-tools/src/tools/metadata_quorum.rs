@@ -63,7 +63,6 @@ const GRAMMAR: Grammar = Grammar {
     ],
 };
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse(arguments).map_err(|error| GRAMMAR.exit(error))?;
     let file = args.value("command-config");

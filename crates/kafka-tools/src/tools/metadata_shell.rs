@@ -21,7 +21,6 @@ Without a command, commands are read from stdin. Paths may contain *, ? and {a,b
   ls [PATH]     list a directory        history     show the command history
   tree PATH...  print a subtree         exit        exit the shell";
 
-/// Runs the tool.
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let (mut args, mut path, mut command) =
         (arguments.iter().map(String::as_str), None, Vec::new());

@@ -28,7 +28,6 @@ use plan::{ReassignmentPlan, Replica};
 const SERVERS: &str = "Server(s) to use for bootstrapping";
 const CONTROLLERS: &str = "bootstrap controller to connect to";
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     flag(
         "verify",
@@ -99,7 +98,6 @@ const EXISTING_REASSIGNMENT_ERROR: &str = "Cannot execute because there is an ex
                         The --additional flag can also be used to change the throttle by resubmitting the \
                         current reassignment.";
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     help_or_version(&options, "This tool helps to move topic partitions between replicas.")?;

@@ -16,7 +16,6 @@ use crate::java_time::{format_local, now};
 use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::output::{print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("broker-list", "host:port,...", "REQUIRED: the brokers to connect to."),
     with_argument("command-config", "file", "A properties file with client configs."),
@@ -60,7 +59,6 @@ struct PartitionProgress {
 
 type ProgressByPartition = BTreeMap<TopicPartition, PartitionProgress>;
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(
@@ -166,7 +164,7 @@ async fn starting_points(admin: &Admin, options: &Options) -> ToolResult<Progres
     Ok(partitions)
 }
 
-/// Fetches as a consumer, which followers also serve (KIP-392). A replica that returns an error shows up as lag.
+/// Sends a consumer fetch, which followers also serve (KIP-392). A replica that returns an error counts as lagging.
 async fn fetch(
     admin: &Admin,
     broker: NodeId,

@@ -16,7 +16,6 @@ use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -69,7 +68,6 @@ const GROUP_TYPE: GroupType = GroupType {
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 const RESET_SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).and_then(check_available);
     let options = options.map_err(|text| option_exception(&text))?;

@@ -118,7 +118,6 @@ const GRAMMAR: Grammar = Grammar {
     ],
 };
 
-/// Runs the tool.
 pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> ToolResult<()> {
     let parsed = expand_argument_files(arguments).and_then(|args| GRAMMAR.parse(&args));
     let args = parsed.map_err(|parse_error| GRAMMAR.exit(parse_error))?;

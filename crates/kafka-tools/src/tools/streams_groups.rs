@@ -20,7 +20,6 @@ use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -103,7 +102,6 @@ const GROUP_TYPE: GroupType = GroupType {
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 const DELETE_ALL_INTERNAL_TOPICS: &str = "delete-all-internal-topics";
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options =
         Options::parse(OPTIONS, arguments).and_then(check_available).map_err(EarlyExit::stderr)?;
@@ -234,8 +232,8 @@ async fn input_partitions(admin: &Admin, id: &str) -> ToolResult<Partitions> {
         .collect())
 }
 
-/// The internal topics that belong only to this application. Excludes source topics, which may double as changelogs,
-/// and topics that are not named like its internal topics, which may be shared.
+/// The internal topics that belong only to this application. Excludes source topics that also serve as changelogs, and
+/// topics outside the application's naming scheme, which may be shared.
 fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
     let (id, subtopologies) = (&group.group.id, group.subtopologies.values());
     let all = BTreeSet::from_iter(

@@ -16,7 +16,6 @@ use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("application-id", "id", "REQUIRED: the application.id."),
     with_argument(
@@ -89,7 +88,6 @@ struct ApplicationReset<'a> {
     topics: BTreeMap<String, Vec<PartitionIndex>>,
 }
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     options.require_at_parse_time(&["application-id"]).map_err(EarlyExit::Usage)?;

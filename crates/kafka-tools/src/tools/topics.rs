@@ -20,7 +20,6 @@ use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
-/// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument(
         "bootstrap-server",
@@ -82,7 +81,6 @@ const PARTITION_FILTERS: [&str; 4] = [
     "unavailable-partitions",
 ];
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     check_options(&options)?;
@@ -503,7 +501,7 @@ impl TopicPrinter<'_> {
     ) -> usize {
         let replica_count = partition.replica_nodes.len();
         let Some(reassignment) = self.reassignment(partition) else { return replica_count };
-        // The reassignment may have completed between the two responses.
+        // The reassignment may have completed between the DescribeTopicPartitions and ListPartitionReassignments calls.
         let is_changing = |id: &i32| {
             let ids = reassignment.adding.iter().chain(&reassignment.removing);
             ids.into_iter().any(|other| other.to_wire() == *id)

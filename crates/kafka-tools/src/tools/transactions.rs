@@ -101,7 +101,6 @@ const GRAMMAR: Grammar = Grammar {
     ],
 };
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     if arguments.iter().any(|arg| arg == "--version" || arg == "-v") {
         return Err(EarlyExit::success(VERSION));
@@ -325,8 +324,8 @@ async fn partitions_to_search(
     Ok(found)
 }
 
-/// Finds hanging transactions: open on a partition with no write since `cutoff_ms`, but not tracked for that partition by
-/// their coordinator.
+/// Finds hanging transactions. A transaction is hanging if its producer has not written to the partition since
+/// `cutoff_ms` and its coordinator does not list that partition as part of the transaction.
 async fn hanging_transactions<'a>(
     admin: &Admin,
     partitions: &'a [TopicPartition],

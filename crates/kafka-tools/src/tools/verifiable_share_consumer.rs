@@ -44,7 +44,6 @@ const GRAMMAR: Grammar = Grammar {
     commands: &[],
 };
 
-/// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let help = ["--help".to_owned()];
     let args = GRAMMAR

@@ -173,7 +173,6 @@ fn findings(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
-/// The partitions that match `predicate`.
 fn partitions<'p>(
     state: &'p ClusterState,
     predicate: impl Fn(&TopicPartition, &PartitionMetadata) -> bool + 'p,

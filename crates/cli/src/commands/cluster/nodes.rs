@@ -52,7 +52,8 @@ impl ClusterNode {
         }
     }
 
-    /// Opens a new connection with the client's credentials. Controller listeners are often closed to clients.
+    /// Opens a new connection with the client's credentials. This often fails for controllers, which may reject
+    /// clients.
     pub(super) async fn connect(&self, admin: &Admin) -> Result<Connection, String> {
         let address = self.address.clone().ok_or("the quorum does not report its address")?;
         Connection::open(address, &admin.client().options().connection)

@@ -81,7 +81,7 @@ pub(super) async fn run(
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
         terminal.print(&restart_rows(&nodes, &progress))?;
-        // Long enough for every voter to fetch from the leader.
+        // Three seconds is long enough for every voter to fetch from the leader.
         let result = RollingRestart { timeout_secs: 3, ..roll }.wait_in_sync(admin).await;
         result.map_err(|failure| failure.with_hint("It is not safe to restart a node now."))?;
         terminal.info("All nodes are in sync. Pass --command to restart them in this order.");
@@ -105,7 +105,7 @@ pub(super) async fn run(
         progress.done.push(node.id.0);
         progress.write(&args.state)?;
         if node.is_broker {
-            // Other brokers may not have seen the restart yet, and may still report the node as in sync.
+            // Ask the restarted broker, because other brokers may still list it as in sync from before the restart.
             roll.wait_in_sync(&admin_via(admin, std::slice::from_ref(node))).await?;
         }
         roll.wait_in_sync(&roll.admin).await?;

@@ -208,8 +208,8 @@ async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
     status
 }
 
-/// The node's software name and version, or `None` if the client is not allowed to read its configs. The Kafka protocol
-/// exposes a broker's version nowhere else.
+/// The node's software name and version, read from its configs because no other Kafka API exposes a broker's version.
+/// `None` if the client is not allowed to read them.
 async fn software(connection: &Connection, member: &ClusterNode) -> Option<String> {
     let resources = vec![DescribeConfigsResource {
         resource_type: ResourceType::Broker.code(),
@@ -222,7 +222,7 @@ async fn software(connection: &Connection, member: &ClusterNode) -> Option<Strin
     // Kafka hides the values of unknown keys.
     let value =
         |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
-    // The first release does not report its version.
+    // Ottla 0.1.0 has no `ottla.version`, so it is recognised by `ottla.durability`.
     let version = value("ottla.version").or_else(|| value("ottla.durability").map(|_| "0.1.0"));
     Some(version.map_or_else(|| "Apache Kafka".to_owned(), |version| format!("Ottla {version}")))
 }
@@ -257,7 +257,7 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
     )];
     for feature in Feature::ALL {
         let effect = match feature {
-            // Requires config changes on every node, so it is a separate procedure (docs/quorum.md).
+            // A `kraft.version` upgrade needs config changes on every node, so it is done separately (docs/quorum.md).
             Feature::Kraft => continue,
             Feature::Transaction => "protection against hanging transactions (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
@@ -319,7 +319,7 @@ impl LevelChange {
     }
 }
 
-/// Fails if any group uses the consumer protocol, which the controller would disable even with active members.
+/// Fails if a non-empty group uses the consumer protocol. The controller would disable the protocol without checking.
 async fn check_groups(admin: &Admin) -> Result<(), Failure> {
     let groups = admin.list_groups().await?.into_iter();
     let active_groups = groups

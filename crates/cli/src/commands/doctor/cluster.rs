@@ -254,8 +254,8 @@ fn check_clock(
     );
 }
 
-/// Rates a remote clock that read `remote_time` at some time between `sent_at` and `received_at`. Also returns how far ahead it
-/// is, in milliseconds.
+/// Returns the verdict on a remote clock, and how many milliseconds it is ahead of the local clock. The remote node
+/// read `remote_time` between the local times `sent_at` and `received_at`.
 fn rate_clock_skew(sent_at: i64, remote_time: i64, received_at: i64) -> (Verdict, i64) {
     let ahead = remote_time.saturating_sub(remote_time.clamp(sent_at, received_at.max(sent_at)));
     let verdict = match ahead.unsigned_abs() {

@@ -94,7 +94,7 @@ static CLUSTER: &[Alert] = &[
         name: "OttlaOpenFiles",
         severity: Severity::Warning,
         pending_for: "10m",
-        // Other programs export metrics with the same names.
+        // The join limits the alert to Ottla nodes, since other programs export the same process metrics.
         expression: promql(
             "% / % > 0.8 and on (job, instance) %",
             &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS, &METADATA_HASH],
@@ -159,7 +159,8 @@ static PARTITIONS: &[Alert] = &[
         name: "OttlaUncleanElection",
         severity: Severity::Critical,
         pending_for: "0m",
-        // After a long outage, the counter's first sample may already include the election.
+        // Also check nodes that have just started: after a long outage, the counter's first sample may already include
+        // the election, so `increase` misses it.
         expression: promql(
             "increase(%[15m]) > 0 or % > 0 and on (job, instance) time() - % < 900",
             &[&LEADERS_WITH_LOSSES, &LEADERS_WITH_LOSSES, &PROCESS_START_TIME],

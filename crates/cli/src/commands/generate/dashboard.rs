@@ -6,7 +6,6 @@ use ottla_metrics::Definition;
 
 use super::expression::Expression;
 
-/// A dashboard.
 #[derive(Debug)]
 pub(super) struct Dashboard {
     /// Name used on the command line, in file names and in the dashboard's URL.
@@ -35,7 +34,6 @@ pub(super) struct Row {
     pub(super) panels: &'static [Panel],
 }
 
-/// A panel.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Panel {
     pub(super) title: &'static str,
@@ -66,7 +64,6 @@ pub(super) enum HealthyRange {
     Exactly(f64),
 }
 
-/// A panel query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Query {
     /// Legend of each series, with labels as `{{label}}`.

@@ -64,7 +64,7 @@ fn variables(label_variable: Option<&LabelVariable>) -> Vec<Json> {
 }
 
 fn variable(name: &str, label: &str, is_multi: bool, query: &str) -> Json {
-    // Not `.*`, which also matches series without the label: those are totals.
+    // "All" is `.+` because `.*` would also match the totals, which lack the label.
     let (all, current) = match is_multi {
         true => (json!(".+"), json!({"selected": true, "text": ["All"], "value": ["$__all"]})),
         false => (Json::Null, json!({})),

@@ -71,7 +71,7 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
         };
     }
     if let Some(base) = verified.lost_from() {
-        // Below the recovery point, recovery reads only the segments that have no index.
+        // Delete the corrupt segment's index: below the recovery point, recovery reads only segments without an index.
         if_exists(std::fs::remove_file(offline.dir.join(file_name(base, INDEX_SUFFIX))))?;
     }
     let (mut log, report) =

@@ -59,7 +59,7 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
 }
 
-/// A partition's recovery point, unless its node was shut down cleanly. `checkpoints` caches them by log directory.
+/// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches recovery points by log directory.
 fn recovery_point(
     dir: &Path,
     checkpoints: &mut BTreeMap<PathBuf, Option<Offsets>>,

@@ -29,7 +29,6 @@ pub(super) struct SecurityPlan {
     pub(super) users: Vec<User>,
 }
 
-/// A node.
 pub(super) struct Node {
     pub(super) id: u16,
     pub(super) host: String,
@@ -38,7 +37,6 @@ pub(super) struct Node {
     pub(super) identity: Issued,
 }
 
-/// A user.
 pub(super) struct User {
     pub(super) name: String,
     pub(super) password: Secret,
@@ -47,7 +45,6 @@ pub(super) struct User {
     pub(super) store_password: Secret,
 }
 
-/// A file to be written.
 pub(super) struct OutputFile {
     /// Path relative to the output directory.
     pub(super) name: String,

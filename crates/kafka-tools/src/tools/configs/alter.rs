@@ -52,7 +52,6 @@ pub(super) async fn run(admin: &Admin, options: &Options, entities: &Entities) -
     Ok(())
 }
 
-/// The requested changes.
 struct Changes {
     add: Vec<(String, String)>,
     delete: Vec<String>,

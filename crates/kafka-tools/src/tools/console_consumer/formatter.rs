@@ -109,7 +109,7 @@ impl Formatter {
         if self.offset {
             columns.push(format!("Offset:{}", record.offset.0).into_bytes());
         }
-        // Kafka's tool does not pass these two properties to its formatter.
+        // Kafka's console consumer passes neither the delivery count nor the leader epoch to its formatter.
         if self.delivery {
             let count = deliveries.map_or_else(|| "NOT_PRESENT".to_owned(), |it| it.to_string());
             columns.push(format!("Delivery:{count}").into_bytes());

@@ -25,7 +25,6 @@ pub(super) struct LineReader {
 }
 
 impl LineReader {
-    /// Creates a reader from its properties.
     pub(super) fn new(properties: &Properties) -> ToolResult<Self> {
         let text = |key: &str, default: &str| properties.get(key).unwrap_or(default).to_owned();
         let key = text("key.separator", "\t");
@@ -62,7 +61,6 @@ impl LineReader {
         })
     }
 
-    /// Parses a line into a record.
     pub(super) fn parse_record(&mut self, line: &str) -> ToolResult<OutgoingRecord> {
         self.line_number += 1;
         let headers = self.headers.as_deref();

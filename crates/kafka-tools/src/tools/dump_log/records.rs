@@ -48,7 +48,6 @@ enum Decoder {
 }
 
 impl DumpOptions {
-    /// Reads the dump options from the command line.
     pub(super) fn from_options(options: &Options) -> ToolResult<Self> {
         let decoders = ["key-decoder-class", "value-decoder-class"];
         let record_decoders = [

@@ -9,7 +9,7 @@ use crate::output::{print_error, print_line};
 
 /// Send-time information about a record, packed into the record's 64-bit tag.
 pub(super) struct SendInfo {
-    /// The send time since the start of the test; the tag can hold up to 99 days.
+    /// Milliseconds from the start of the test to the send; the tag can hold up to 99 days.
     pub(super) millis: u64,
     pub(super) bytes: u64,
     pub(super) is_steady: bool,

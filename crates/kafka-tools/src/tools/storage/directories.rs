@@ -144,10 +144,8 @@ pub(super) fn info(directories: &[String]) -> ToolResult<()> {
     Err(EarlyExit::Exit { out: String::new(), err: String::new(), code: 1 })
 }
 
-/// A formatted directory.
 #[derive(Clone, Debug)]
 pub(super) struct FormattedDirectory {
-    /// The directory's path.
     pub path: String,
     meta: MetaProperties,
 }
@@ -155,11 +153,9 @@ pub(super) struct FormattedDirectory {
 /// The directories for `kafka-storage format`, by state. Each list is in Java `HashMap` order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DirectoryScan {
-    /// Directories that are formatted.
     pub formatted: Vec<FormattedDirectory>,
     /// Directories that are not formatted or do not exist.
     pub empty: Vec<String>,
-    /// Directories that cannot be read.
     pub unreadable: Vec<String>,
 }
 

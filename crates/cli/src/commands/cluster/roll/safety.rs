@@ -38,8 +38,8 @@ pub(super) async fn expected_downtime(
     Ok(reasons.into_iter().flatten().reduce(|item, other| format!("{item}, and {other}")))
 }
 
-/// Fails with the reason if it is not safe to restart a node now. All calls within one wait share `since`, the leader's
-/// time at the first call.
+/// Fails with the reason if it is not safe to restart a node now. The first call sets `since` to the quorum leader's
+/// current time; pass the same `since` when retrying.
 pub(super) async fn check_safe_to_restart(
     admin: &Admin,
     since: &mut Option<Timestamp>,
@@ -70,8 +70,8 @@ pub(super) async fn check_safe_to_restart(
     }
 }
 
-/// Every voter must have caught up since the wait began, because a controller that has just stopped still looks
-/// recently caught up.
+/// Checks that every voter has caught up after `since`. A recent catch-up time is not enough, because a controller that
+/// has just stopped also has one.
 fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
