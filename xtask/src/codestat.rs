@@ -133,7 +133,7 @@ impl CodeStats {
             if source.test[at] {
                 continue;
             }
-            self.todos += usize::from(crate::tidy::unfinished(line).is_some());
+            self.todos += usize::from(crate::tidy::find_unfinished_marker(line).is_some());
             if source.comment[at] {
                 self.comment += 1;
                 self.doc += usize::from(source.doc[at]);

@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use crate::source;
 use crate::workspace;
 
-pub(crate) use rules::unfinished;
+pub(crate) use rules::find_unfinished_marker;
 
 pub(crate) struct Violation {
     /// `path:line`, or a path.

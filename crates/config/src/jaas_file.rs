@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_keep_any_value() {
+    fn arbitrary_module_values_are_preserved() {
         const CHARS: [char; 16] =
             ['a', ' ', '"', '\'', '\\', ',', '=', ';', '/', '*', '{', '}', '#', '\n', '\t', 'ü'];
         const SEPARATORS: [&str; 5] = [" ", "\n", "\t", "/* \" ; } */", "// ' ; }\n"];

@@ -253,7 +253,7 @@ key\\ with\\ blanks\\=1 = v \r\n\
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(entries in prop::collection::vec((".+", ".*"), 0..8)) {
+        fn formatted_entries_round_trip(entries in prop::collection::vec((".+", ".*"), 0..8)) {
             let mut text = String::new();
             for (key, value) in &entries {
                 text.push_str(&format_entry(key, value));
@@ -265,7 +265,7 @@ key\\ with\\ blanks\\=1 = v \r\n\
         }
 
         #[test]
-        fn any_text_is_read_or_rejected(text in "[ab\\\\u0-9=: \t\r\n#!]{0,64}") {
+        fn arbitrary_text_never_panics(text in "[ab\\\\u0-9=: \t\r\n#!]{0,64}") {
             if let Ok(entries) = parse(&text) {
                 prop_assert!(entries.len() <= text.len());
                 prop_assert!(entries.is_sorted_by_key(|entry| entry.line));

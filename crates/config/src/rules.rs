@@ -15,7 +15,7 @@ pub(crate) fn check(config: &BrokerConfig, r: &mut Reader<'_>) {
     check_logs(r);
     check_replication(r);
     if config.roles.broker || config.roles.controller {
-        quorum(config, r);
+        check_quorum(config, r);
     }
     if config.roles.broker {
         check_advertised_listeners(config, r);
@@ -79,7 +79,7 @@ fn check_replication(r: &mut Reader<'_>) {
     });
 }
 
-fn quorum(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_quorum(config: &BrokerConfig, r: &mut Reader<'_>) {
     let quorum = &config.quorum;
     r.require(!quorum.voters.is_empty() || !quorum.bootstrap_servers.is_empty(), || {
         "If using process.roles, either controller.quorum.bootstrap.servers must contain the set \

@@ -22,7 +22,7 @@ use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::plan::{Action, AdminCall, Scenario};
 use crate::segment::Segment;
-use crate::topics::{self, Offsets, PAUSE};
+use crate::topics::{self, Offsets, POLL_INTERVAL};
 use reader::Reader;
 pub(crate) use reader::start_readers;
 use transaction::Transactor;
@@ -103,7 +103,7 @@ impl Worker {
             if let Err(error) = result {
                 runner.record_error(&error);
                 // Back off, so that immediate errors do not cause a busy loop.
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
             runner.finish(&[iteration], runner.now());
             tokio::task::coop::consume_budget().await;

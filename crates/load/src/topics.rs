@@ -47,7 +47,7 @@ pub(crate) async fn end_offsets(
         let found = loop {
             match offsets(admin, topic, OffsetSpec::Latest).await {
                 Err(error) if error.is_retriable() && setup_topics.contains(topic) => {
-                    tokio::time::sleep(PAUSE).await
+                    tokio::time::sleep(POLL_INTERVAL).await
                 }
                 found => break found?,
             }
@@ -77,4 +77,4 @@ pub(crate) async fn delete(admin: &Admin, topics: &[String]) -> Result<(), Clien
 }
 
 /// Backoff between retries, also used as the poll timeout.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -157,7 +157,7 @@ impl MetricsRules {
         let mut cache = self.cache.lock();
         let mut beans = Vec::with_capacity(mbean_series.len());
         for series in mbean_series {
-            let (key, length) = key(series);
+            let (key, length) = cache_key(series);
             let attributes = series.attributes();
             let (key, mut outcomes) = cache.remove_entry(&key).unwrap_or((key, Vec::new()));
             let bean = Bean::new(series, &key[..length], &extra_labels);
@@ -212,7 +212,7 @@ impl MetricsRules {
             let Some(customizer) = customizer::find_for(&self.customizers, series) else {
                 continue;
             };
-            let (mut text, length) = key(series);
+            let (mut text, length) = cache_key(series);
             text.truncate(length);
             if customizer.extras.is_empty() || !seen.insert(text.clone()) {
                 continue;
@@ -356,7 +356,7 @@ fn write_family(text: &mut TextWriter, name: &str, lines: &[Line<'_>]) {
 }
 
 /// The cache key of a series, and the length of the key's prefix that identifies the MBean.
-fn key(series: &Series) -> (String, usize) {
+fn cache_key(series: &Series) -> (String, usize) {
     let definition = series.definition;
     let mut key = String::with_capacity(128);
     key.push_str(definition.domain);

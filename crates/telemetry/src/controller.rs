@@ -54,7 +54,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let image = s.node.image.load();
         image.brokers().values().map(|it| row(it, registration_state(it))).collect()
     });
-    register_table(telemetry, &[&names::SINCE_HEARTBEAT], since_heartbeat);
+    register_table(telemetry, &[&names::SINCE_HEARTBEAT], time_since_heartbeat);
 }
 
 fn stats(telemetry: &Telemetry) -> Stats {
@@ -102,7 +102,7 @@ fn registration_state(broker: &BrokerRegistration) -> f64 {
 }
 
 /// Time since each broker's last heartbeat, capped at the session timeout. Only the active controller reports it.
-fn since_heartbeat(telemetry: &Telemetry) -> Columns {
+fn time_since_heartbeat(telemetry: &Telemetry) -> Columns {
     if !stats(telemetry).active {
         return Columns::default();
     }

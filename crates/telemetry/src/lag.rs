@@ -21,7 +21,7 @@ use crate::{Telemetry, register_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_table(telemetry, &[&names::GROUP_OFFSET], |s| {
-        rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed(offset.0)])))
+        rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed_to_f64(offset.0)])))
     });
     register_table(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
         rows_per_offset(s, |labels, partition, offset| {
@@ -33,7 +33,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         })
     });
     register_table(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
-        sum_by_topic(s, |_, offset| Some(signed(offset.0)))
+        sum_by_topic(s, |_, offset| Some(signed_to_f64(offset.0)))
     });
     register_table(telemetry, &[&names::GROUP_LAG_SUM], |s| {
         sum_by_topic(s, |partition, offset| Some(number(lag(partition?, offset))))
@@ -45,13 +45,13 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         };
         sizes.into_iter().map(row).collect()
     });
-    register_table(telemetry, &[&names::EXPORTED_PARTITIONS], topics);
-    register_table(telemetry, &[&names::BROKERS], brokers);
+    register_table(telemetry, &[&names::EXPORTED_PARTITIONS], partition_counts);
+    register_table(telemetry, &[&names::BROKERS], active_broker_count);
     register_table(telemetry, &[&names::BROKER_INFO], broker_info);
 }
 
 /// Number of active brokers, reported only by the active broker with the lowest id.
-fn brokers(telemetry: &Telemetry) -> Columns {
+fn active_broker_count(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let active = || image.brokers().values().filter(|broker| broker.is_active());
     let first = active().next().filter(|first| first.id == telemetry.node.id());
@@ -75,7 +75,7 @@ fn broker_info(telemetry: &Telemetry) -> Columns {
 }
 
 /// Partition count of each topic, reported only by the leader of partition 0.
-fn topics(telemetry: &Telemetry) -> Columns {
+fn partition_counts(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let row = |(entry, _): (&PartitionSnapshot, &LeaderSnapshot)| {
         let name = entry.partition.topic_partition();
@@ -138,7 +138,7 @@ fn lag(partition: &Partition, offset: CommittedOffset) -> u64 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
-fn signed(value: i64) -> f64 {
+fn signed_to_f64(value: i64) -> f64 {
     value as f64
 }
 

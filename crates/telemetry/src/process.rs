@@ -19,9 +19,9 @@ type SocketMetric = fn(&StatsSnapshot) -> u64;
 type PoolMetric = fn(&MemoryBudget) -> usize;
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    usage(telemetry);
+    register_usage_metrics(telemetry);
     register_socket_metrics(telemetry);
-    idleness(telemetry);
+    register_idle_ratios(telemetry);
     register_gauge(telemetry, &names::BROKER_STATE, &[], |s| match s.node.phase() {
         Some(BrokerPhase::Starting) => 1.0,
         Some(BrokerPhase::Recovery) => 2.0,
@@ -40,7 +40,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     });
 }
 
-fn usage(telemetry: &Arc<Telemetry>) {
+fn register_usage_metrics(telemetry: &Arc<Telemetry>) {
     let metrics: [(_, ProcessMetric); 9] = [
         (&names::PROCESS_CPU, |usage| usage.cpu.as_secs_f64()),
         (&names::PROCESS_MEMORY, |usage| number(usage.resident_bytes)),
@@ -126,7 +126,7 @@ impl Sample {
     }
 }
 
-fn idleness(telemetry: &Arc<Telemetry>) {
+fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
     // Unit tests have no tokio runtime; nothing is measured in that case.
     let Ok(runtime) = Handle::try_current() else { return };
     let idleness = Arc::new(IdleRatio::default());

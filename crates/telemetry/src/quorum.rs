@@ -21,8 +21,8 @@ type LatencyMetric = fn(&QuorumMetrics, Duration) -> Option<f64>;
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_raft_state(telemetry);
-    latencies(telemetry);
-    channel(telemetry);
+    register_latencies(telemetry);
+    register_channel_metrics(telemetry);
     register_metadata(telemetry);
     register_features(telemetry);
 }
@@ -62,7 +62,7 @@ fn node_id_value(id: Option<NodeId>) -> f64 {
     f64::from(NodeId::option_to_wire(id))
 }
 
-fn latencies(telemetry: &Arc<Telemetry>) {
+fn register_latencies(telemetry: &Arc<Telemetry>) {
     let latencies: [(_, LatencyMetric); 4] = [
         (&names::RAFT_COMMIT_LATENCY_AVG, |s, now| s.commit.read(now).map(|(mean, _)| mean)),
         (&names::RAFT_COMMIT_LATENCY_MAX, |s, now| s.commit.read(now).map(|(_, max)| max)),
@@ -92,7 +92,7 @@ pub(super) fn idleness() -> impl Fn(&Telemetry) -> f64 + Send + Sync + 'static {
     }
 }
 
-fn channel(telemetry: &Arc<Telemetry>) {
+fn register_channel_metrics(telemetry: &Arc<Telemetry>) {
     let counters: [(_, ChannelCounter); 4] = [
         (&names::RAFT_REQUESTS_SENT, |channel| &channel.sent),
         (&names::RAFT_RESPONSES, |channel| &channel.received),

@@ -45,7 +45,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             ];
             (label::Directory { path: Arc::from(view.path) }.pairs().into(), values)
         };
-        views(s).into_iter().filter(|view| view.total_bytes >= 0).map(row).collect()
+        directory_views(s).into_iter().filter(|view| view.total_bytes >= 0).map(row).collect()
     });
     register_gauge(telemetry, &names::CORDONED_LOG_DIRECTORIES, &[], |s| {
         count(s.replicas.directories.cordoned_directories().len())
@@ -53,7 +53,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 }
 
 /// The log directories, plus the metadata log directory if it is separate.
-fn views(telemetry: &Telemetry) -> Vec<DirectoryView> {
+fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
     let (mut views, space) = (telemetry.replicas.directories.views(), telemetry.quorum.space());
     if !views.iter().any(|view| space.dir() == &view.path) {
         let shortage =

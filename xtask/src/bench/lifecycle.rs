@@ -14,8 +14,8 @@ use super::results::Results;
 
 pub(super) const SUITE: &str = "lifecycle";
 
-const EMPTY: &str = "Empty node";
-const MANY: &str = "10,000 idle partitions";
+const EMPTY_NODE: &str = "Empty node";
+const MANY_PARTITIONS: &str = "10,000 idle partitions";
 const TOPICS: usize = 10;
 const PARTITIONS_PER_TOPIC: usize = 1000;
 const CONNECTIONS: u32 = 5000;
@@ -33,9 +33,9 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let mut nodes = broker.prepare(1, options(&[("ottla.http.listener", &http)]))?;
     let mut node = nodes.pop().context("no node")?;
-    add(EMPTY, "startup, ms", node.start_as(broker.kind())?.as_secs_f64() * 1e3);
+    add(EMPTY_NODE, "startup, ms", node.start_as(broker.kind())?.as_secs_f64() * 1e3);
     std::thread::sleep(SETTLE_TIME);
-    add(EMPTY, "resident memory, MB", node.usage()?.resident as f64 / 1e6);
+    add(EMPTY_NODE, "resident memory, MB", node.usage()?.resident as f64 / 1e6);
 
     let start = Instant::now();
     let partitions = PARTITIONS_PER_TOPIC.to_string();
@@ -49,25 +49,25 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
         std::thread::sleep(Duration::from_millis(50));
     }
     produce_to_every_topic(&node)?;
-    add(MANY, "creation, s", start.elapsed().as_secs_f64());
+    add(MANY_PARTITIONS, "creation, s", start.elapsed().as_secs_f64());
     std::thread::sleep(SETTLE_TIME);
     let usage = node.usage()?;
-    add(MANY, "resident memory, MB", usage.resident as f64 / 1e6);
-    add(MANY, "open files", usage.open_files as f64);
+    add(MANY_PARTITIONS, "resident memory, MB", usage.resident as f64 / 1e6);
+    add(MANY_PARTITIONS, "open files", usage.open_files as f64);
 
     node.kill9()?;
     let start = Instant::now();
     node.start_with_timeout(broker.kind(), NODE_TIMEOUT)?;
     produce_to_every_topic(&node)?;
-    add(MANY, "recovery from kill -9, s", start.elapsed().as_secs_f64());
+    add(MANY_PARTITIONS, "recovery from kill -9, s", start.elapsed().as_secs_f64());
     std::thread::sleep(SETTLE_TIME);
-    add(MANY, "clean shutdown, s", node.stop_with_timeout(NODE_TIMEOUT)?.as_secs_f64());
+    add(MANY_PARTITIONS, "clean shutdown, s", node.stop_with_timeout(NODE_TIMEOUT)?.as_secs_f64());
 
     // Kafka has no metrics endpoint, and its heap hides the memory of connections.
     if broker.kind() == NodeKind::Ottla {
         node.restart()?;
         let bytes = connection_bytes(&node)?;
-        add(MANY, "CPU per scrape, ms", scrape_cpu(&node, &http)?.as_secs_f64() * 1e3);
+        add(MANY_PARTITIONS, "CPU per scrape, ms", scrape_cpu(&node, &http)?.as_secs_f64() * 1e3);
         add("5,000 idle connections", "memory per connection, kB", bytes as f64 / 1e3);
     }
     Ok(())

@@ -57,7 +57,7 @@ fn emit_struct(message: &Message, inner: &Struct) -> String {
     let is_top_level = inner.name == message.name;
     let mut out = String::new();
     let _ = match is_top_level {
-        true => writeln!(out, "/// {} `{}`.", title(&message.kind), inner.name),
+        true => writeln!(out, "/// {} `{}`.", doc_prefix(&message.kind), inner.name),
         false => writeln!(out, "/// `{}` of [`{}`].", inner.name, message.name),
     };
     let doc = |field: &Field| doc(field, super::fields::description(&inner.name, &field.name));
@@ -105,7 +105,7 @@ fn is_throttle_time(field: &Field) -> bool {
     field.name == "ThrottleTimeMs"
 }
 
-fn title(kind: &str) -> &str {
+fn doc_prefix(kind: &str) -> &str {
     match kind {
         "request" => "The request",
         "response" => "The response",

@@ -27,27 +27,27 @@ const PURITY_EXCEPTIONS: [(&str, &str); 3] = [
 ];
 
 pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
-    module_comment(source, violations);
-    unfinished_work(source, violations);
-    tests_come_last(source, violations);
+    check_module_comment(source, violations);
+    check_unfinished_work(source, violations);
+    check_tests_come_last(source, violations);
     if source.path.starts_with("crates/") || source.path.starts_with("benches/") {
-        banned_in_tests(source, violations);
+        check_banned_test_calls(source, violations);
     }
     // The `types` crate is exempt: it matches on integers, which requires a catch-all arm.
     if source.path.ends_with("/src/error_code.rs") && !source.path.starts_with("crates/types/") {
-        no_catch_all(source, violations);
+        check_no_catch_all(source, violations);
     }
-    core_purity(source, violations);
-    unsafe_code(source, violations);
-    file_length(source, violations);
-    bare_integers(source, violations);
-    vague_words(source, violations);
+    check_core_purity(source, violations);
+    check_unsafe_code(source, violations);
+    check_file_length(source, violations);
+    check_bare_integers(source, violations);
+    check_vague_words(source, violations);
 }
 
 /// Limit of a file's lines, without its tests. Tables of data are exempt.
 const FILE_LINES_MAX: usize = 600;
 
-fn file_length(source: &Source, violations: &mut Vec<Violation>) {
+fn check_file_length(source: &Source, violations: &mut Vec<Violation>) {
     let is_table = source.path.contains("/table/") || source.path.ends_with("/table.rs");
     let lines = source.production_lines();
     if FILE_LINES_MAX < lines && !is_table {
@@ -58,7 +58,7 @@ fn file_length(source: &Source, violations: &mut Vec<Violation>) {
 
 /// Rejects `i64` in public signatures, because Kafka's offsets, timestamps and producer ids are easy to mix up. Sizes
 /// and counts are unsigned.
-fn bare_integers(source: &Source, violations: &mut Vec<Violation>) {
+fn check_bare_integers(source: &Source, violations: &mut Vec<Violation>) {
     if source.is_test_file() || !crate_name(source).is_some_and(dag::is_typed) {
         return;
     }
@@ -79,7 +79,7 @@ fn bare_integers(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-fn vague_words(source: &Source, violations: &mut Vec<Violation>) {
+fn check_vague_words(source: &Source, violations: &mut Vec<Violation>) {
     const VAGUE: [&str; 5] = ["whoever", "somebody", "someone", "anybody", "nobody"];
     let lines = source.text.lines().zip(&source.comment).enumerate();
     for (at, (line, _)) in lines.filter(|(_, (_, is_comment))| **is_comment) {
@@ -97,7 +97,7 @@ fn crate_name(source: &Source) -> Option<&str> {
 }
 
 /// Returns the marker of unfinished work in a line, if any.
-pub(crate) fn unfinished(line: &str) -> Option<&'static str> {
+pub(crate) fn find_unfinished_marker(line: &str) -> Option<&'static str> {
     // Split with `concat!`, so that this rule does not flag its own source.
     const MARKS: [&str; 4] =
         [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("HA", "CK")];
@@ -119,7 +119,7 @@ fn violation(
     Violation { location: format!("{}:{}", source.path, line + 1), problem: problem.into(), advice }
 }
 
-fn module_comment(source: &Source, violations: &mut Vec<Violation>) {
+fn check_module_comment(source: &Source, violations: &mut Vec<Violation>) {
     let first = source.text.lines().find(|l| !l.trim().is_empty()).unwrap_or_default();
     let included = first.starts_with("#![doc = include_str!");
     if !first.starts_with("//!") && !included {
@@ -132,10 +132,10 @@ fn module_comment(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-fn unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
+fn check_unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
     const MACROS: [&str; 3] = ["todo!", "unimplemented!", "dbg!"];
     for (at, line) in source.text.lines().enumerate() {
-        if let Some(mark) = unfinished(line).filter(|_| line.contains("//")) {
+        if let Some(mark) = find_unfinished_marker(line).filter(|_| line.contains("//")) {
             violations.push(violation(
                 source,
                 at,
@@ -157,7 +157,7 @@ fn unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-fn tests_come_last(source: &Source, violations: &mut Vec<Violation>) {
+fn check_tests_come_last(source: &Source, violations: &mut Vec<Violation>) {
     let code: String = source.code.iter().collect();
     let mut inside = false;
     for (at, line) in code.lines().enumerate() {
@@ -175,7 +175,7 @@ fn tests_come_last(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-fn banned_in_tests(source: &Source, violations: &mut Vec<Violation>) {
+fn check_banned_test_calls(source: &Source, violations: &mut Vec<Violation>) {
     const BANNED: [(&str, &str); 4] = [
         ("#[ignore", "run the test or delete it; long runs are `cargo xtask` commands"),
         ("#[should_panic", "return an error and assert on it"),
@@ -195,7 +195,7 @@ fn banned_in_tests(source: &Source, violations: &mut Vec<Violation>) {
     }
 }
 
-fn no_catch_all(source: &Source, violations: &mut Vec<Violation>) {
+fn check_no_catch_all(source: &Source, violations: &mut Vec<Violation>) {
     for (at, line) in source.production_code().lines().enumerate() {
         if is_catch_all(line) {
             violations.push(violation(
@@ -215,7 +215,7 @@ fn is_catch_all(line: &str) -> bool {
     !["true", "false"].contains(&pattern) && pattern.chars().all(is_name)
 }
 
-fn core_purity(source: &Source, violations: &mut Vec<Violation>) {
+fn check_core_purity(source: &Source, violations: &mut Vec<Violation>) {
     if source.is_test_file()
         || !crate_name(source).is_some_and(|it| dag::pure_crates().contains(&it))
     {
@@ -255,7 +255,7 @@ pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violati
 const UNSAFE_PATHS: [&str; 3] =
     ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power.rs"];
 
-fn unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
+fn check_unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
     if UNSAFE_PATHS.iter().any(|path| source.path.starts_with(path)) {
         return;
     }

@@ -14,19 +14,19 @@ pub(super) fn check(
     sources: &[Source],
     violations: &mut Vec<Violation>,
 ) -> Result<()> {
-    crates_are_described(workspace, violations)?;
-    dependencies_are_explained(&workspace.root, violations)?;
-    unsafe_is_justified(&workspace.root, sources, violations)?;
-    cores_share_clippy_config(&workspace.root, violations)?;
-    no_scripts(&workspace.root, violations)?;
-    no_machine_paths(&workspace.root, violations)
+    check_crates_described(workspace, violations)?;
+    check_dependencies_explained(&workspace.root, violations)?;
+    check_unsafe_justified(&workspace.root, sources, violations)?;
+    check_clippy_configs_match(&workspace.root, violations)?;
+    check_no_scripts(&workspace.root, violations)?;
+    check_no_machine_paths(&workspace.root, violations)
 }
 
 fn read(root: &Path, name: &str) -> Result<String> {
     std::fs::read_to_string(root.join(name)).with_context(|| format!("cannot read {name}"))
 }
 
-fn crates_are_described(workspace: &Workspace, violations: &mut Vec<Violation>) -> Result<()> {
+fn check_crates_described(workspace: &Workspace, violations: &mut Vec<Violation>) -> Result<()> {
     let architecture = read(&workspace.root, "docs/architecture.md")?;
     let words: Vec<&str> =
         architecture.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').collect();
@@ -50,7 +50,7 @@ fn crates_are_described(workspace: &Workspace, violations: &mut Vec<Violation>) 
 }
 
 /// Every external crate in `[workspace.dependencies]` needs a row in docs/decisions/dependencies.md.
-fn dependencies_are_explained(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
+fn check_dependencies_explained(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let page = read(root, "docs/decisions/dependencies.md")?;
     for name in external_crates(&read(root, "Cargo.toml")?) {
         if !page.contains(&format!("| `{name}` |")) {
@@ -72,7 +72,7 @@ fn external_crates(manifest: &str) -> Vec<String> {
 }
 
 /// Clippy reads only the nearest `clippy.toml`, so each pure crate needs a complete copy.
-fn cores_share_clippy_config(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
+fn check_clippy_configs_match(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     let path = |core: &str| format!("crates/{core}/clippy.toml");
     let cores = dag::pure_crates();
     let Some((first, others)) = cores.split_first() else { return Ok(()) };
@@ -89,7 +89,7 @@ fn cores_share_clippy_config(root: &Path, violations: &mut Vec<Violation>) -> Re
     Ok(())
 }
 
-fn unsafe_is_justified(
+fn check_unsafe_justified(
     root: &Path,
     sources: &[Source],
     violations: &mut Vec<Violation>,
@@ -113,7 +113,7 @@ fn unsafe_is_justified(
     Ok(())
 }
 
-fn no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
+fn check_no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     for ending in [".sh", ".bash", ".py", "Makefile"] {
         for path in source::files(root, ending)? {
             // A third-party client can only be driven in its own language.
@@ -131,7 +131,7 @@ fn no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
 }
 
 /// Rejects absolute paths from a developer's machine.
-fn no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
+fn check_no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     // Split with `concat!`, so that this rule does not flag its own source.
     const HOMES: [&str; 3] = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
     for ending in [".rs", ".md", ".toml", ".java", ".xml", ".txt", ".py", ".go", ".mjs"] {

@@ -46,7 +46,7 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
             let syntax = TypeRenderer { json, public_paths: &public, self_type: path.clone() };
             let mut uses = vec![format!("use {path};")];
             if public.get(&json["paths"][id]["path"].to_string()) == Some(path) {
-                uses.extend(item(syntax, &json["index"][id]));
+                uses.extend(item_usage(syntax, &json["index"][id]));
             }
             lines.extend(uses.into_iter().map(|line| (path, format!("works! {{ {line} }}\n"))));
         }
@@ -68,12 +68,12 @@ fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, Strin
     }
 }
 
-fn item(mut syntax: TypeRenderer<'_>, item: &Value) -> Vec<String> {
+fn item_usage(mut syntax: TypeRenderer<'_>, item: &Value) -> Vec<String> {
     let (path, (item_kind, inner)) = (syntax.self_type.clone(), variant(&item["inner"]));
     match item_kind {
         "function" | "constant" => member_usage(&syntax, &path, item, &[]).into_iter().collect(),
         "struct" | "enum" => {
-            let mut lines = shapes(&syntax, item).unwrap_or_default();
+            let mut lines = destructuring_usage(&syntax, item).unwrap_or_default();
             let mut traits = BTreeSet::new();
             for entry in elements(&inner["impls"])
                 .map(|id| &syntax.item(id)["inner"]["impl"])
@@ -170,7 +170,7 @@ fn member_usage(
 }
 
 /// Generates code that destructures a struct or each enum variant, plus an exhaustive match if user code can write one.
-fn shapes(syntax: &TypeRenderer<'_>, item: &Value) -> Option<Vec<String>> {
+fn destructuring_usage(syntax: &TypeRenderer<'_>, item: &Value) -> Option<Vec<String>> {
     let (path, (item_kind, inner)) = (&syntax.self_type, variant(&item["inner"]));
     let (generics, bounds) = syntax.generics(&[&inner["generics"]])?;
     let parameter_names: Vec<_> = elements(&inner["generics"]["params"])

@@ -25,7 +25,7 @@ const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Which offset ListOffsets looks up: the earliest or the latest.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LogEnd {
+pub(crate) enum OffsetBound {
     Start,
     End,
 }
@@ -52,14 +52,14 @@ pub(crate) fn read_response(mut stream: impl Read) -> Result<()> {
 pub(crate) fn offset(
     client: &mut RawClient,
     topic_partition: (&str, i32),
-    end: LogEnd,
+    end: OffsetBound,
 ) -> Result<i64> {
     let partition = list_offsets_request::ListOffsetsPartition {
         partition_index: topic_partition.1,
         current_leader_epoch: -1,
         timestamp: match end {
-            LogEnd::Start => -2,
-            LogEnd::End => -1,
+            OffsetBound::Start => -2,
+            OffsetBound::End => -1,
         },
     };
     let topic = list_offsets_request::ListOffsetsTopic {

@@ -35,16 +35,16 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let [bootstrap, protocol, times] = *arguments else {
         bail!("usage: bench-driver joins BOOTSTRAP classic|consumer TIMES")
     };
-    let member: fn(&str, &str, &Shared) -> Result<()> = match protocol {
-        "classic" => classic,
-        "consumer" => consumer,
+    let member: fn(&str, &str, &SharedGroupState) -> Result<()> = match protocol {
+        "classic" => run_classic_member,
+        "consumer" => run_consumer_member,
         other => bail!("unknown protocol {other}"),
     };
     wait_for_coordinator(&mut RawClient::connect(bootstrap)?, "joins")?;
     let mut nanos = Vec::new();
     for time in 0..times.parse::<u32>()? {
         let group = format!("joins-{protocol}-{}-{time}", std::process::id());
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SharedGroupState::default());
         let threads: Vec<_> = (0..MEMBERS)
             .map(|_| {
                 let (bootstrap, group, shared) =
@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-struct Shared {
+struct SharedGroupState {
     /// Lets the members join only when all of them are connected.
     connected: Barrier,
     /// Number of members that own their final number of partitions.
@@ -82,7 +82,7 @@ struct Shared {
     leave: AtomicI32,
 }
 
-impl Default for Shared {
+impl Default for SharedGroupState {
     fn default() -> Self {
         // The members, and the thread that measures the time.
         let connected = Barrier::new(MEMBERS + 1);
@@ -90,7 +90,7 @@ impl Default for Shared {
     }
 }
 
-impl Shared {
+impl SharedGroupState {
     fn connect(&self, bootstrap: &str) -> Result<RawClient> {
         let client = RawClient::connect(bootstrap);
         self.connected.wait();
@@ -109,7 +109,7 @@ impl Shared {
 }
 
 /// A member of the classic protocol; the leader assigns the same number of partitions to every member.
-fn classic(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
+fn run_classic_member(bootstrap: &str, group: &str, shared: &SharedGroupState) -> Result<()> {
     let mut client = shared.connect(bootstrap)?;
     let mut member_id = Str::default();
     let mut partition_count = 0;
@@ -126,7 +126,8 @@ fn classic(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
         if synced.error_code != 0 {
             continue;
         }
-        let before = std::mem::replace(&mut partition_count, assigned(synced.assignment)?);
+        let before =
+            std::mem::replace(&mut partition_count, count_assigned_partitions(synced.assignment)?);
         let mut must_leave = shared.update(before, partition_count);
         while !must_leave {
             let request = HeartbeatRequest {
@@ -160,7 +161,7 @@ fn join(client: &mut RawClient, group: &str, member_id: &Str) -> Result<JoinGrou
         ConsumerProtocolSubscription { topics: vec!["joins".into()], ..Default::default() };
     let protocol = join_group_request::JoinGroupRequestProtocol {
         name: "range".into(),
-        metadata: versioned(&subscription)?,
+        metadata: encode_with_version(&subscription)?,
     };
     let request = JoinGroupRequest {
         group_id: group.into(),
@@ -192,7 +193,7 @@ fn sync(
             ConsumerProtocolAssignment { assigned_partitions: vec![topic], ..Default::default() };
         assignments.push(sync_group_request::SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
-            assignment: versioned(&assignment)?,
+            assignment: encode_with_version(&assignment)?,
         });
     }
     let request = SyncGroupRequest {
@@ -208,12 +209,12 @@ fn sync(
 }
 
 /// Encodes a message as in group metadata, prefixed by its version.
-fn versioned(message: &impl Message) -> Result<Bytes> {
+fn encode_with_version(message: &impl Message) -> Result<Bytes> {
     let body = encode_to_bytes(message, 0)?;
     Ok(Bytes::from([&[0, 0][..], &body].concat()))
 }
 
-fn assigned(bytes: Bytes) -> Result<usize> {
+fn count_assigned_partitions(bytes: Bytes) -> Result<usize> {
     let mut reader = ottla_codec::Reader::new(bytes);
     reader.i16("version")?;
     let assignment = ConsumerProtocolAssignment::decode(&mut reader, 0)?;
@@ -221,7 +222,7 @@ fn assigned(bytes: Bytes) -> Result<usize> {
 }
 
 /// A member of the protocol of KIP-848, which applies each new assignment at once.
-fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
+fn run_consumer_member(bootstrap: &str, group: &str, shared: &SharedGroupState) -> Result<()> {
     static NUMBER: AtomicUsize = AtomicUsize::new(0);
     let mut client = shared.connect(bootstrap)?;
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -248,7 +249,7 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
             Some(error) if error.retriable() => continue,
             Some(error) => bail!("heartbeat: {error}"),
         }
-        if epoch == LEAVE {
+        if epoch == LEAVE_GROUP_EPOCH {
             return Ok(());
         }
         epoch = response.member_epoch;
@@ -265,7 +266,7 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
         let now = owned.iter().map(|topic| topic.partitions.len()).sum();
         let before = std::mem::replace(&mut partition_count, now);
         if shared.update(before, now) {
-            epoch = LEAVE;
+            epoch = LEAVE_GROUP_EPOCH;
         } else if !has_new_assignment {
             thread::park_timeout(HEARTBEAT_PAUSE);
         }
@@ -273,4 +274,4 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
 }
 
 /// The member epoch that a member sends to leave the group.
-const LEAVE: i32 = -1;
+const LEAVE_GROUP_EPOCH: i32 = -1;

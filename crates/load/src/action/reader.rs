@@ -15,7 +15,7 @@ use crate::check::RecordStamp;
 use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::plan::{Action, Readers};
-use crate::topics::PAUSE;
+use crate::topics::POLL_INTERVAL;
 use crate::units::millis;
 
 pub(super) struct Reader {
@@ -74,7 +74,7 @@ impl Reader {
     }
 
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let records = either!(&mut self.source, it => it.poll(PAUSE).await)?;
+        let records = either!(&mut self.source, it => it.poll(POLL_INTERVAL).await)?;
         let rebalances = self.group_consumer().map_or(0, |member| member.rebalances());
         let (runner, now) = (&*self.runner, self.runner.now());
         let (stats, lag) = either!(&self.source, it => (it.stats(), it.lag().cast_signed()));
@@ -136,7 +136,7 @@ impl Reader {
     async fn poll_is_empty(&mut self) -> bool {
         let polled = self.poll().await.inspect_err(|error| self.runner.record_error(error));
         if polled.is_err() {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         polled.is_ok_and(|records| records.is_empty())
     }
@@ -147,7 +147,7 @@ impl Reader {
         let runner = Arc::clone(&self.runner);
         while !runner.is_finished.load(Relaxed) {
             if runner.acknowledged_bytes.load(Relaxed) < backlog {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             } else {
                 self.poll_is_empty().await;
             }
@@ -229,7 +229,7 @@ pub(crate) async fn start_readers(
     while assigned() == usize::MAX
         || (shared.segment.is_full() && assigned() != starts.len() * subscriptions)
     {
-        sleep(PAUSE / 5).await;
+        sleep(POLL_INTERVAL / 5).await;
     }
     Ok(tasks)
 }

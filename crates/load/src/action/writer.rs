@@ -16,7 +16,7 @@ use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::payload::Generator;
-use crate::topics::PAUSE;
+use crate::topics::POLL_INTERVAL;
 
 pub(super) struct Writer {
     pub(super) producer: Producer,
@@ -87,7 +87,7 @@ impl Writer {
                 if !error.is_retriable() || error.is_connection() {
                     return Err(error);
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Writer {
             // If the buffer is full and no broker is reachable, sending would block past the end of the scenario.
             let inbox_closed = async {
                 while !inbox.is_closed() {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
             tokio::select! {

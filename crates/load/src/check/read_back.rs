@@ -15,7 +15,7 @@ use super::journal::{Journal, PartitionState};
 use super::{Check, RecordStamp, Verdict};
 use crate::action::RunContext;
 use crate::plan::Scenario;
-use crate::topics::{Offsets, PAUSE, offsets};
+use crate::topics::{Offsets, POLL_INTERVAL, offsets};
 
 struct TopicReader<'a> {
     admin: &'a Admin,
@@ -88,7 +88,7 @@ impl TopicReader<'_> {
         while self.topic_logs(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end))
             && Instant::now() < settle_deadline
         {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
         }
         let starts = self.shared.start_offsets.get(&**topic).cloned().unwrap_or_default();
@@ -123,7 +123,7 @@ impl TopicReader<'_> {
         loop {
             match offsets(self.admin, topic, spec).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
-                    sleep(PAUSE).await
+                    sleep(POLL_INTERVAL).await
                 }
                 found => return found,
             }
@@ -147,7 +147,7 @@ impl TopicReader<'_> {
         while consumer.positions().filter(|(_, index, next)| ends.get(index) <= Some(next)).count()
             < ends.len()
         {
-            let records = match consumer.poll(PAUSE).await {
+            let records = match consumer.poll(POLL_INTERVAL).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => continue,
                 polled => polled?,
             };

@@ -41,8 +41,12 @@ pub(super) fn page(summary: &Summary) -> String {
         .iter()
         .map(|it| format!("<p class=warning>{}</p>", escape_html(it)))
         .collect();
-    let (tiles, verdicts, charts, tables) =
-        (tiles(summary), verdicts(summary), charts(summary), tables(summary));
+    let (tiles, verdicts, charts, tables) = (
+        summary_tiles(summary),
+        threshold_and_check_tables(summary),
+        charts(summary),
+        tables(summary),
+    );
     format!(
         "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport \
          content='width=device-width,initial-scale=1'>\n<meta http-equiv=content-security-policy \
@@ -55,7 +59,7 @@ pub(super) fn page(summary: &Summary) -> String {
     )
 }
 
-fn tiles(summary: &Summary) -> String {
+fn summary_tiles(summary: &Summary) -> String {
     let tile = |name: &str, value: String, note: String| {
         format!("<section>{name}<b>{value}</b>{note}</section>")
     };
@@ -91,7 +95,7 @@ fn tiles(summary: &Summary) -> String {
     )
 }
 
-fn verdicts(summary: &Summary) -> String {
+fn threshold_and_check_tables(summary: &Summary) -> String {
     let mark = |holds| if holds { "<b class=good>✓</b>" } else { "<b class=bad>✗</b>" };
     let thresholds = summary.thresholds().into_iter().map(|it| {
         vec![
@@ -135,7 +139,7 @@ fn charts(summary: &Summary) -> String {
             ..time_chart(summary, &format!("{name} latency"), format_duration, &lines)
         });
     }
-    all.push(percentiles(summary));
+    all.push(percentile_chart(summary));
     let rates = |title, format_value, lines: [(&str, Metric); 2]| {
         time_chart(
             summary,
@@ -208,7 +212,7 @@ fn time_chart(
 }
 
 /// The latency percentile chart. Each x-axis step adds a nine: 90%, 99%, 99.9% and so on.
-fn percentiles(summary: &Summary) -> Chart {
+fn percentile_chart(summary: &Summary) -> Chart {
     let percent = |nines: f64| 100.0 - 100.0 * 0.1_f64.powf(nines);
     let labeled = |nines| (nines, format!("{}%", format_number(percent(nines), 3)));
     let positions: Vec<_> = (0..=80).map(|at| labeled(f64::from(at) / 20.0)).collect();

@@ -240,7 +240,7 @@ impl Template {
             rest = &rest[char.len_utf8()..];
             match char {
                 '$' => {
-                    let (group, length) = group(rest, pattern)
+                    let (group, length) = parse_group_reference(rest, pattern)
                         .ok_or_else(|| format!("`{text}` refers to a group that does not exist"))?;
                     pieces.push(TemplatePart::Text(std::mem::take(&mut literal)));
                     pieces.push(TemplatePart::Group(group));
@@ -272,7 +272,7 @@ impl Template {
 }
 
 /// Parses the group reference that follows a `$`. Returns the group index and the length of the reference.
-fn group(text: &str, pattern: &Regex) -> Option<(usize, usize)> {
+fn parse_group_reference(text: &str, pattern: &Regex) -> Option<(usize, usize)> {
     if let Some((name, _)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
         let group = pattern.capture_names().position(|known| known == Some(name))?;
         return Some((group, name.len() + 2));
