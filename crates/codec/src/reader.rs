@@ -324,8 +324,8 @@ impl Reader {
 
     /// Reads a section of tagged fields.
     ///
-    /// `read_field` is called with each tag and a reader limited to that field's bytes, and returns whether it decoded the
-    /// field. Unknown fields are skipped.
+    /// `read_field` is called with each tag and a reader limited to that field's bytes, and returns whether it decoded
+    /// the field. Unknown fields are skipped.
     pub fn tags(
         &mut self,
         field: &'static str,

@@ -275,7 +275,7 @@ impl ErrorTally {
 }
 
 impl Writer {
-    /// Creates a writer with capacity for this many copied bytes.
+    /// Creates a writer with capacity for `capacity` copied bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { block: Block::with_capacity(capacity), ..Self::default() }
     }

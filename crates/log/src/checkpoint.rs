@@ -123,7 +123,7 @@ impl MetaProperties {
         let version = take("version").unwrap_or_else(|| ZOOKEEPER_VERSION.to_owned());
         let (is_zookeeper, id_key) = match version.as_str() {
             "1" => (false, "node.id"),
-            // Kafka leaves the file like this when it migrates a broker to KRaft.
+            // Kafka keeps the ZooKeeper version in the file when it migrates a broker to KRaft.
             ZOOKEEPER_VERSION => (true, "broker.id"),
             newer => {
                 return Err(format!(
@@ -146,8 +146,8 @@ impl MetaProperties {
         Ok(Self { cluster_id, node_id, directory_id, other: properties })
     }
 
-    /// Whether a broker wrote the file in ZooKeeper mode. The broker may have been migrated to
-    /// KRaft since, because Kafka leaves the file unchanged then. Ottla writes the KRaft version.
+    /// Whether a broker wrote the file in ZooKeeper mode. The broker may have been migrated to KRaft since, because
+    /// that migration leaves the file unchanged. Ottla writes the KRaft version.
     pub fn is_from_zookeeper(&self) -> bool {
         self.other.contains_key("version")
     }

@@ -23,7 +23,7 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// `segment.ms`: age at which a segment is rolled even if it is not full.
     pub segment_age_max: Duration,
-    /// `segment.jitter.ms`: a random amount, chosen by the caller, that is subtracted from `segment_age_max`.
+    /// `segment.jitter.ms`: a random duration, chosen by the caller, that is subtracted from `segment_age_max`.
     pub segment_jitter: Duration,
     /// `segment.index.bytes`: a segment is rolled when one of its indexes reaches this size.
     pub index_bytes: u32,

@@ -155,7 +155,6 @@ impl<S: Storage> LogDirectory<S> {
         })
     }
 
-    /// Removes the directories of deleted partitions.
     fn remove_deleted(&self) -> Result<(), DirectoryError> {
         let deleted =
             self.partitions()?.into_iter().filter(|it| it.kind == PartitionDirKind::Deleted);

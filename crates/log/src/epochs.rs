@@ -76,7 +76,6 @@ impl LeaderEpochs {
         );
     }
 
-    /// The latest epoch.
     pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.0)
     }
@@ -134,7 +133,6 @@ impl LeaderEpochs {
         }
     }
 
-    /// Removes all epochs.
     pub(crate) fn clear(&mut self) {
         if !self.entries.is_empty() {
             self.changed = CheckpointState::Stale;

@@ -14,11 +14,10 @@ use ottla_types::{Offset, Timestamp};
 use crate::format::{OFFSET_ENTRY_LEN, TIME_ENTRY_LEN, TXN_ENTRY_LEN};
 use crate::storage::{IndexFile, Storage, StorageFile};
 
-/// An entry of a sparse index.
 pub(crate) trait Entry: Copy + std::fmt::Debug {
     /// Bytes on disk.
     const LEN: usize;
-    /// Whether Kafka rebuilds a segment that lacks this file.
+    /// Whether the index file must exist: Kafka recovers a segment that lacks it.
     const REQUIRED: bool = true;
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self>;
@@ -123,7 +122,6 @@ impl<E> State<E> {
 /// The state of an index file relative to the entries in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileState {
-    /// There is no file.
     Missing,
     /// The file contains exactly the first n entries.
     Prefix(usize),
@@ -162,7 +160,6 @@ impl<E: Entry> SparseIndex<E> {
         dir.join(crate::format::file_name(self.base, self.suffix))
     }
 
-    /// Number of entries.
     pub(crate) fn len(&self) -> u64 {
         match &self.state {
             State::Disk { count, .. } => *count,
@@ -289,7 +286,6 @@ impl<E: Entry> SparseIndex<E> {
         file.copy_to(position, raw).then(|| E::decode(self.base, raw)).flatten()
     }
 
-    /// The last entry.
     pub(crate) fn last<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Option<E>> {
         self.last_where(storage, dir, |_| true)
     }

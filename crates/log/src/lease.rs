@@ -19,7 +19,6 @@ impl Lease {
         (!*revoked).then(operation)
     }
 
-    /// Whether the lease was revoked.
     pub(crate) fn is_revoked(&self) -> bool {
         *self.revoked.lock()
     }

@@ -277,8 +277,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         &mut self,
         mut run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(), OpenError> {
-        // The segment that ends at the recovery point may have been rolled since, with its indexes written but not
-        // synced. Empty segments after it do not show where it ends.
+        // Also check the segment that ends at the recovery point: it may have been rolled later, without syncing its
+        // indexes. Always check the last non-empty segment, because empty segments do not show where it ends.
         let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
         let non_empty = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
         let first_unflushed = if self.info.clean {
@@ -311,7 +311,7 @@ impl<S: Storage> RecoveryPlanner<S> {
     ) -> Result<usize, OpenError> {
         let needs_check = |index: &usize| {
             let segment = &self.segments[*index];
-            // An empty last segment needs no check; on a large broker, most partitions have nothing else.
+            // An empty last segment needs no check. On a large broker, it is the only segment of most partitions.
             let is_empty_last = index + 1 == self.segments.len() && segment.is_empty();
             (first_unflushed <= *index && !is_empty_last)
                 || self.unindexed.contains(&segment.base())
@@ -336,7 +336,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.segments.splice(first..first, segments);
         for (index, checked) in (first..).zip(checked) {
             self.apply_check(index, first_unflushed <= index, checked?)?;
-            // Corruption was truncated, along with all later segments.
+            // Stop if this segment was truncated at a corruption, which also removes all later segments.
             if self.segments.len() < end {
                 return Ok(self.segments.len());
             }
@@ -383,7 +383,8 @@ impl<S: Storage> RecoveryPlanner<S> {
     }
 
     // Checks that the next segment begins where this one ends. Only compaction leaves gaps, and segments never overlap.
-    // Compaction may have been disabled since, but it never touches offsets after the recovery point.
+    // Gaps up to the recovery point are always allowed, since the topic may have been compacted under an earlier
+    // config.
     fn check_gap(&mut self, index: usize, next: Offset, unsynced: bool) -> Result<(), OpenError> {
         let Some(base) = self.segments.get(index + 1).map(Segment::base) else { return Ok(()) };
         let compacted = self.may_have_gaps || base <= self.info.recovery_point;
@@ -541,8 +542,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(RecoveryPlan { steps, parts, report })
     }
 
-    // After a clean shutdown everything up to the recovery point was synced. Otherwise the checks
-    // have verified it.
+    // After a clean shutdown, the log must reach the recovery point, because everything before it was synced. After an
+    // unclean shutdown, the segment checks have already covered this.
     fn check_nothing_is_missing(&self, end: Offset) -> Result<(), OpenError> {
         let Some(active) = self.segments.last().filter(|_| self.info.clean) else { return Ok(()) };
         if self.info.accept_damage || self.info.recovery_point <= end {

@@ -22,11 +22,11 @@ use crate::storage::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Priority {
-    /// Records of internal topics, without which consumers cannot join a group: the first half.
+    /// Records of internal topics, which consumers need in order to join a group. May use half of the reserve.
     InternalTopic,
-    /// Checkpoints, recovery and deletion: the first three quarters.
+    /// Checkpoints, recovery and deletion. May use three quarters of the reserve.
     Housekeeping,
-    /// The metadata log and the quorum's files: all of it.
+    /// The metadata log and the quorum's files. May use the entire reserve.
     Metadata,
 }
 
@@ -51,7 +51,7 @@ pub struct Reserve<S> {
     /// The last observed length of the file.
     remaining: AtomicU64,
     full: AtomicBool,
-    /// Whether a higher-priority write has needed more than internal topics may use.
+    /// Whether a higher-priority write has used more of the reserve than internal topics are allowed to.
     scarce: AtomicBool,
     /// Held while the file's length changes.
     resizing: Mutex<()>,

@@ -46,7 +46,6 @@ pub(crate) struct OutgoingBatch<'a> {
     pub(crate) body: &'a [u8],
 }
 
-/// A segment of a log.
 #[derive(Debug)]
 pub(crate) struct Segment<F> {
     base: Offset,
@@ -438,7 +437,6 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Writes the indexes to their files.
     pub(crate) fn persist_indexes<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

@@ -152,8 +152,8 @@ pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result
     verify_unflushed(storage, dir, None, pace)
 }
 
-/// The recovery points of a log directory whose node is running or has crashed; `None` after a clean shutdown. A missing
-/// or invalid checkpoint has no entries.
+/// The recovery points of a log directory whose node is running or has crashed; `None` after a clean shutdown. A
+/// missing or invalid checkpoint has no entries.
 ///
 /// # Errors
 /// The disk failed.
@@ -195,7 +195,7 @@ pub fn verify_unflushed<S: Storage>(
         return Ok(verified);
     }
     for (at, entry) in files_with_suffix(SNAPSHOT_SUFFIX) {
-        // A running node may have deleted it since the listing.
+        // A running node may have deleted the file since the directory was listed.
         let Some(content) = storage.read_small(&entry.path)? else { continue };
         if decode(content.into()).is_err() {
             verified.add_finding(

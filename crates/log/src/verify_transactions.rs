@@ -63,12 +63,13 @@ impl Abort {
         self.seen.first.is_some()
     }
 
-    /// Whether the entry hides exactly this transaction's records. Its first offset may have been deleted since.
+    /// Whether the entry hides exactly this transaction's records. The record at its first offset may have been
+    /// deleted.
     pub(crate) fn matches(&self, entry: &AbortedTransaction) -> bool {
         let latest = self.seen.first.unwrap_or(entry.last_offset);
         entry.producer_id == self.producer_id
             && (self.seen.earliest..=latest).contains(&entry.first_offset)
-            // Readers stop at this entry if their range ends before its last stable offset.
+            // The last stable offset must not be too high: readers whose range ends before it skip all later entries.
             && self.first_open.is_none_or(|first| entry.last_stable_offset <= first)
     }
 }

@@ -15,12 +15,10 @@ use crate::window::ReadWindow;
 // Every byte is read, so large reads are most efficient.
 const CHECK_CHUNK: usize = 256 << 10;
 
-/// A batch with its position in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LocatedBatch {
     /// The position of the batch's first byte.
     pub(crate) position: u64,
-    /// The batch header.
     pub(crate) header: BatchHeader,
 }
 
@@ -179,7 +177,6 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         }
     }
 
-    /// Sets the read size.
     pub(crate) fn with_chunk_size(self, chunk: usize) -> Self {
         Self { chunk, ..self }
     }
@@ -242,8 +239,8 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         Ok(Some(Ok(header)))
     }
 
-    // Whether the next batch shows that this one belongs in the gap before it. The checksum does not cover the base
-    // offset, so without this check the intact batches after it would be blamed.
+    // Whether this batch's base offset is wrong: it leaves a gap, but the next batch continues as if there were none.
+    // The checksum does not cover base offsets, so without this check the next batch would be reported as corrupt.
     fn is_displaced(&mut self, header: &BatchHeader) -> std::io::Result<bool> {
         if header.base_offset == self.next_offset {
             return Ok(false);

@@ -217,7 +217,7 @@ pub fn check_times(
     let is_valid = |timestamp| timestamp_rejection(header, timestamp, rules, now).is_none();
     match times.filter(|times| is_valid(times.oldest) && is_valid(times.newest)) {
         Some(times) => Ok(Checked { max_timestamp: times.newest }),
-        // The error must list every rejected record.
+        // Fall back to the full check, because the error must list every rejected record.
         None => check_records(batch, &CheckRules { keys_required: false, ..*rules }, limits, now),
     }
 }

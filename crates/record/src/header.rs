@@ -281,8 +281,8 @@ pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
     }
 }
 
-// The positions are constants within the array, which `format` asserts. A wrong position would return zeros rather than
-// panic, which any test would detect.
+// Callers pass constant positions, and the `format` module asserts that they are in bounds. An out-of-bounds position
+// returns zeros instead of panicking, which any test would detect.
 fn array<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(|rest| rest.first_chunk::<N>()).copied().unwrap_or([0; N])
 }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 // Maximum number of slices per system call (Linux's `IOV_MAX`).
 const MAX_SLICES: usize = 1024;
 
-/// `O_NOATIME` and, below, `O_DIRECT` exist only on Linux.
+/// `O_NOATIME` and `O_DIRECT` exist only on Linux.
 #[cfg(target_os = "linux")]
 const NO_ATIME: OFlags = OFlags::NOATIME;
 #[cfg(target_os = "linux")]
@@ -24,7 +24,7 @@ const NO_ATIME: OFlags = OFlags::empty();
 const DIRECT_IO: OFlags = OFlags::empty();
 
 /// Opens a file so that reads do not update its access time. Otherwise the first read after each write would needlessly
-/// update the file's metadata. Only the file's owner is allowed this; others get a regular open.
+/// update the file's metadata. Only the file's owner may use `O_NOATIME`; for other users the file is opened normally.
 ///
 /// # Errors
 /// Same as `open`.

@@ -222,7 +222,6 @@ mod linux {
         rustix::param::page_size()
     }
 
-    /// The previous SIGBUS handler.
     static PREVIOUS_HANDLER: OnceLock<libc::sigaction> = OnceLock::new();
 
     /// Installs the handler, once.

@@ -3,8 +3,8 @@
 #![allow(unsafe_code, reason = "malloc_trim has no safe wrapper; the call has a SAFETY comment")]
 
 /// Returns the allocator's free pages to the operating system where possible. glibc retains freed memory below a live
-/// allocation, which is a lot after the metadata is loaded. Takes milliseconds per 100 MB; does nothing with other
-/// allocators.
+/// allocation, and loading the metadata leaves a lot of such memory. Takes milliseconds per 100 MB; does nothing with
+/// other allocators.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: the call takes no pointer, locks each arena itself (malloc_trim(3): MT-Safe), and touches only free
@@ -56,7 +56,7 @@ mod tests {
         let resident = || crate::process_usage().unwrap().resident_bytes;
         let mut many: Vec<Vec<u8>> = (0..200_000).map(|_| vec![1; 300]).collect();
         let full = resident();
-        // The last one stays allocated, so that the heap cannot shrink by itself.
+        // Keep the last allocation, so that the heap cannot shrink by itself.
         many.drain(..many.len() - 1);
         release_free_memory();
         assert!(resident() + (30 << 20) < full, "{} of {full}", resident());

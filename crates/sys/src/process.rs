@@ -82,7 +82,7 @@ pub fn open_files_max() -> Option<u64> {
 pub fn is_near_open_files_max(open: impl std::os::fd::AsFd, headroom: impl Fn(u64) -> u64) -> bool {
     use std::os::fd::AsRawFd as _;
     let Some(limit) = open_files_max() else { return false };
-    // The system assigns the lowest free number.
+    // The kernel assigns the lowest free descriptor number, so a duplicate shows how many are in use.
     let next = open.as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd().unsigned_abs());
     !next.is_ok_and(|next| u64::from(next) + headroom(limit) < limit)
 }

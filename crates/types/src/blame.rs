@@ -1,7 +1,7 @@
 //! Classifies errors by who is responsible for them.
 
-/// The party that must act on an error. This determines who is notified: a client of its own mistakes, and the operator
-/// of everything else.
+/// The party that must act on an error. This determines where it is reported: a client's own mistakes go to that
+/// client, and everything else to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// A client or another node sent a request that was rejected, and must correct or retry it. This node is healthy.

@@ -14,7 +14,6 @@ use super::map::OffsetMap;
 use super::transactions::Transactions;
 use crate::txn_index::AbortedTransaction;
 
-/// A producer's last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastRecord {
     /// The producer's last data offset; `None` if only a transaction marker is known.
@@ -33,12 +32,9 @@ pub(crate) struct CleaningParams {
     pub(crate) limits: DecompressLimits,
 }
 
-/// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FilterOutcome {
-    /// The batch is removed.
     Removed,
-    /// The batch is retained unchanged.
     Unchanged,
     /// The batch is rewritten; [`Filter::written`] returns the new batch.
     Rewritten,
@@ -53,7 +49,6 @@ pub(crate) struct RecordCounts {
     pub(crate) invalid: u64,
 }
 
-/// An error while filtering a batch.
 #[derive(Debug)]
 pub(crate) enum FilterError {
     Batch(BatchError),
@@ -100,7 +95,7 @@ impl Filter {
         self.filter_records(params, map, header, bytes, retention).map(|outcome| (outcome, aborted))
     }
 
-    /// The batch for the last [`FilterOutcome::Rewritten`].
+    /// The batch that was written for the most recent [`FilterOutcome::Rewritten`].
     pub(crate) fn written(&self) -> &[u8] {
         &self.written
     }
@@ -213,7 +208,7 @@ pub(crate) fn control_type(
     if header.record_count == 0 {
         return Ok(None);
     }
-    // A marker is small, and there is only one per transaction.
+    // Copying is cheap: a marker is small, and there is only one per transaction.
     let batch = Batch::parse(Bytes::copy_from_slice(bytes))?;
     let record = batch.records(limits)?.next().transpose()?;
     record.map(|record| ControlType::of(&record)).transpose()

@@ -23,8 +23,8 @@ pub struct OffsetMap {
     keys_max: usize,
     keys: usize,
     entries: Vec<Entry>,
-    /// One bit per offset from `first` on, set if a later record has the same key. Most records are removed, and the
-    /// bit saves them a second lookup.
+    /// One bit per offset from `first` on, set if a later record has the same key. Most records are superseded, and for
+    /// those the bit avoids a second hash lookup.
     replaced: Vec<u64>,
     first: Option<Offset>,
     latest: Option<Offset>,

@@ -107,7 +107,6 @@ pub struct CompactionStats {
 pub(crate) struct SourceSegment {
     pub(crate) sizes: SegmentSizes,
     pub(crate) modified: WallTime,
-    /// The base offset of the next segment.
     pub(crate) next_base: Offset,
 }
 
@@ -414,7 +413,7 @@ impl<S: Storage> CompactionJob<S> {
         mut output: SegmentWriter<S::File>,
         modified: WallTime,
     ) -> Result<CleanedSegment, CompactionError> {
-        // The slow sync runs outside the lease, as it needs no path, so it does not block deletion of the log.
+        // The sync is slow and needs no path, so it runs outside the lease and does not block deletion of the log.
         output.sync(modified).map_err(CompactionError::Write)?;
         self.with_lease(|location| output.finish(location, modified))
     }

@@ -28,7 +28,6 @@ pub(crate) struct CleanedSegment {
     pub(crate) modified: WallTime,
 }
 
-/// A segment that is being written.
 #[derive(Debug)]
 pub(crate) struct SegmentWriter<F> {
     segment: Segment<F>,
@@ -75,7 +74,6 @@ impl<F: StorageFile> SegmentWriter<F> {
         if self.buffer.len() < flush_at { Ok(()) } else { self.flush() }
     }
 
-    /// Adds an aborted transaction to the segment's index.
     pub(crate) fn push_aborted(&mut self, aborted: AbortedTransaction) {
         self.segment.append_aborted_txn(aborted);
     }

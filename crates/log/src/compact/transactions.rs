@@ -35,7 +35,7 @@ impl Transactions {
     fn begin_up_to(&mut self, offset: Offset) {
         while let Some(first) = self.upcoming.first_entry().filter(|first| *first.key() <= offset) {
             let entry = first.remove();
-            // A transaction that spans several segments is added with each of them.
+            // A transaction that spans several segments is added once per segment, so keep its existing state.
             let aborted = || OngoingAbort { entry, data_seen: false };
             self.ongoing_aborted.entry(entry.producer_id).or_insert_with(aborted);
         }

@@ -63,7 +63,6 @@ impl SizeEntry {
     }
 }
 
-/// The content of the file.
 struct SizesFile {
     /// The broker epoch of the clean-shutdown marker that was written with this file.
     epoch: Option<BrokerEpoch>,
@@ -180,7 +179,7 @@ impl<S: Storage> LogDirectory<S> {
         let before = file.lines.len();
         file.lines.retain(keep);
         match (file.lines.len() < before).then(|| self.replace_sizes(&file)) {
-            // A stale line would be mistaken for an external modification.
+            // Remove the whole file instead: a stale line would be mistaken for an external modification.
             Some(Err(error)) if Shortage::of(&error).is_some() => self.remove_sizes()?,
             replaced => replaced.unwrap_or(Ok(()))?,
         }

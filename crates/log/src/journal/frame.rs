@@ -28,7 +28,6 @@ pub(super) const ENTRIES_MAX: usize = 16 << 20;
 /// Maximum buffer size that is retained between frames, in bytes.
 const RETAINED_BUFFER_MAX: usize = 2 << 20;
 
-/// Header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) version: u16,
@@ -77,7 +76,6 @@ impl Header {
     }
 }
 
-/// Entry of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     /// Bytes of a segment.
@@ -175,7 +173,6 @@ impl FrameBuilder {
         (self.len as u64).next_multiple_of(ALIGNMENT)
     }
 
-    /// Whether there are no entries.
     pub(super) fn is_empty(&self) -> bool {
         self.len <= HEADER_LEN
     }

@@ -13,7 +13,7 @@ use ottla_sys::threads::Mutex;
 use crate::format::RECOVERY_POINTS_FILE;
 use crate::storage::{Storage, unless_shortage};
 
-/// The version line of the recovery point checkpoint, without a journal (as in Kafka) and with one.
+/// The first line of the recovery point checkpoint: version 0 (as in Kafka) without a journal, 1 with a journal.
 const VERSIONS: [&str; 2] = ["0\n", "1\n"];
 
 /// Tracks whether the recovery point checkpoint's version indicates a journal. The lock serializes writes to the

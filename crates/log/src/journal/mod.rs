@@ -65,7 +65,7 @@ impl<F> JournalAppend<F> {
         self.len
     }
 
-    /// The offset up to which the partition is durable once this share is committed.
+    /// The offset up to which the partition is durable once this append is committed.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -93,12 +93,12 @@ pub struct JournalFile(u64);
 /// Result of [`Journal::commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Commit {
-    /// All shares without a [`JournalAppend::read_error`] are durable. `first` is true for segments that appear in this journal
-    /// file for the first time: they must be synced once the file is full.
+    /// All appends without a [`JournalAppend::read_error`] are durable. `first` is true for segments that appear in
+    /// this journal file for the first time: they must be synced once the file is full.
     Done {
-        /// The journal file that contains the shares.
+        /// The journal file that contains the appends.
         file: JournalFile,
-        /// One flag per share.
+        /// One flag per append.
         first: Vec<bool>,
     },
     /// The journal is full, or cannot grow because of a [`Shortage`]: the segments must be synced

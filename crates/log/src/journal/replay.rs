@@ -1,8 +1,8 @@
 //! Replays the journal after a crash: writes records that exist only in the journal to their segments, before any
 //! partition is opened.
 //!
-//! An entry is applied to a segment only if its incarnation's marker exists, and [`ReplayTarget`] verifies it against the
-//! segment's batches before anything is written.
+//! An entry is applied to a segment only if its incarnation's marker exists, and [`ReplayTarget`] verifies it against
+//! the segment's batches before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -32,7 +32,6 @@ pub struct ReplaySummary {
     pub bytes: u64,
 }
 
-/// The full result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayResult {
     pub(crate) summary: ReplaySummary,
@@ -161,8 +160,8 @@ impl<'a, S: Storage> Replay<'a, S> {
         Ok(())
     }
 
-    /// Whether the segment preceding the one at `next` is durable without the journal: the first record after a roll
-    /// becomes durable only through a sync of all files.
+    /// Whether the segment before base offset `next` is durable without the journal. It is if the recovery point is
+    /// above `next`, because the first record after a roll becomes durable only through a sync of all files.
     fn was_synced(&self, partition: &str, next: Option<Offset>) -> bool {
         let point = TopicPartition::parse(partition).and_then(|it| self.recovery_points.get(&it));
         next.zip(point).is_some_and(|(next, point)| next < *point)
@@ -213,8 +212,8 @@ impl<'a, S: Storage> Replay<'a, S> {
             let synced = storage.open(&path).and_then(|file| sync_file(&file));
             synced.map_err(|source| DirectoryError::Disk { path, source })?;
         }
-        // A killed process may have deleted a file without syncing the directory. A power failure would bring it back,
-        // with a segment that lacks the records that only the journal had.
+        // A killed process may have deleted a file without syncing the directory. A power failure would bring the file
+        // back, and its segment would then lack the records that were only in the journal.
         let relied_on =
             self.listings.iter().filter(|(_, it)| it.needs_dir_sync && !it.files.is_empty());
         let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();

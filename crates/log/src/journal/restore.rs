@@ -13,7 +13,6 @@ use ottla_types::Offset;
 use crate::storage::{StorageFile, read_full};
 use crate::walk::{VerifyingScanner, find_batch_within};
 
-/// The result of restoring an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestoreOutcome {
     /// The segment already contains these bytes.
@@ -122,7 +121,7 @@ impl ReplayTarget {
         let (mut from, end) = (self.verified_len, self.verified_len + found.len() as u64);
         while let Some(batch) = find_batch_within(file, from..end, len, self.next)? {
             let overlap = index(batch.start)..index(batch.end);
-            // A batch that extends beyond the entry would no longer begin on a batch boundary.
+            // The entry ends on a batch boundary, so it conflicts with a batch that extends beyond it.
             let straddles = self.verified_len + (missing.len() as u64) < batch.end;
             if straddles || found.get(overlap.clone()) != missing.get(overlap) {
                 return Ok(true);

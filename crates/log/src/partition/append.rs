@@ -302,7 +302,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    // Modifies only the end of the log; on error, only unused bytes of the file.
+    // Writes batches at the end of the log. A failed write changes only unused bytes of the file.
     pub(super) fn write(
         &mut self,
         batches: &[OutgoingBatch<'_>],
@@ -425,8 +425,8 @@ impl<S: Storage> PartitionLog<S> {
         // sufficient.
         self.take_snapshot(false)?;
         if names_unsynced {
-            // After a power failure the new segment must not exist without the earlier ones, or the log would start at
-            // it.
+            // The earlier segments must be durable first: if only the new segment survived a power failure, the log
+            // would start there.
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
         self.add_segment(base, now)
@@ -440,8 +440,8 @@ impl<S: Storage> PartitionLog<S> {
         );
         self.dir_unsynced = true;
         let next = Segment::create(&self.location, base, now).or_else(|error| {
-            // The old segment may still receive records, which a leftover file with this name would hide at the next
-            // startup.
+            // Remove the partly created segment: at the next startup it would hide any records that are appended to the
+            // old segment from now on.
             remove_segment(&self.location, base).map_err(io::Error::other).and(Err(error))
         })?;
         self.segments.push(next);

@@ -214,8 +214,8 @@ impl<S: Storage> PartitionLog<S> {
         let storage = Arc::clone(&self.location.storage);
         let dir = self.location.dir.clone();
         let (head, rest) = new.split_first().expect("a group has at least one segment");
-        // A `.swap` file after a `.cleaned` one is ignored, so renaming the first file last makes
-        // all of them valid.
+        // Recovery ignores `.swap` files that follow a `.cleaned` file. The first segment is renamed last, which makes
+        // all new segments valid at once.
         for segment in rest {
             rename_segment(&*storage, &dir, segment.base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }

@@ -131,7 +131,7 @@ impl<S: Storage> PartitionLog<S> {
         self.prepare_flush_with(false)
     }
 
-    // `active_indexes` also syncs the active segment's indexes, for when they are complete and will be trusted.
+    // With `active_indexes`, the job also syncs the active segment's indexes. Startup trusts them to be complete.
     fn prepare_flush_with(
         &mut self,
         active_indexes: bool,
@@ -300,7 +300,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-// Retention may have deleted the file in the meantime, and a topic may have no id.
+// The file may be missing: retention may have deleted it, and a topic without an id has no `partition.metadata`.
 pub(crate) fn sync_if_exists<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
     if_exists(storage.open(path))?.map_or(Ok(()), |file| sync_file(&file))
 }

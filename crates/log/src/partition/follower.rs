@@ -23,9 +23,9 @@ struct ReplicatedBatch {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_with_offsets`], stopping at the first batch of
-    /// a later epoch. A delayed response may contain records from after the next election, and only the next leader can
-    /// confirm where they belong (KAFKA-18723).
+    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_with_offsets`], stopping at the first
+    /// batch of a later epoch. A delayed response may contain records from after the next election, and only the next
+    /// leader can confirm where they belong (KAFKA-18723).
     ///
     /// # Errors
     /// See [`PartitionLog::append_with_offsets`].

@@ -16,7 +16,7 @@ use crate::storage::{Storage, if_exists, sync_dir_entries};
 pub enum Pending<S: Storage> {
     /// The records are already durable.
     Nothing,
-    /// Through the journal: pass the share to [`Journal::advance_high_watermark`].
+    /// Through the journal: pass the [`JournalAppend`] to [`Journal::commit`].
     Share(JournalAppend<S::File>),
     /// By syncing the files, with [`PartitionLog::prepare_flush`]: there are changes other than
     /// appends, or too many records.
@@ -100,7 +100,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has a segment");
-        // The flush reports the error.
+        // If the file cannot be opened, the flush reports the error.
         let Ok(file) = active.file(location) else { return Pending::Files };
         let (topic, end) = (self.topic_id.unwrap_or_default(), self.end);
         let outcome = OnceLock::new();
@@ -115,7 +115,7 @@ impl<S: Storage> PartitionLog<S> {
         if let Some(current) = self.journal_state.incarnations.last().filter(current) {
             return Some(Arc::clone(current));
         }
-        // A symbolic link's target may be missing when the journal is replayed.
+        // A symlinked directory does not use the journal: the link's target may be missing during replay.
         if !matches!(self.location.storage.link_target(&self.location.dir), Ok(None)) {
             return None;
         }
@@ -133,9 +133,9 @@ impl<S: Storage> PartitionLog<S> {
         !self.journal_state.depends_on_journal
     }
 
-    /// Applies the result of [`Journal::advance_high_watermark`] for a share, and returns the offset up to which the log is durable.
-    /// That is below [`Share::end`] if the share was not written to the journal, or if the log was truncated or moved
-    /// in the meantime.
+    /// Applies the result of [`Journal::commit`] for an append, and returns the offset up to which the log is durable.
+    /// That offset is below [`JournalAppend::end`] if the append was not written to the journal, or if the log was
+    /// truncated or moved in the meantime.
     ///
     /// # Errors
     /// The log failed earlier.

@@ -4,7 +4,7 @@ use std::error::Error;
 
 use crate::storage::Shortage;
 
-/// A log's health. Except for a wrong end, a failure is permanent: only recovery, which creates a new log, clears it.
+/// A log's health. Every failure except `WrongEnd` is permanent: only recovery, which creates a new log, clears it.
 #[derive(Debug, Default)]
 pub(super) struct LogHealth(State);
 

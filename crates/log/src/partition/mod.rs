@@ -87,7 +87,7 @@ pub struct PartitionLog<S: Storage> {
     end_unverified: bool,
     /// Number of truncations, so that a move to another log directory can detect them.
     truncations: u64,
-    /// The value of `truncations` after the last one that removed all records.
+    /// The value of `truncations` after the last full truncation.
     last_full_truncation: u64,
     journal_state: JournalState,
     cursors: ReadCursors,
@@ -420,7 +420,6 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Name of a deleted partition's directory.
 fn deleted_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
     capped_dir_name(partition, unique, DELETE_DIR_SUFFIX)
 }

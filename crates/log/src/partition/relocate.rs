@@ -50,7 +50,7 @@ pub struct Relocation<S: Storage> {
 #[derive(Debug)]
 pub struct CopyJob<S: Storage> {
     range: Option<SegmentRange<S::File>>,
-    /// The offset of whatever follows the range in the current log. No batch in the range may end after it.
+    /// The offset at which the current log continues after the range. No batch in the range may end after it.
     limit: Offset,
     truncations: u64,
     start: Offset,
@@ -161,9 +161,8 @@ impl<S: Storage> Relocation<S> {
             return Ok(());
         }
         self.truncate_to_divergence(source)?;
-        // The current log may have been fully truncated to before the first copied record, or may have no records with
-        // an epoch.
-        // Records that were fetched again may have been compacted further than the copied ones.
+        // Start over if the epochs are not enough: the current log may now start before the first copied record, may
+        // have no records with an epoch, or may have fetched records again that are compacted further than the copies.
         let was_emptied = self.truncations < source.last_full_truncation;
         if was_emptied || source.log_start < self.future.log_start || source.end < self.future.end {
             let start = source.first_batch_offset().map_err(source_read_error)?;
@@ -389,7 +388,7 @@ impl<S: Storage> PartitionLog<S> {
         unless_shortage(self.sync_parent_dir()).map(drop)
     }
 
-    /// Renames the directory. No further record becomes durable until the rename is.
+    /// Renames the directory. No further record is reported as durable until the rename has been synced.
     fn rename_dir(&mut self, to: PathBuf) -> io::Result<()> {
         self.location.storage.rename(&self.location.dir, &to)?;
         (self.location.dir, self.is_new_dir) = (to, true);
@@ -433,7 +432,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(next.map_or(segment_end, |next| next.header.base_offset.min(segment_end)))
     }
 
-    /// Fails if a read from `from` has passed over the first batch of a later segment, whose base offset is then too low.
+    /// Fails if a read from `from` skipped the first batch of a later segment: that batch's base offset is too low.
     fn ensure_no_segment_is_skipped(
         &mut self,
         from: Offset,
@@ -451,8 +450,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Returns the log end offset, after a read from `from` has found nothing. A batch there is corrupt: it ends after
-    /// the log does.
+    /// Returns the log end offset, after a read from `from` has returned nothing. Fails if a batch exists there anyway:
+    /// it must be corrupt, because it ends after the log end offset.
     fn ensure_no_batch_from(&mut self, from: Offset) -> Result<Offset, LogError> {
         if from < self.end
             && let Some((_, located)) = self.locate(from, &mut ReadWindow::default())?

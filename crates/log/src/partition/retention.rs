@@ -241,7 +241,7 @@ impl<S: Storage> PartitionLog<S> {
         self.dir_unsynced = true;
         self.cursors.clear();
         if 0 < txn_index_bytes {
-            // Otherwise a power loss could restore the records without the index of their aborted transactions.
+            // Durably delete the log file first, or a power loss could restore it without its transaction index.
             let (storage, dir) = (&*self.location.storage, &self.location.dir);
             if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))
                 .map_err(io::Error::other)?;

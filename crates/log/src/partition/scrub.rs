@@ -31,7 +31,6 @@ pub struct ScrubJob<S: Storage> {
     /// Base offset of the next segment.
     next_base: Offset,
     epochs: LeaderEpochs,
-    /// Base offsets of all segments.
     bases: Vec<Offset>,
     truncations: u64,
 }
@@ -103,8 +102,8 @@ impl<S: Storage> PartitionLog<S> {
         verified
     }
 
-    /// Rebuilds the leader epoch cache from the headers of all batches, for when it is wrong. An epoch without batches
-    /// must be started again with [`PartitionLog::start_epoch`].
+    /// Rebuilds the leader epoch cache from the headers of all batches, to repair a wrong cache. An epoch without
+    /// batches must be started again with [`PartitionLog::start_epoch`].
     ///
     /// # Errors
     /// The disk failed, or a header is corrupt.
@@ -146,7 +145,7 @@ impl<S: Storage> PartitionLog<S> {
         let mut rebuilt = 0;
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
-            // A truncation since the scrub has made it the active segment.
+            // Skip a segment that a truncation has made the active one since the scrub.
             if at + 1 == self.segments.len() {
                 continue;
             }
@@ -155,7 +154,8 @@ impl<S: Storage> PartitionLog<S> {
             let unchanged = Segment::existing(base, old.size(), old.index_bytes(), old.modified());
             let (mut segment, checked) = SegmentCheck::new(&self.location, old, interval).finish();
             if checked.as_ref().is_ok_and(|checked| checked.corruption.is_some()) {
-                // The rebuilt segment would end at the corrupt batch, and hide the rest from readers and later scrubs.
+                // Keep the old segment: the rebuilt one would hide everything after the corruption from reads and
+                // scrubs.
                 self.segments.insert(at, unchanged);
                 continue;
             }
@@ -176,7 +176,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Rebuilds the transaction index of the closed segment at this index, from the last producer snapshot before it.
     fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
-        // A running pass has copied the wrong entries.
+        // A running compaction pass has a copy of the wrong entries.
         self.abort_compaction();
         let Self { segments, location, snapshots, config, .. } = self;
         let (old, end) = (&segments[at], segments[at + 1].base());

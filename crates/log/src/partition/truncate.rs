@@ -24,7 +24,8 @@ type Kept = BTreeMap<Offset, PathBuf>;
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
     /// offset. An offset at or above the log end offset removes no record; one below the log start offset removes all,
-    /// and the log continues at `offset`. In a compacted log, the new end is that of the last remaining batch. The removed records cannot reappear after a power failure.
+    /// and the log continues at `offset`. In a compacted log, the new end is that of the last remaining batch. The
+    /// removed records cannot reappear after a power failure.
     ///
     /// If the caller has checkpointed a recovery point above the new end, it must lower that first: otherwise a torn
     /// write in a later power failure would be reported as corruption.
@@ -76,7 +77,7 @@ impl<S: Storage> PartitionLog<S> {
         self.truncate_within(offset, &kept)
     }
 
-    // Chosen before the truncation begins, because this needs file descriptors, and a later error fails the log.
+    // Call this before the truncation begins: it needs file descriptors, and an error during truncation fails the log.
     fn quarantine_paths(&self, first_segment: usize) -> io::Result<Kept> {
         let (storage, dir) = (&*self.location.storage, &self.location.dir);
         let segments = self.segments.iter().skip(first_segment).filter(|it| !it.is_empty());
@@ -202,7 +203,7 @@ impl<S: Storage> PartitionLog<S> {
         self.last_full_truncation = self.truncations;
         self.cursors.clear();
         self.dir_unsynced = true;
-        // Otherwise old epochs could apply to records after a gap.
+        // Remove the leader epoch checkpoint, or old epochs could apply to records after a gap.
         if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
         if start == self.end {
             self.remove_snapshots(|_| true)?;

@@ -25,7 +25,6 @@ pub use verification::{TransactionGuard, TransactionalWrite};
 /// Number of batches retained per producer: as many as a client may have in flight.
 const NUM_BATCHES_TO_RETAIN: usize = 5;
 
-/// The metadata of a producer's appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchMetadata {
     pub(crate) last_sequence: Sequence,
@@ -55,7 +54,6 @@ impl BatchMetadata {
     }
 }
 
-/// State of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub(crate) epoch: Option<ProducerEpoch>,
@@ -129,7 +127,6 @@ pub(crate) struct ProducerStateManager {
     verifications: Verifications,
 }
 
-/// A transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) aborts: bool,
@@ -141,8 +138,8 @@ pub(crate) struct Marker {
 pub enum Admission {
     /// Always, because verification is disabled (`transaction.partition.verification.enable`).
     Free,
-    /// Only with a valid guard, which [`PartitionLog::start_transaction_verification`](crate::PartitionLog::ask_transaction) returned
-    /// before the verification request was sent to the coordinator.
+    /// Only with a valid guard, which [`crate::PartitionLog::start_transaction_verification`] returned before the
+    /// verification request was sent to the coordinator.
     Guarded(Option<TransactionGuard>),
 }
 
@@ -420,7 +417,6 @@ impl ProducerStateManager {
         self.entries.iter().map(|(&id, entry)| (id, last(entry))).collect()
     }
 
-    /// Number of producers.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }

@@ -37,7 +37,7 @@ impl TransactionalWrite {
 struct VerificationEntry {
     guard: TransactionGuard,
     epoch: ProducerEpoch,
-    /// The lowest sequence seen so far: a later batch must not be written before that batch.
+    /// The lowest sequence seen so far; the batch with this sequence must be written first.
     first: Sequence,
     /// Whether the producer's epoch is bumped with each transaction.
     bumps_epochs: bool,

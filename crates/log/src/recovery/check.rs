@@ -26,7 +26,6 @@ pub struct SegmentCheck<S: Storage> {
     outcome: Option<io::Result<CheckResult>>,
 }
 
-/// Result of a check.
 #[derive(Debug)]
 pub(crate) struct CheckResult {
     /// The leader epochs and their start offsets, in order.
@@ -39,7 +38,6 @@ pub(crate) struct CheckResult {
     pub(super) next: Offset,
     /// The error in the batch after the last complete one, if any.
     pub(crate) corruption: Option<BatchError>,
-    /// Length of the file.
     pub(super) len: u64,
     /// Length of the file without its trailing zeros, which are preallocated space.
     pub(super) written: u64,

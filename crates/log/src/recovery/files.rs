@@ -28,7 +28,6 @@ pub(super) struct DirContents<F> {
     pub(super) snapshots: Vec<Offset>,
     /// Steps that complete a compaction interrupted by a crash, and remove leftover files.
     pub(super) steps: Vec<RecoveryStep>,
-    /// Number of leftover files.
     pub(super) leftovers: usize,
 }
 

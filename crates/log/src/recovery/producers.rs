@@ -14,7 +14,6 @@ use crate::storage::Storage;
 use crate::walk::{HeaderScanner, read_batch, with_true_time};
 use crate::window::ReadWindow;
 
-/// The input to a producer state rebuild.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProducerRebuild<'a> {
     /// The first segment whose transaction index must be rebuilt; so must those of all later segments.

@@ -34,7 +34,8 @@ pub(super) fn finish_swaps<S: Storage>(
     let (swaps, files): (Vec<_>, Vec<_>) =
         all.partition(|entry| offset_of(entry, SWAP_SUFFIX).is_some());
     *entries = files;
-    // With `.cleaned` files, an interrupted recovery may have removed `.swap` files without syncing that.
+    // `.cleaned` files alone still need the sync below: an interrupted recovery may have removed `.swap` files
+    // unsynced.
     if swaps.is_empty() && cleaned_from.is_none() {
         return Ok(Vec::new());
     }

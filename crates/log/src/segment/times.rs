@@ -17,8 +17,7 @@ use crate::storage::{Storage, StorageFile};
 use crate::walk::{HeaderScanner, with_true_time};
 use crate::window::ReadWindow;
 
-/// Records are usually written soon after their timestamp. Smaller differences do not justify
-/// reading a large segment.
+/// Records are usually written soon after their timestamp. A delay below this does not justify reading a large segment.
 const WRITE_DELAY_TOLERANCE_MS: i64 = 60_000;
 /// Records may have timestamps in the future, but rarely by more than this.
 const FUTURE_TOLERANCE_MS: i64 = 24 * 3600 * 1000;
@@ -68,7 +67,7 @@ impl<F: StorageFile> Segment<F> {
         self.max_timestamp(location)
     }
 
-    /// Like [`Segment::verified_max_timestamp`], for a timestamp search: also verifies the time index of a small segment.
+    /// Like [`Segment::verified_max_timestamp`], for a timestamp search: also verifies a small segment's time index.
     pub(crate) fn max_timestamp_for_search<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

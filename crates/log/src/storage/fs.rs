@@ -91,7 +91,7 @@ fn is_within(path: &Path, parent: &Path) -> bool {
 }
 
 /// Whether a file contains metadata records, which include SCRAM credentials and passwords in dynamic configs. Other
-/// users get no access to it, regardless of the umask.
+/// users get no access to such a file, regardless of the umask.
 fn holds_secrets(path: &Path) -> bool {
     let starts = |path: &Path, prefix: &str| {
         path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))

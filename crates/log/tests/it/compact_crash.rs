@@ -16,7 +16,7 @@ const SEEDS: u64 = 24;
 
 type Records = Vec<(u64, String, Option<String>)>;
 
-/// Results in three segment groups, one of which loses all its records.
+/// With this segment size, the cleaner forms three groups of segments, one of which loses all its records.
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 300, ..compaction_config() }
 }

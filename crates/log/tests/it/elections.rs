@@ -43,7 +43,6 @@ struct Replica {
     log_start: Offset,
 }
 
-/// The leader's response to a fetch.
 enum FetchResponse {
     Diverging(EpochEnd),
     OutOfRange { start: Offset, end: Offset },

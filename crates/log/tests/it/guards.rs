@@ -82,7 +82,7 @@ fn transaction_starts_only_with_a_valid_guard() {
 
 #[test]
 fn markers_with_stale_epochs_are_fenced() {
-    // Each row has the marker's producer epoch and coordinator epoch; the transaction has epoch 5 and coordinator epoch 3.
+    // The rows give the marker's epochs. The transaction has producer epoch 5 and coordinator epoch 3.
     let table = [
         // bumps epochs, open, epoch, coordinator -> outcome
         (false, true, 5, 3, "ok"),

@@ -74,7 +74,6 @@ impl TestDisk {
         Arc::new(self.storage.crash(CrashMode::Nothing))
     }
 
-    /// The files of the journal.
     fn journal_files(storage: &SimStorage) -> Vec<PathBuf> {
         let entries = storage.list(&Path::new(PARENT).join("ottla-journal"));
         entries.unwrap_or_default().into_iter().map(|entry| entry.path).collect()
@@ -158,8 +157,8 @@ fn clean_shutdown_leaves_only_kafka_compatible_files() {
     assert_eq!(read_checkpoint(&disk.storage), "0\n1\nt 0 1\n");
     logs.iter_mut().for_each(|log| append(log, "second"));
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-    // Kafka rejects the journal directory, and earlier Ottla releases reject this checkpoint version, which is kept
-    // when the file is rewritten.
+    // Kafka rejects the journal directory, and earlier Ottla releases reject checkpoint version 1. Rewriting the
+    // checkpoint keeps that version.
     assert_eq!(read_checkpoint(&disk.crash()), "1\n1\nt 0 1\n");
     disk.directory.write_checkpoint(Checkpoint::RecoveryPoints, &points).unwrap();
     assert_eq!(read_checkpoint(&disk.storage), "1\n1\nt 0 1\n");

@@ -572,7 +572,7 @@ fn partly_written_topic_id_is_treated_as_missing() {
             None
         );
     }
-    // It may be the id of an earlier topic with this name.
+    // The partial id may belong to an earlier topic with the same name.
     file.write_at(&[b"version: 0\ntopic_id: of another"], 0).unwrap();
     assert_eq!(crate::common::open_with_topic_id(&storage, &config, id).unwrap().topic_id(), None);
     file.write_at(&[b"version: 1"], 0).unwrap();

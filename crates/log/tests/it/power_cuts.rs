@@ -26,7 +26,6 @@ const NOW: WallTime = WallTime::from_millis(1);
 /// Number of cuts after which a new log is created, long before the disk fills up.
 const CUTS_PER_LOG: u64 = 20;
 
-/// Counts the results.
 #[derive(Debug, Default)]
 struct CutStats {
     acknowledged: u64,

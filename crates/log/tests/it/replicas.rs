@@ -28,8 +28,7 @@ fn truncation_removes_an_epoch_without_records() {
     append_as_leader(&mut new, 1, &["a", "b"]);
     let both = fetch_from(&mut new, 0);
     old.append_as_follower(both, LeaderEpoch(1), at(5)).unwrap();
-    // The old leader begins epoch 2 but appends nothing; the new leader has more records of epoch
-    // 1.
+    // The old leader begins epoch 2 but appends nothing; the new leader has more records of epoch 1.
     old.start_epoch(LeaderEpoch(2));
     append_as_leader(&mut new, 1, &["c"]);
     new.start_epoch(LeaderEpoch(3));

@@ -110,8 +110,7 @@ fn directories_written_by_kafka_have_no_findings() {
 
 #[test]
 fn any_corrupt_batch_byte_is_detected() {
-    /// Base offset and leader epoch are not covered by the checksum, so wrong values may be
-    /// undetectable.
+    /// Base offset and leader epoch are not covered by the checksum, so wrong values may be undetectable.
     const UNCHECKED: [std::ops::Range<u64>; 2] = [0..8, 12..16];
     let (storage, log) = closed_log();
     // All batches have the same size.
@@ -167,8 +166,7 @@ fn wrong_base_offset_is_reported_at_its_own_batch() {
 fn derived_files_are_checked_against_the_batches() {
     let (storage, _) = closed_log();
     let first = |suffix: &str| files(&storage, suffix).swap_remove(0);
-    // Changed bytes: a position, a timestamp, the checksum of a snapshot, and the first epoch's
-    // offset.
+    // Changed bytes: a position, a timestamp, the checksum of a snapshot, and the first epoch's offset.
     let epochs = PathBuf::from(DIR).join("leader-epoch-checkpoint");
     let text = storage.read_small(&epochs).expect("reads").expect("file exists");
     let corruptions = [

@@ -106,11 +106,9 @@ pub fn compress(settings: CompressionSettings, input: &[u8]) -> Result<Vec<u8>, 
     })
 }
 
-/// Why decompression failed.
 enum DecompressError {
     /// The limit was reached.
     TooLarge,
-    /// The data is invalid.
     InvalidData(String),
 }
 

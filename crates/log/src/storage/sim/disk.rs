@@ -14,7 +14,6 @@ pub(super) type NodeId = usize;
 
 pub(super) const ROOT: NodeId = 0;
 
-/// Entries of a directory.
 pub(super) type DirEntries = BTreeMap<OsString, NodeId>;
 
 #[derive(Debug)]
@@ -51,7 +50,7 @@ pub(super) struct DirNode {
 pub(super) enum DirChange {
     Put(OsString, NodeId),
     Remove(OsString),
-    /// Atomic; the last field is the renamed node.
+    /// An atomic rename: old name, new name, and the renamed node.
     Rename(OsString, OsString, NodeId),
 }
 
@@ -60,7 +59,7 @@ pub(super) struct FileNode {
     pub(super) content: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) unsynced: Vec<FileChange>,
-    /// The durable contents before the last sync, for the kind of bit rot that restores them.
+    /// The durable contents before the last sync, which `CorruptionKind::Old` restores.
     pub(super) old: Vec<u8>,
     pub(super) sync_failed: bool,
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Operation {
-    /// [`Storage::ongoing_transactions`](super::Storage::open).
+    /// [`Storage::open`](super::Storage::open).
     Open,
     /// [`Storage::create`](super::Storage::create).
     Create,
@@ -33,7 +33,7 @@ pub enum Operation {
     Write,
     /// [`StorageFile::set_len`](super::StorageFile::set_len).
     SetLen,
-    /// [`StorageFile::file_len`](super::StorageFile::len).
+    /// [`StorageFile::len`](super::StorageFile::len).
     Len,
     /// [`StorageFile::sync`](super::StorageFile::sync).
     Sync,
@@ -144,7 +144,6 @@ pub(super) struct Faults {
     pub(super) dead: bool,
 }
 
-/// An injected failure.
 pub(super) struct Failure {
     pub(super) error: io::Error,
     pub(super) bytes: usize,

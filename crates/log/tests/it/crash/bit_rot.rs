@@ -16,7 +16,6 @@ use crate::common::{DIR, Log, PARENT};
 /// Number of positions to corrupt per file and kind of corruption.
 const POSITIONS: u64 = 12;
 
-/// Counts the outcomes.
 #[derive(Debug, Default)]
 struct Outcomes {
     opened: u64,

@@ -25,7 +25,7 @@ pub(crate) enum BatchKind {
     Marker { aborts: bool },
 }
 
-// Compact, because a failed run prints dozens of batches.
+// A terse format, because a failed run prints dozens of batches.
 impl std::fmt::Debug for Batch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { base, next, epoch, crc, producer, kind } = self;
@@ -64,7 +64,6 @@ impl Batch {
     }
 }
 
-/// State of a producer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     pub(crate) last_sequence: Option<u32>,

@@ -24,7 +24,7 @@ pub(crate) struct CrashStats {
     pub(crate) images: u64,
     /// Images with a torn last write that was truncated.
     pub(crate) torn: u64,
-    /// Images that were rejected until the corruption was accepted.
+    /// Images that could only be opened with `accept_damage`.
     pub(crate) rejected: u64,
     /// Images without the partition, which had no durable records yet.
     pub(crate) empty: u64,
@@ -38,7 +38,6 @@ impl CrashStats {
         self.empty += other.empty;
     }
 
-    /// Whether every outcome occurred.
     pub(crate) fn covers_all_outcomes(&self) -> bool {
         self.torn > 0 && self.rejected > 0 && self.empty > 0
     }

@@ -1,7 +1,7 @@
 //! The operations that run on a log before the power fails. They cover everything that the crate supports.
 //!
 //! A workload is a list of steps; random workloads are generated from a seed. The possible effects of a step are added
-//! to the model before it runs, and the offset reported as durable afterwards.
+//! to the model before it runs; the offset that it reports as durable is added afterwards.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Time
 use super::model::{Batch, BatchKind, Model};
 use crate::common::{DIR, Log, PARENT, at, config, partition, try_create};
 
-/// One operation of a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     /// Appends records, with or without a producer.
@@ -58,7 +57,6 @@ pub(crate) enum Step {
     /// Writes the directory's checkpoints.
     Checkpoint,
     Release,
-    /// Enables or disables preallocation.
     Preallocate(bool),
     /// Shuts down cleanly and starts again.
     Reopen,
@@ -73,7 +71,6 @@ pub(crate) fn log_config() -> Arc<LogConfig> {
     })
 }
 
-/// A random workload with this number of steps.
 pub(crate) fn random_workload(random: &mut Random, steps: usize) -> Vec<Step> {
     (0..steps).map(|_| random_step(random)).collect()
 }
