@@ -8,8 +8,8 @@ use subtle::ConstantTimeEq;
 
 use crate::JaasModule;
 
-/// Passwords are padded to this length, so comparing any password up to this size, or a missing one, takes the same
-/// time.
+/// Passwords are padded to this length, so the comparison takes the same time for any password up to this size and for
+/// an unknown user.
 const PADDED_LEN: usize = 256;
 
 /// A PLAIN authentication failure.

@@ -139,7 +139,6 @@ fn ids() -> impl Strategy<Value = Uuid> {
 /// Ids to remove, and ACLs to add.
 type Change = (Vec<Uuid>, Vec<(Uuid, Acl)>);
 
-/// Generates a sequence of changes.
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     let change = (prop::collection::vec(ids(), 0..4), prop::collection::vec((ids(), acls()), 0..6));
     prop::collection::vec(change, 1..6)

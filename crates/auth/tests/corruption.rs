@@ -39,7 +39,7 @@ fn scram_rejects_corrupt_messages() {
         assert!(other == proof || server.clone().finish(&other).is_err());
         let other = corrupt(&response, random);
         assert!(other == response || verifier.clone().verify(&other).is_err());
-        // Only occasionally, because a challenge that still parses makes the client hash the password.
+        // Corrupt the challenge only occasionally: if it still parses, the client runs the slow password hash.
         if random.once_in(50) {
             assert_no_secret_leak(
                 &client.clone().answer(&corrupt(&challenge, random)).map(|(_, v)| v),

@@ -16,7 +16,7 @@ pub(crate) struct AbortedTransactions {
 }
 
 impl AbortedTransactions {
-    /// Without a list from the broker no records are skipped.
+    /// If the broker sent no list of aborted transactions (`None`), no records are skipped.
     pub(crate) fn new(transactions: Option<Vec<AbortedTransaction>>) -> Self {
         let start = |transaction: AbortedTransaction| {
             Offset::from_wire(transaction.first_offset)

@@ -30,8 +30,8 @@ pub struct ClientOptions {
     pub connection: ConnectionOptions,
     /// How long a call is retried after transient errors.
     pub api_timeout: Duration,
-    /// How long to retry the first connection while all addresses refuse it, since a starting node will soon listen.
-    /// Zero disables these retries.
+    /// How long to retry the first connection after "connection refused" from all addresses, in case a node is
+    /// starting. Zero disables these retries.
     pub start_patience: Duration,
     /// Age at which a topic's metadata is refreshed, to discover new partitions (`metadata.max.age.ms`).
     pub metadata_max_age: Duration,
@@ -73,7 +73,7 @@ pub(crate) struct State {
     pub(crate) has_connected: bool,
     /// The connection for requests that any broker can handle.
     pub(crate) bootstrap: Option<Connection>,
-    /// How often the client has switched `bootstrap` to another broker.
+    /// The number of times the client has switched `bootstrap` to another broker.
     pub(crate) broker_switches: usize,
     pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
@@ -83,7 +83,6 @@ pub(crate) struct State {
     pub(crate) topics: HashMap<String, CachedTopic>,
 }
 
-/// A topic's metadata, and when it was fetched.
 #[derive(Clone, Debug)]
 pub(crate) struct CachedTopic {
     topic: Arc<TopicMetadata>,
@@ -150,7 +149,6 @@ impl Client {
         Ok(metadata)
     }
 
-    /// Caches the addresses of nodes.
     pub(crate) fn cache_addresses(&self, nodes: &[Node]) {
         let mut state = self.state();
         for node in nodes {
@@ -270,7 +268,7 @@ impl Client {
         }
     }
 
-    /// Switches requests that any broker can handle to another broker, if there is one.
+    /// Selects another broker, if there is one, for the requests that any broker can handle.
     pub(crate) fn switch_broker(&self) {
         let mut state = self.state();
         if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {

@@ -17,8 +17,8 @@ use crate::error::{ClientError, Refusal};
 pub(crate) enum ConnectionMode {
     /// Shared by all users of the client.
     Shared,
-    /// A new connection for the caller alone. Fetch and JoinGroup requests wait on the broker, and would block later
-    /// responses.
+    /// A new connection for the caller alone. The broker delays Fetch and JoinGroup responses, which would block later
+    /// responses on a shared connection.
     Dedicated,
 }
 
@@ -91,7 +91,6 @@ impl Client {
         all
     }
 
-    /// An open connection to this address.
     fn find_open_connection(&self, address: &HostPort) -> Option<Connection> {
         let state = self.state();
         let mut all = state.nodes.values().chain(&state.bootstrap);
@@ -233,7 +232,7 @@ where
     Err(errors.into_iter().map(|(_, error)| error).collect())
 }
 
-/// Longer than any attempt, each of which has its own timeout.
+/// Effectively no time limit: each attempt has its own, shorter timeout.
 const FOREVER: Duration = Duration::from_secs(86_400);
 /// Backoff between attempts to connect to a node that is starting.
 const STARTUP_BACKOFF: Duration = Duration::from_millis(100);

@@ -256,7 +256,7 @@ impl Connection {
         }
     }
 
-    /// Requests are sent in the order in which these futures are first polled.
+    /// Sends a request and awaits its response. Requests are sent in the order in which their futures are first polled.
     pub(crate) async fn exchange<Q: Request>(
         &self,
         request: &Q,
@@ -301,7 +301,7 @@ impl Connection {
     }
 
     fn register_wait(&self, api: ApiKey, timeout: Duration) -> Option<WaitGuard> {
-        // A request with an extended timeout, such as Fetch, is reported as waiting only after the extra time.
+        // For a request such as Fetch, whose timeout exceeds `request_timeout`, the excess does not count as waiting.
         let overdue_at = Instant::now() + timeout.saturating_sub(self.request_timeout);
         let what = || format!("waiting for {} to respond to {}", self.address, api.name());
         self.wait_registry.as_ref().map(|wait_registry| wait_registry.register(what(), overdue_at))

@@ -126,7 +126,7 @@ pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
     positions: BTreeMap<PartitionKey, FetchPosition>,
-    /// Topics whose new partitions are assigned automatically, with the known partition count.
+    /// Topics whose new partitions are assigned automatically, each with its last known partition count.
     followed: BTreeMap<Arc<str>, usize>,
     /// The topic ids that the positions refer to; a recreated topic has a different id.
     topic_ids: BTreeMap<Arc<str>, Uuid>,
@@ -233,8 +233,8 @@ impl Consumer {
         }
     }
 
-    /// Automatically assigns a topic's new partitions (those not in `metadata`), starting at their earliest offset. They
-    /// are discovered when the topic's metadata is refreshed
+    /// Automatically assigns a topic's new partitions (those not in `metadata`), starting at their earliest offset.
+    /// They are discovered when the topic's metadata is refreshed
     /// ([`ClientOptions::metadata_max_age`](crate::ClientOptions::metadata_max_age)).
     pub fn follow(&mut self, metadata: &TopicMetadata) {
         self.followed.insert(Arc::from(metadata.name.as_str()), metadata.partitions.len());
@@ -289,8 +289,8 @@ impl Consumer {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }
 
-    /// Looks up the current end offsets of the partitions. With `ottla.durability=fsync`, a broker exposes records only
-    /// after syncing them; the result then covers all acknowledged records.
+    /// Looks up the current end offsets of the partitions. The result covers all acknowledged records, even with
+    /// `ottla.durability=fsync`, where consumers see records only after they are fsynced.
     ///
     /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction may hide existing
     /// records.

@@ -62,7 +62,7 @@ impl Coordinator {
         self.connection().await?.send_capped(request, version_max, timeout).await
     }
 
-    /// Retries a request until `code` finds no error in the response, the error is permanent, or the timeout expires.
+    /// Retries a request until it succeeds, fails permanently or times out. `code` extracts the response's error code.
     pub(crate) async fn send_with_retries<Q: Request>(
         &self,
         request: &Q,

@@ -258,7 +258,7 @@ impl GroupConsumer {
         let policy = RetryPolicy { missing_topic: false, outage: true };
         let mut retrier = Retrier::new(&member.coordinator.client, &what, policy);
         loop {
-            // The in-flight commit has older offsets, which must not overwrite these.
+            // Cancel any in-flight commit, so that its older offsets do not overwrite the ones committed here.
             self.tasks.cancel_commit();
             retrier.run(self.finish_join()).await?;
             let mut offsets = self.uncommitted();

@@ -66,7 +66,6 @@ struct Shared {
     coordinator: Option<Coordinator>,
     on_receipt: Box<dyn Fn(&Receipt) + Send + Sync>,
     state: Mutex<State>,
-    /// Wakes the sender.
     wake_sender: Notify,
     /// Wakes the application's task when batches complete.
     progress: Notify,
@@ -174,8 +173,8 @@ impl Producer {
         self.append(partition, record, tag, None)
     }
 
-    /// Obtains in advance what a topic's first record would otherwise wait for: metadata, connections and the producer
-    /// id.
+    /// Fetches a topic's metadata, connects to its leaders and obtains the producer id, so that the first record does
+    /// not wait for them.
     ///
     /// # Errors
     /// Fails if the topic does not exist or no broker assigns a producer id.
@@ -220,7 +219,7 @@ impl Producer {
             self.bytes_since_yield = 0;
         }
         if self.is_full {
-            // Wait for 1/16 of the buffer: waking up for each batch would cost more than filling it.
+            // Wait until 1/16 of the buffer is free: a wake-up per completed batch costs more than filling a batch.
             self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
             self.is_full = false;
         }
@@ -383,7 +382,7 @@ impl TopicRoute {
         state.active.insert(queue_index);
         let queue = state.queue(queue_index);
         if options.acks == Acks::None {
-            // With acks=0, no response reports a leader change.
+            // With acks=0, no response reports a leader change, so take the leader from the metadata.
             queue.leader = partition.leader;
         }
         if !queue.has_room(bytes) {

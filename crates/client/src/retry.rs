@@ -26,7 +26,7 @@ pub(crate) struct Retrier {
 /// Errors to retry in addition to those that Kafka calls retriable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RetryPolicy {
-    /// Retry if a topic does not exist, because it may still be being created.
+    /// Retry if a topic does not exist, because its creation may be in progress.
     pub(crate) missing_topic: bool,
     /// Retry if no broker is reachable, provided that one was reachable before.
     pub(crate) outage: bool,
@@ -46,7 +46,6 @@ impl Retrier {
         }
     }
 
-    /// Runs one attempt.
     pub(crate) async fn run<T>(
         &mut self,
         call: impl Future<Output = Result<T, ClientError>>,

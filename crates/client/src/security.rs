@@ -143,7 +143,7 @@ pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
     text.trim().to_ascii_lowercase().parse().map_err(invalid)
 }
 
-/// Builds the TLS configuration from `ssl.*`; `raw` may return blank values.
+/// Builds the TLS configuration from `ssl.*`. `raw` looks up a setting, and may return a blank value.
 fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls>, TlsError> {
     let mut settings =
         tls_settings(&|name| raw(name).map(str::trim).filter(|text| !text.is_empty()))?;

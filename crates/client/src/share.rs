@@ -1,7 +1,8 @@
 //! A share group member (KIP-932): it acquires records and acknowledges each of them.
 //!
-//! A task sends the heartbeats. Each leader has a [`ShareSession`] on a dedicated connection, with one request at a time.
-//! Dropping a session closes the connection, and the leader releases the records that are still acquired.
+//! A background task sends the heartbeats. Each leader has a [`ShareSession`] on a dedicated connection, with one
+//! request at a time. Dropping a session closes the connection, and the leader releases the records that are still
+//! acquired.
 
 mod heartbeat;
 mod session;
@@ -103,7 +104,7 @@ pub struct ShareConsumer {
     requests: JoinSet<(ShareSession, Outcome)>,
     unsent: BTreeMap<NodeId, PendingAcks>,
     received: Vec<SharedRecord>,
-    /// The error that left acknowledgements since the last commit unconfirmed.
+    /// Set if a request with acknowledgements has failed since the last commit.
     unconfirmed: Option<ClientError>,
     /// A permanent fetch error.
     failure: Option<ClientError>,

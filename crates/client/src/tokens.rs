@@ -37,7 +37,7 @@ struct TokenSource {
     renewal: TokenRenewal,
     retry: LoginRetry,
     cached: Mutex<CachedToken>,
-    /// Makes connections that open concurrently wait for a single token request.
+    /// Held during a token request, so that connections that open concurrently share one request.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
@@ -267,7 +267,6 @@ fn parse_number<T: std::str::FromStr>(
     setting(name).map(|text| text.parse().map_err(|_| LoginError::Number(name))).transpose()
 }
 
-/// The current wall-clock time.
 pub(crate) fn now() -> WallTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     WallTime::from_millis(0).plus(since.unwrap_or_default())

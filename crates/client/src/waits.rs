@@ -57,7 +57,7 @@ impl Waits {
         let now = Instant::now();
         let entries = registry.entries();
         let is_slow = |it: &&Waiting| threshold <= now.saturating_duration_since(it.since);
-        // The latest entry is a step of the earlier ones, so it identifies the slow operation most precisely.
+        // Report the newest slow entry: it is nested in the older ones, so it is the most specific.
         let Some(latest) = entries.open.values().rev().find(is_slow) else {
             self.reported.clear();
             return Some(None);
@@ -105,20 +105,18 @@ impl WaitRegistry {
 }
 
 impl WaitGuard {
-    /// Sets the last error.
     pub(crate) fn set_error(&self, error: &dyn fmt::Display) {
         if let Some(entry) = self.registry.entries().open.get_mut(&self.id) {
             entry.why = Some(error.to_string());
         }
     }
 
-    /// Describes the latest operation that started after this one, which is its slow step.
+    /// Describes the newest operation that started after this one, which is the step that this one is waiting for.
     pub(crate) fn innermost_operation(&self) -> Option<String> {
         let entries = self.registry.entries();
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())
     }
 
-    /// Returns a copy of the entry.
     pub(crate) fn entry(&self) -> Option<Waiting> {
         self.registry.entries().open.get(&self.id).cloned()
     }
@@ -130,7 +128,6 @@ impl Drop for WaitGuard {
     }
 }
 
-/// How often the registry is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

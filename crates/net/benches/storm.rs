@@ -1,9 +1,9 @@
 //! Measures how a storm of TLS handshakes affects a connected client: `cargo bench -p ottla-net --bench storm`.
 //!
-//! The client sends 1,000 requests per second, and latency is measured from when a request was due. It is measured
-//! while the listener is idle, and from when 2,000 other clients connect at once until each has received the listener's
-//! signature. The other clients' key computations happen outside that period, and their thread runs only on an idle
-//! core (`chrt --idle`), since they simulate other machines.
+//! The client sends 1,000 requests per second, and latency is measured from when a request was due. There are two
+//! phases: an idle listener, and a storm, in which 2,000 other clients connect at once. The storm ends when each has
+//! received the listener's signature. Those clients simulate other machines, so they compute their keys outside the
+//! storm, and their thread runs only on an idle core (`chrt --idle`).
 
 #![allow(
     clippy::unwrap_used,

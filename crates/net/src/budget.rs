@@ -10,8 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A shared limit on the bytes that in-flight requests hold.
 ///
 /// Large requests are served in arrival order, so that none of them starves. An eighth of the budget is reserved for
-/// small requests: heartbeats and metadata requests proceed while large requests wait, so that a busy broker does not
-/// lose its sessions.
+/// small requests: heartbeats and metadata requests proceed while large requests wait, so that sessions do not time out
+/// on a busy broker.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     common: Reserve,
@@ -105,7 +105,6 @@ impl MemoryPermit {
         self.bytes
     }
 
-    /// A permit for zero bytes.
     pub(crate) fn none() -> Self {
         Self { held: None, bytes: 0 }
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
-/// Free buffers.
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool {
     frames: Mutex<Vec<Vec<u8>>>,

@@ -35,7 +35,6 @@ pub(crate) struct Shared<S> {
     pub(crate) limits: Limits,
 }
 
-/// Limits of one connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) frame_size_max: usize,
@@ -44,7 +43,6 @@ pub(crate) struct Limits {
     pub(crate) stall_max: Duration,
 }
 
-/// Why a connection ended.
 #[derive(Debug)]
 pub(crate) enum CloseReason {
     /// The peer closed it between two frames.
@@ -123,7 +121,6 @@ enum SlotState {
     Done(Answer),
 }
 
-/// Result of one attempt to read.
 enum ReadOutcome {
     /// Frames were passed to the service, or a limit was reached: continue with the responses.
     Progress,
@@ -274,8 +271,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Polls the pending requests: all of them after a wake-up, otherwise only new ones. Polling only the first would
-    /// not do, because they run concurrently.
+    /// Polls the pending requests: all of them after a wake-up, otherwise only new ones. They run concurrently, so
+    /// polling only the oldest is not enough.
     fn poll_slots(&mut self, cx: &mut Context<'_>) {
         for slot in &mut self.slots {
             if let SlotState::Pending { response, needs_poll } = &mut slot.state
@@ -457,7 +454,7 @@ impl<S: Service> Connection<S> {
         close_reason
     }
 
-    /// Checks the idle and stall timeouts. The timer is pushed back only when it fires, not after each transfer.
+    /// Checks the idle and stall timeouts. The timer is extended only when it fires, not after each transfer.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
             let holds_memory = self.throttle.is_none()
@@ -484,8 +481,8 @@ impl<S: Service> Connection<S> {
             let now = Instant::now();
             let mut next = deadline;
             if deadline <= now {
-                // A connection is not idle while the client is throttled, or while a request is pending, unless the
-                // peer has stopped reading responses.
+                // A throttled connection is never idle. One with a pending request is idle only if the peer has stopped
+                // reading responses.
                 if holds_memory {
                     return Poll::Ready(CloseReason::Stalled);
                 }

@@ -22,8 +22,8 @@ const FRESH_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum time that a handshake waits. A slower fetch continues, for later handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The download timeout is twice the duration of the last fetch, at least [`WAIT_MAX`] and at most this. A hanging
-/// request is thus retried soon, and a large CRL still arrives.
+/// The download timeout is twice the duration of the last fetch, clamped between [`WAIT_MAX`] and this value. A hanging
+/// request is thus retried soon, and a large CRL has time to download.
 const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// How many earlier CRLs are retained in addition to those in the last response.
 const RETAINED_CRLS_MAX: usize = 4;
@@ -40,12 +40,10 @@ static FETCH_ENDED: Condvar = Condvar::new();
 #[derive(Default)]
 struct Entry {
     crls: Option<Arc<[Crl]>>,
-    /// The error of the last fetch, if it failed.
     error: Option<String>,
     ended: Option<Instant>,
     /// Set while a fetch runs.
     started: Option<Instant>,
-    /// How long the last fetch took.
     last_duration: Duration,
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct FrameReader {
     granted: Option<MemoryPermit>,
     /// Size of the largest frame received so far. The buffer for the next large frame starts at this size.
     largest_seen: usize,
-    /// Whether the peer fills the standard buffer; a wide buffer receives several requests in one system call.
+    /// Set if the peer fills the standard buffer. A wider buffer then receives more requests per system call.
     wants_wide: bool,
     /// The permit for the wide buffer.
     wide_permit: Option<MemoryPermit>,
@@ -278,7 +278,7 @@ const COPIED_MAX: usize = 1 << 10;
 const LARGE_INITIAL_LEN: usize = 64 << 10;
 /// A large frame's buffer grows by this factor when it is full.
 const GROWTH_FACTOR: usize = 4;
-/// Upper bound on the initial buffer size that earlier frames can justify.
+/// The maximum size that is preallocated for a large frame, based on the sizes of earlier frames.
 const PREALLOCATION_MAX: usize = 4 << 20;
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use tokio::net::TcpStream;
 
 use crate::transport::NonBlockingSocket;
 
-/// The maximum bytes that a client may send during the handshake. rustls buffers them, so its buffer stays within 16
+/// The maximum bytes that a client may send during the handshake. The limit keeps rustls's handshake buffer within 16
 /// KiB. The client certificate chain is the largest part; most chains need less than half of the limit.
 const CLIENT_HANDSHAKE_BYTES_MAX: usize = 12 << 10;
-/// The same limit for a server, which may also send up to 64 KiB of trusted CA names.
+/// The maximum bytes that a server may send during the handshake, including up to 64 KiB of trusted CA names.
 const SERVER_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 /// Large enough for a ClientHello, even with a post-quantum key share.
 const CLIENT_HELLO_LEN: usize = 4 << 10;
@@ -54,7 +54,6 @@ impl TlsPeer {
     }
 }
 
-/// The reason for a failed handshake.
 #[derive(Debug)]
 pub(crate) enum HandshakeError {
     /// One side rejected the other, or the handshake exceeded a limit.

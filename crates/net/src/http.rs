@@ -365,7 +365,7 @@ impl HttpConnection {
     /// Takes over a connected stream. `authority` is the value of the `Host` header.
     ///
     /// # Errors
-    /// Fails if the stream does.
+    /// Fails on an I/O error.
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         authority: &str,
@@ -437,7 +437,7 @@ impl StreamingResponse {
     /// Reads the body.
     ///
     /// # Errors
-    /// Fails if the connection does, or with [`io::ErrorKind::FileTooLarge`] if the body exceeds `max` bytes.
+    /// Fails on a connection error, or with [`io::ErrorKind::FileTooLarge`] if the body exceeds `max` bytes.
     pub async fn body(self, max: usize) -> io::Result<Bytes> {
         match Limited::new(self.0.into_body(), max).collect().await {
             Ok(body) => Ok(body.to_bytes()),

@@ -16,7 +16,7 @@ use crate::transport::Transport;
 const DISCARD_BYTES_MAX: usize = 16 << 20;
 /// Time limit for the peer to close its side.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same limit during server shutdown, which waits for the connections.
+/// Time limit for the peer to close its side during server shutdown, which waits for all connections.
 const SHUTDOWN_LINGER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Waits until the peer closes, or the server starts to shut down.

@@ -190,9 +190,9 @@ fn resolve(options: &ListenerOptions) -> Result<SocketAddr, BindError> {
     found.map(canonical).ok_or_else(no_address)
 }
 
-/// For `localhost`, also binds ::1 in addition to 127.0.0.1: clients may try either first, and librdkafka tries ::1. A
-/// machine may lack one of the two. It is an error if another process holds the port on ::1, unless the configured port
-/// is 0.
+/// For `localhost`, also binds ::1 in addition to 127.0.0.1: clients may try either first, and librdkafka starts with
+/// ::1. Fails only if the configured port is not 0 and is in use on ::1; other errors are ignored, since a machine may
+/// lack ::1.
 fn bind_ipv6_localhost(
     options: &ListenerOptions,
     address: SocketAddr,
@@ -253,7 +253,6 @@ fn new_socket(
     Ok(socket)
 }
 
-/// Sets the options of an accepted socket.
 pub(crate) fn configure_socket(stream: &TcpStream, options: &ListenerOptions) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -272,7 +271,7 @@ pub(crate) fn configure_socket(stream: &TcpStream, options: &ListenerOptions) ->
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         ip @ IpAddr::V4(_) => SocketAddr::new(ip, address.port()),
-        // Unchanged, with its scope.
+        // Return the original address, to preserve its IPv6 scope id.
         IpAddr::V6(_) => address,
     }
 }

@@ -330,7 +330,7 @@ impl Outbound {
         if self.is_closed() {
             return Err(self.failure());
         }
-        // Wraps around at i32::MAX; like Kafka's clients, this one uses only non-negative ids.
+        // Wraps around at i32::MAX; correlation ids are never negative, as in Kafka's clients.
         let correlation_id = self.inner.next_correlation_id.fetch_add(1, Relaxed) & i32::MAX;
         let parts = encode(correlation_id).map_err(|error| CallError::Encode(error.to_string()))?;
         let request = Request { correlation_id, parts, response_sender };
@@ -369,7 +369,6 @@ fn configure_socket(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr
     canonical(peer)
 }
 
-/// The write half of the connection.
 enum Writer {
     Plain(OwnedWriteHalf),
     Tls(TlsWriter),
@@ -407,8 +406,8 @@ pub(crate) async fn start_tls(
     Ok(session)
 }
 
-/// Logs at a limited rate, because only this side knows why it rejected the server, and nodes retry without logging
-/// each error.
+/// Logs a failed handshake, at a limited rate. It is logged here because only this side knows why it rejected the
+/// server, and callers retry without logging each error.
 fn log_failed_handshake(host: &str, reason: &str) {
     const INTERVAL: Duration = Duration::from_secs(10);
     static LOGGED: Mutex<Option<std::time::Instant>> = Mutex::new(None);

@@ -18,7 +18,6 @@ use tokio::net::TcpStream;
 use crate::buffer::SCRATCH_LEN;
 use crate::transport::TlsWriter;
 
-/// Queued parts.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     queue: VecDeque<Item>,

@@ -60,7 +60,7 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// Kafka's default, the largest int, means no limit.
+/// Kafka's default, `Integer.MAX_VALUE`, means no limit.
 const UNLIMITED_RATE: u32 = i32::MAX.unsigned_abs();
 
 /// The properties of a listener that the limits depend on.
@@ -80,7 +80,7 @@ struct CountedConnection {
     ip: IpAddr,
 }
 
-/// The rate limits' decision on a new connection.
+/// The result of checking a new connection against the connection creation rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RateDecision {
     /// Serve the connection after this delay.
@@ -89,7 +89,7 @@ pub(crate) enum RateDecision {
     Reject(Duration),
 }
 
-/// The count limits' decision on a new connection.
+/// The result of checking a new connection against the connection count limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CountDecision {
     /// The connection is admitted and counted; `excess` other connections must be closed to make room.
@@ -144,7 +144,6 @@ impl ConnectionQuotas {
         )
     }
 
-    /// The connections of a listener.
     pub(crate) fn connections_of(&self, listener: usize) -> impl Iterator<Item = u64> {
         self.connections
             .iter()

@@ -243,7 +243,6 @@ struct ConnectionTable {
     open: HashMap<u64, OpenConnection>,
 }
 
-/// One open connection.
 #[derive(Debug)]
 struct OpenConnection {
     task: Option<JoinHandle<()>>,
@@ -253,7 +252,7 @@ struct OpenConnection {
 impl ConnectionTable {
     /// Closes `count` connections of the group, least recently active first.
     fn close_least_recently_used(&mut self, group: u8, count: usize) {
-        // The common case, whose cost must not grow with the number of open connections.
+        // Fast path for the common case: avoid scanning the open connections.
         if count == 0 {
             return;
         }
@@ -263,7 +262,7 @@ impl ConnectionTable {
         candidates.retain(|(_, id)| self.quota.is_evictable(*id, group));
         candidates.sort_unstable();
         for (_, id) in candidates.into_iter().take(count) {
-            // Removed from the counts now, because its task may take a moment to exit.
+            // Release the quota now, because the connection's task may take a moment to exit.
             self.quota.release(id);
             if let Some(task) = self.open.get(&id).and_then(|open| open.task.as_ref()) {
                 tracing::debug!(
@@ -463,7 +462,7 @@ impl<S: Service> Acceptor<S> {
         let activity = Arc::clone(&admission.activity);
         let handshakes = self.listener.handshakes.clone();
         let task = tokio::spawn(async move {
-            // Dropped when the task ends, even if it is aborted or panics.
+            // The guard releases the connection's quota when the task ends, even if it is aborted or panics.
             let _admission = admission;
             let _closed = CloseCounter(Arc::clone(&shared.stats));
             let stream = match handshakes {

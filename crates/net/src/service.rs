@@ -1,4 +1,4 @@
-//! The interface that a server's user implements: a [`Service`] turns request frames into responses.
+//! [`Service`], the trait that an application implements to turn request frames into responses.
 
 use std::borrow::Cow;
 use std::future::Future;

@@ -74,7 +74,7 @@ impl AsyncRead for TlsStream {
 }
 
 impl AsyncWrite for TlsStream {
-    /// Accepted bytes are encrypted immediately, so no more are accepted until they have been sent.
+    /// Encrypts the bytes immediately, and accepts no more until the encrypted data has been sent.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

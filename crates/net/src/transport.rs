@@ -46,8 +46,8 @@ impl Transport {
         }
     }
 
-    /// Sends a TLS close_notify alert, if TLS is used. Does not wait for it to be sent, since not every peer waits for
-    /// it.
+    /// Sends a TLS close_notify alert, if TLS is used. This is best effort and never blocks, since not every peer reads
+    /// the alert.
     pub(crate) fn send_close_notify(&self) {
         if let Self::Tls(halves) = self {
             halves.1.send_close_notify();

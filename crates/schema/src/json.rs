@@ -155,7 +155,6 @@ impl Decoder<'_> {
         }
     }
 
-    /// The default value of an absent field.
     fn default_value(&self, field: &Field) -> Value {
         let default = field.default.as_deref();
         if default == Some("null") {

@@ -114,7 +114,7 @@ pub(crate) fn server(
     };
     let mut config = builder.with_cert_resolver(Arc::new(KeyResolver::new(identity)));
     if settings.client_auth != ClientAuth::None && settings.checks_revocation() {
-        // A resumed session skips verification.
+        // Disable resumption: a resumed session would skip the revocation check.
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
     Ok(Arc::new(config))
@@ -138,7 +138,7 @@ pub(crate) fn client(
         None => builder.with_no_client_auth(),
     };
     if settings.checks_revocation() {
-        // A resumed session skips verification.
+        // Disable resumption: a resumed session would skip the revocation check.
         config.resumption = Resumption::disabled();
     }
     Ok(Arc::new(config))

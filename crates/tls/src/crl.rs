@@ -123,8 +123,8 @@ impl Crl {
         is_valid
     }
 
-    /// Checks that the absence of an entry proves that the certificate is not revoked; otherwise returns the reason.
-    /// The list must have passed [`Self::is_signed_by`].
+    /// Checks that the list is current and covers the certificate, so that having no entry means not revoked. The list
+    /// must have passed [`Self::is_signed_by`].
     pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
         if !self.is_in_effect(now) {
             return Err(format!("its CRL is not valid before {}", self.list.last_update()));
@@ -178,7 +178,7 @@ impl Scope {
         Some(scope)
     }
 
-    /// Fails on fields that make a list partial or indirect.
+    /// Parses an issuing distribution point. Fails on fields that make the CRL partial or indirect.
     fn parse(der: &[u8]) -> ASN1Result<Self> {
         ber::parse(der, |value| {
             value.read_sequence(|fields| {

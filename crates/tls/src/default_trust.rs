@@ -50,7 +50,7 @@ pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
 }
 
 pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
-    // Java falls back to its bundled certificates if the file is missing, which would trust more than was configured.
+    // A missing file is an error. Java falls back to its bundled CAs instead, and so trusts more than was configured.
     if let Some(found) = read_store() {
         return found;
     }

@@ -59,7 +59,6 @@ fn truncated() -> StoreError {
     StoreError::Malformed("it is truncated".to_owned())
 }
 
-/// Encodes the password as UTF-16BE.
 fn utf16_be(password: &str) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(password.encode_utf16().flat_map(u16::to_be_bytes).collect())
 }

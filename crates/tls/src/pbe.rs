@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::error::StoreError;
 use crate::{ber, store};
 
-/// Java's limit.
+/// The maximum iteration count, as in Java.
 const ITERATIONS_MAX: i32 = 5_000_000;
 
 type Plaintext = Zeroizing<Vec<u8>>;

@@ -40,7 +40,7 @@ pub(crate) fn check_mixed(
     now: WallTime,
 ) -> Result<(), TlsError> {
     let rejection = |keys, trust| rejection(settings, keys, trust, Revocation::default(), now);
-    // Otherwise an expired certificate could not be replaced.
+    // Skip the check if the old stores already fail it, so that an expired certificate can be replaced.
     if rejection(old, old)?.is_some() {
         return Ok(());
     }

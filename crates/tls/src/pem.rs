@@ -14,7 +14,6 @@ use crate::{pbe, store};
 pub(crate) const NOT_TEXT: &str =
     "it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text";
 
-/// Decodes a PEM store as text.
 pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, StoreError> {
     let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
     if text.contains('\0') && !text.contains("-----BEGIN ") {

@@ -234,7 +234,8 @@ impl<C> Reloadable<C> {
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
-        // If the stores in use fail the check too, it would only block renewals and the removal of a CA.
+        // Skip the inter-broker check if the stores in use already fail it: it would only block renewals and CA
+        // removal.
         let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
         if !has_same_stores
             && self.is_inter_broker.load(Ordering::Acquire)
@@ -277,7 +278,7 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     if old.trusted.is_none() && new.trusted.is_some() {
         return setting_error("a trust store cannot be added to a running listener that has none");
     }
-    // Kafka allows this, but it cannot be undone without a restart.
+    // Kafka allows removing the trust store, but that cannot be undone without a restart.
     if old.trusted.is_some() && new.trusted.is_none() {
         return setting_error(
             "the trust store cannot be removed from a running listener, which would then trust the default CAs",

@@ -102,8 +102,8 @@ impl Revocation {
                 }
             }
             is_covered |= source_covers;
-            // The file may be older than the distribution points, so it never ends the search. One distribution point
-            // suffices.
+            // Stop at the first distribution point that covers the certificate. Never stop at the CRL file, which may
+            // be older.
             if source_covers && (index > 0 || self.file.is_none()) {
                 break;
             }

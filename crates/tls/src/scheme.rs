@@ -102,7 +102,7 @@ impl Scheme {
     fn allows(self, key: KeyType, version: ProtocolVersion) -> bool {
         let is_tls12 = version == ProtocolVersion::TLSv1_2;
         match (self.key, key) {
-            // In TLS 1.2 the code specifies only the digest, not the curve.
+            // In TLS 1.2 a signature scheme specifies only the digest, not the curve.
             (KeyType::Ec(_), KeyType::Ec(_)) if is_tls12 => true,
             (KeyType::Rsa, KeyType::Rsa) => self.is_pss || is_tls12,
             (expected, key) => expected == key,

@@ -46,8 +46,9 @@ pub struct TlsSettings {
     /// `ssl.allow.san.changes`: whether a running listener accepts a new certificate that drops subject alternative
     /// names.
     pub allow_san_changes: bool,
-    /// `ottla.ssl.crl.location`: a file with certificate revocation lists, in PEM or DER. With this or [`Self::crl_fetcher`], a
-    /// peer's certificate and its intermediate CAs each need a current CRL that does not list them.
+    /// `ottla.ssl.crl.location`: a file with certificate revocation lists, in PEM or DER. If this or
+    /// [`Self::crl_fetcher`] is set, a peer's certificate and its intermediate CAs each need a current CRL that does
+    /// not list them.
     pub crl_file: Option<PathBuf>,
     /// Fetches CRLs from the distribution points that certificates name.
     pub crl_fetcher: Option<CrlFetcher>,

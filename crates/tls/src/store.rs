@@ -18,7 +18,6 @@ use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::settings::{StoreType, TlsSettings};
 use crate::{default_trust, jks, pem, pkcs12};
 
-/// One entry of a store.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) alias: String,

@@ -164,7 +164,7 @@ fn is_self_issued(certificate: &X509Ref) -> bool {
 
 /// Whether the anchor has signed a certificate with the same subject as its own, as when both were issued for
 /// `CN=localhost`. OpenSSL treats such a certificate as self-signed and builds no path, so this function verifies the
-/// link and OpenSSL verifies the certificate on its own. An anchor with name constraints is left to OpenSSL.
+/// signature, and OpenSSL validates the certificate alone. An anchor with name constraints is left to OpenSSL.
 fn is_signed_by_same_subject_anchor(leaf: &X509Ref, anchor: &X509Ref) -> bool {
     let algorithm = leaf.signature_algorithm().object().nid();
     let is_strong = |it: SignatureAlgorithms| {

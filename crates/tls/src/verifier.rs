@@ -54,7 +54,6 @@ macro_rules! handshake_signature_methods {
     };
 }
 
-/// Verifies servers for a client.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     pub(crate) trust: TrustManager,
@@ -80,7 +79,6 @@ impl ServerCertVerifier for ServerVerifier {
     handshake_signature_methods!();
 }
 
-/// Verifies clients for a server.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     trust: TrustManager,

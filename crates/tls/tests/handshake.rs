@@ -196,7 +196,7 @@ fn reload_applies_only_valid_compatible_stores() {
     install("server.pem");
     settings.allow_dn_changes = true;
     assert!(tls.replace(settings.clone(), NOW).unwrap());
-    // The broker's certificate has subject alternative names, which the next one lacks.
+    // The broker's certificate has subject alternative names, which its replacement lacks.
     install("self-signed.pem");
     assert!(
         tls.reload(NOW).unwrap_err().to_string().contains("it lacks subject alternative names")

@@ -10,7 +10,6 @@ use ottla_tls::{ServerTls, StoreType, TlsSettings, certificate_facts};
 use proptest::prelude::*;
 use shared::{NOW, pem_key_store, store_path};
 
-/// Reads a store as text.
 fn read(name: &str) -> String {
     std::fs::read_to_string(store_path(name)).unwrap()
 }
@@ -182,7 +181,7 @@ fn broker_must_trust_its_own_certificate() {
     assert!(text.contains("the trust store does not accept its certificate"), "{text}");
 }
 
-/// A client's certificate is parsed before the client is trusted.
+/// The parser sees untrusted input: a client's certificate is parsed before it is verified.
 #[test]
 fn corrupt_certificates_never_panic() {
     for name in ["server.pem", "version-1.pem"] {

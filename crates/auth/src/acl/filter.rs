@@ -70,7 +70,6 @@ pub struct AclFilter {
     pub permission: Option<Permission>,
 }
 
-/// Whether a filter field matches `value`.
 fn field_matches<T: PartialEq + ?Sized>(expected: Option<&T>, value: &T) -> bool {
     expected.is_none_or(|expected| expected == value)
 }

@@ -18,7 +18,6 @@ pub(super) struct StoredAcl {
 struct Rule {
     operation: Operation,
     permission: Permission,
-    /// Whether the rule applies to all hosts.
     is_any_host: bool,
     stored: Arc<StoredAcl>,
 }
@@ -29,7 +28,6 @@ impl Rule {
         Self { operation, permission, is_any_host: host == WILDCARD, stored }
     }
 
-    /// Whether the rule applies to this operation and host.
     fn applies_to(&self, operation: Operation, host: &str) -> bool {
         let matches_operation = match self.permission {
             Permission::Allow => self.operation.allows(operation),
@@ -68,7 +66,6 @@ fn head(text: &[u8]) -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// The longest common prefix of two strings.
 fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
     let mismatch = a.char_indices().zip(b.chars()).find(|&((_, a), b)| a != b);
     let end = mismatch.map_or_else(|| a.len().min(b.len()), |((at, _), _)| at);
@@ -76,7 +73,6 @@ fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
 }
 
 impl Table {
-    /// Returns a copy of the table with the removals and additions applied.
     pub(super) fn with_changes(
         &self,
         is_removed: impl Fn(Uuid) -> bool,
@@ -125,7 +121,6 @@ impl Table {
         }
     }
 
-    /// Builds the search index.
     fn build_index(&mut self) {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
         self.common_prefix = common_prefix(&first.name, &last.name).into();
@@ -153,12 +148,10 @@ impl Table {
         Some((last, *last.name == *name))
     }
 
-    /// Whether the table has no rules.
     pub(super) fn is_empty(&self) -> bool {
         self.wildcard_rules.is_empty() && self.entries.is_empty()
     }
 
-    /// Iterates over all rules.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         let entries =
             self.entries.iter().flat_map(|entry| entry.literal.iter().chain(&entry.prefixed));

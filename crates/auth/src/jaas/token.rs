@@ -3,7 +3,6 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A JAAS token.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Token {
     /// A word or the contents of a quoted string.
@@ -16,7 +15,6 @@ pub(super) enum Token {
 
 pub(super) struct Tokens<'a>(Peekable<Chars<'a>>);
 
-/// Whether a word can start with this character.
 fn is_word_start(ch: char) -> bool {
     ch.is_ascii_alphabetic() || matches!(ch, '_' | '$') || ch >= '\u{a0}'
 }

@@ -8,8 +8,8 @@ use fancy_regex::{Captures, Regex, RegexBuilder};
 /// The maximum number of backtracking steps per search.
 const BACKTRACK_LIMIT: usize = 100_000;
 
-/// A search was aborted at [`BACKTRACK_LIMIT`]. The caller must not fall through to the next rule, because Java would
-/// have completed this one.
+/// A search was aborted at [`BACKTRACK_LIMIT`]. The caller must not fall through to the next rule, because Java has no
+/// such limit and this rule might have matched.
 #[derive(Debug)]
 pub(super) struct BacktrackLimitExceeded;
 
@@ -20,7 +20,6 @@ const SIZE_LIMIT: usize = 1 << 20;
 /// 64,000-character name and an expression such as `a*b|a`.
 pub(super) const NAME_MAX: usize = 4_096;
 
-/// A compiled regular expression.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     /// The expression as written.
@@ -121,7 +120,6 @@ fn escape_quoted_sections(text: &str) -> String {
     escaped + rest
 }
 
-/// A part of a replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Literal(char),

@@ -51,7 +51,6 @@ impl<'a> Jwt<'a> {
     }
 }
 
-/// The claims of a token.
 pub(super) struct Claims(pub(super) Map<String, Value>);
 
 impl Claims {

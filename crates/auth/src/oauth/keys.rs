@@ -77,7 +77,6 @@ impl JsonWebKeys {
         self.0.is_empty()
     }
 
-    /// Verifies a token's signature.
     pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), OAuthError> {
         let (algorithm, mut keys) = self.candidate_keys(jwt)?;
         if keys
@@ -153,7 +152,6 @@ impl Key {
 }
 
 impl KeyMaterial {
-    /// Whether this key type supports `algorithm`.
     fn supports(&self, algorithm: &str) -> bool {
         match self {
             Self::Rsa { .. } => rsa_parameters(algorithm).is_some(),

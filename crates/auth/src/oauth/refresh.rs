@@ -66,7 +66,7 @@ impl KeyRefresh {
         self.due
     }
 
-    /// Records a successful fetch. `keys_changed` is whether the keys changed.
+    /// Records a successful fetch. `keys_changed` is true if the fetched keys differ from the previous ones.
     pub fn fetched(&mut self, keys_changed: bool, now: MonoTime) {
         self.cooldown = match (keys_changed, self.is_expedited) {
             (true, _) => INITIAL_COOLDOWN,

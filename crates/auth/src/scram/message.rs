@@ -56,7 +56,6 @@ impl<'a> Attributes<'a> {
         self.decode(value, error_reason)
     }
 
-    /// Decodes a Base64 value.
     pub(super) fn decode(
         &self,
         value: &str,
@@ -77,7 +76,6 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// Encodes an attribute value in Base64.
 pub(super) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -175,7 +175,7 @@ impl ScramChallenge {
         attributes.take_base64("c", "the channel binding is missing or not valid Base64")?;
         let nonce = attributes.take("r", "the nonce is missing")?;
         if nonce != self.nonce {
-            // Apache Kafka 4 rejects it too.
+            // Apache Kafka 4 also rejects a mismatched nonce.
             let reason = "the nonce differs from the one in the challenge (a known bug in librdkafka before 2.6.1)";
             return Err(attributes.error(reason));
         }

@@ -185,8 +185,8 @@ impl Admin {
         self.fetch_group_offsets(id, None).await
     }
 
-    /// Fetches the committed offsets of all partitions, or only of a consumer's `assigned` ones. The latter waits for
-    /// open transactions, which may commit other offsets (KIP-447).
+    /// Fetches the committed offsets of all partitions, or only of those in `assigned`. With `assigned`, waits for open
+    /// transactions, which may commit other offsets (KIP-447).
     pub(crate) async fn fetch_group_offsets(
         &self,
         id: &str,

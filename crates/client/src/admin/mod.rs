@@ -63,9 +63,9 @@ impl Admin {
         &self.client
     }
 
-    /// Retries an idempotent call until `code` finds no transient error in the response, or until the timeout. Also
-    /// returns whether an earlier attempt may have been applied although its response was lost; in that case an error
-    /// such as "already exists" means success.
+    /// Retries an idempotent call until the error code that `code` extracts from the response is not transient, or
+    /// until the timeout. Also returns whether an earlier attempt may have been applied although its response was lost;
+    /// in that case an error such as "already exists" means success.
     async fn retry_idempotent<R, F, W>(
         &self,
         what: &str,

@@ -215,5 +215,4 @@ impl Admin {
     }
 }
 
-/// Results by partition.
 type PartitionResults<T> = BTreeMap<PartitionIndex, Result<T, Refusal>>;

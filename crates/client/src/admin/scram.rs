@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 use super::{Admin, pick_error};
 use crate::error::{ClientError, Refusal};
 
-/// A SCRAM mechanism of the `auth` crate, or an unknown one reported by a newer broker.
+/// A SCRAM mechanism in an admin call. A newer broker may report one that this client does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScramMechanism {

@@ -109,8 +109,8 @@ impl Admin {
         Ok(topics.iter().map(result_for).collect())
     }
 
-    /// Returns the topics that do not exist yet. Empty when bootstrapping from controllers, which do not serve topic
-    /// metadata.
+    /// Returns the topics that do not exist yet. Returns none when bootstrapping from controllers, which do not serve
+    /// topic metadata.
     async fn find_missing_topics<'a>(
         &self,
         topics: &'a [NewTopic],
@@ -215,7 +215,7 @@ impl Admin {
         self.client.forget_topic(topic);
         let checked = Refusal::check(found.error_code, found.error_message.as_deref(), what);
         if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
-            // An earlier attempt may have added the partitions, and its response was lost.
+            // An earlier attempt whose response was lost may have added the partitions.
             let metadata = self.client.refreshed_topic(topic, false).await?;
             if u32::try_from(metadata.partitions.len()) == Ok(count) {
                 return Ok(());
@@ -225,7 +225,6 @@ impl Admin {
     }
 }
 
-/// Extracts the result for one topic.
 fn creation_result(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, Refusal> {
     let what = || format!("topic {name}");
     let found = response.topics.iter().find(|result| *result.name == *name);

@@ -269,7 +269,7 @@ impl Admin {
                 .await?;
             let request = InitProducerIdRequest {
                 transactional_id: Some(Str::from(id)),
-                // The new epoch is not used, so the timeout has no effect.
+                // No transaction is started with the new epoch, so the timeout has no effect.
                 transaction_timeout_ms: 1,
                 ..InitProducerIdRequest::default()
             };

@@ -20,11 +20,11 @@ pub(super) struct FetchSession {
     /// `None` while a fetch task owns the connection.
     pub(super) connection: Option<Connection>,
     pub(super) is_busy: bool,
-    /// Whether the next fetch must be a full one: the broker's session may differ from `requested`, or every partition must
-    /// be reported again.
+    /// Whether the next fetch must be a full one: the broker's session may differ from `requested`, or the broker must
+    /// report every partition again.
     pub(super) is_stale: bool,
     pub(super) requested: FetchOffsets,
-    /// 0 if the broker has not created a session.
+    /// The session id; 0 if the broker has not created a session.
     id: i32,
     epoch: i32,
     full_fetches: usize,
@@ -88,7 +88,6 @@ impl FetchSession {
         request
     }
 
-    /// Stores the session id from a response.
     pub(super) fn set_id(&mut self, id: i32) {
         self.id = id;
     }

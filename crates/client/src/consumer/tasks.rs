@@ -22,7 +22,6 @@ use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::TopicMetadata;
 
-/// Result of a task.
 #[derive(Debug)]
 pub(super) enum TaskResult {
     Fetched {
@@ -129,7 +128,6 @@ impl Consumer {
         }
     }
 
-    /// Assigns the new partitions of a followed topic.
     fn assign_new_partitions(&mut self, topic: &Arc<str>, metadata: &TopicMetadata) {
         let Some(count) = self.followed.get_mut(topic) else { return };
         for partition in metadata.partitions.iter().skip(*count) {
@@ -153,7 +151,7 @@ impl Consumer {
         });
     }
 
-    /// The backoff before a request, if an earlier one may have just failed.
+    /// The delay before a request: zero unless partitions are blocked after an error.
     fn backoff(&self) -> Duration {
         if self.hindered.is_some() { RETRY_BACKOFF } else { Duration::ZERO }
     }
@@ -214,7 +212,7 @@ impl Consumer {
                     Err(error) => {
                         let requested: Vec<_> = session.requested.keys().cloned().collect();
                         self.block_partitions(&requested, &error);
-                        // The topics' metadata is now refreshed, which reveals whether any broker is reachable.
+                        // Blocking the partitions triggers a metadata refresh, which fails if no broker is reachable.
                         if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
                     }
                 }
@@ -267,7 +265,7 @@ impl Consumer {
             // The cached metadata is old but still usable.
             return Ok(());
         }
-        // The next request is sent after a backoff.
+        // Block the partitions, so that the next request is sent after a backoff.
         let all: Vec<_> = self.positions.keys().filter(|key| is_in_topic(key)).cloned().collect();
         self.block_partitions(&all, &error);
         Err(error)
@@ -389,7 +387,7 @@ impl Consumer {
         self.client.switch_broker();
         let Some(first) = partitions.first() else { return };
         let blocked = self.hindered.get_or_insert_with(|| {
-            // The first error is enough to diagnose the problem.
+            // Only the first error is reported; it is enough to diagnose the problem.
             let wait = self
                 .client
                 .wait_registry()
@@ -411,7 +409,7 @@ impl Consumer {
 
     /// Cancels all tasks; their work is restarted later.
     pub(super) fn cancel_tasks(&mut self) {
-        // Otherwise assigning many partitions would take quadratic time.
+        // Restart only if needed: a restart visits every partition, so assigning many would take quadratic time.
         if !self.tasks.is_empty() || self.hindered.is_some() {
             self.restart_tasks();
         }

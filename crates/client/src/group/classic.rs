@@ -42,7 +42,7 @@ impl MetadataSnapshot {
         }
     }
 
-    /// Returns false if no broker responds.
+    /// Whether the current metadata differs from this snapshot; false if no broker responds.
     pub(super) async fn has_changed(self, member: &Member) -> bool {
         let mut current = self.clone();
         let Ok(subscribed) = member.subscribed_topics().await else { return false };
@@ -56,7 +56,7 @@ impl MetadataSnapshot {
         }
         let names: Vec<&str> = self.partition_counts.keys().map(String::as_str).collect();
         for topic in member.coordinator.client.metadata(Some(&names), false).await?.topics {
-            // Other errors leave the partition count unknown.
+            // A missing topic has zero partitions. After any other error, keep the previous count.
             if topic.error.is_none_or(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
                 self.partition_counts
                     .insert(topic.name, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX));
@@ -84,7 +84,7 @@ pub(super) async fn join(
             Err(error) => error,
         };
         match error.code() {
-            // The response contains the member id.
+            // Retry with the member id that the response assigned.
             Some(ErrorCode::MemberIdRequired) => continue,
             Some(ErrorCode::UnknownMemberId) => *member.membership() = Membership::default(),
             _ => {}

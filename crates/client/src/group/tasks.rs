@@ -26,7 +26,6 @@ pub(super) struct Tasks {
     lookup: Option<AbortHandle>,
 }
 
-/// Result of a task.
 #[derive(Debug)]
 pub(super) enum TaskResult {
     Joined(Result<(Partitions, MetadataSnapshot), ClientError>),
@@ -150,7 +149,6 @@ impl GroupConsumer {
         }));
     }
 
-    /// Handles the result of a task.
     pub(super) fn handle_task_result(&mut self, joined: JoinedTask) -> Result<(), ClientError> {
         let (id, outcome) = match joined {
             Ok(joined) => joined,
@@ -182,7 +180,7 @@ impl GroupConsumer {
             }
             TaskResult::OffsetsFetched(found) if is_current(&mut self.tasks.lookup) => {
                 match found {
-                    // An open transaction completes eventually, at the latest when it times out.
+                    // Retry later: the open transaction ends at the latest when it times out.
                     Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
                     found => self.init_positions(&found?),
                 }
@@ -221,7 +219,7 @@ impl GroupConsumer {
                 self.state = MemberState::Stable;
                 self.rebalances += 1;
                 self.apply_assignment(assigned);
-                // The coordinator is waiting for the acknowledgement.
+                // Send the next heartbeat immediately, to acknowledge the new assignment.
                 interval = Duration::ZERO;
             }
         }
@@ -268,7 +266,7 @@ impl GroupConsumer {
     /// Handles an error from the coordinator, which may mean that the member was removed from the group.
     ///
     /// # Errors
-    /// Returns the error if it neither concerns the membership nor is transient.
+    /// Returns the error unless it is transient or concerns the membership.
     pub(super) fn handle_coordinator_error(
         &mut self,
         error: ClientError,

@@ -53,7 +53,6 @@ pub(super) struct GssapiExchange {
 }
 
 impl GssapiExchange {
-    /// Builds the first message.
     pub(super) async fn start(
         login: &KerberosLogin,
         host: &str,
@@ -64,7 +63,7 @@ impl GssapiExchange {
         exchange.step(Vec::new()).await
     }
 
-    /// Builds the reply to a broker message. Returns `None` instead of `self` after the last message.
+    /// Returns the response to a broker message, and the next state, which is `None` after the last message.
     pub(super) async fn respond(
         mut self,
         message: Vec<u8>,
@@ -78,7 +77,7 @@ impl GssapiExchange {
         if offer.first().is_none_or(|layers| layers & 1 == 0) {
             return Err("the broker requires a GSSAPI security layer, which is not supported; use TLS instead".into());
         }
-        // No security layer, a maximum message size of zero, and the ticket's principal.
+        // Select no security layer and a maximum message size of zero, followed by the ticket's principal.
         let choice = [&[1, 0, 0, 0], user.as_bytes()].concat();
         Ok((self.context.wrap(&choice).map_err(to_message)?, None))
     }

@@ -14,7 +14,6 @@ use crate::error::ClientError;
 /// Receives the result of one record.
 pub(super) type ResultSender = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
 
-/// The producer id and epoch of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ProducerIdentity {
     pub(super) id: ProducerId,
@@ -47,7 +46,6 @@ pub(super) struct ProducerBatch {
     pub(super) request_id: Option<u64>,
     /// Whether an earlier attempt may have written the batch.
     pub(super) is_in_doubt: bool,
-    /// Whether the batch accepts no more records.
     pub(super) is_closed: bool,
 }
 

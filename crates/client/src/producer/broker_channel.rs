@@ -17,7 +17,7 @@ use super::partition_queue::{BatchResult, PartitionQueue};
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 
-/// There is no response with acks=0.
+/// The result of a Produce request; `Ok(None)` with acks=0, which has no response.
 type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
 
 #[derive(Default)]

@@ -2,8 +2,8 @@
 //! no clock.
 //!
 //! A batch stays in the queue until it completes. After a failure the queue waits for all outstanding responses, and
-//! then sends one batch at a time until one succeeds. Only an error for the first batch is acted on; later batches fail
-//! as a consequence of it.
+//! then sends one batch at a time until one succeeds. Only the first batch's error is handled, because the errors of
+//! later batches are caused by it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,8 +55,8 @@ pub(super) struct PartitionQueue {
     batches: VecDeque<ProducerBatch>,
     /// Outstanding responses, including those for expired batches.
     in_flight: usize,
-    /// Whether the leader accepted the last batch. Until then it may have no state for this producer, and would accept
-    /// a second batch after rejecting the first.
+    /// Whether the leader accepted the last batch. Before that, the leader may have no state for this producer, and
+    /// could reject one batch but accept the next, out of order.
     may_pipeline: bool,
     sequences: Option<SequenceState>,
     backoff: Duration,
@@ -108,7 +108,6 @@ impl PartitionQueue {
         self.batches.is_empty()
     }
 
-    /// Whether the open batch has room for a record of this size.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.batches
             .back()
@@ -157,7 +156,7 @@ impl PartitionQueue {
         }))
     }
 
-    /// Assigns the batch that is [due](Self::due) to the request `request_id`, and returns its bytes.
+    /// Assigns the batch that is [due](Self::due_at) to the request `request_id`, and returns its bytes.
     pub(super) fn take_batch(
         &mut self,
         request_id: u64,
@@ -218,7 +217,6 @@ impl PartitionQueue {
         })
     }
 
-    /// Handles the response to the request `request_id`.
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
@@ -298,8 +296,8 @@ impl PartitionQueue {
         send_state.stats.splits += 1;
     }
 
-    /// Reuses this batch's sequence numbers for the next batch, if they are the latest assigned and no broker can have
-    /// written them.
+    /// Reuses this batch's sequence numbers for the next batch, if they were the last to be assigned and the batch is
+    /// known not to have been written.
     fn reclaim_sequences(&mut self, batch: &ProducerBatch) -> bool {
         let (Some(sequence_info), Some(sequences)) = (batch.sequence_info, &mut self.sequences)
         else {

@@ -31,11 +31,10 @@ struct Sender {
     refreshing_topics: BTreeSet<Arc<str>>,
     /// Whether a producer id is being fetched, or partitions are being added to the transaction.
     is_registering: bool,
-    /// The wait that is reported while a queue has an error.
+    /// The wait registry entry that reports a queue's error to the application.
     error_wait: Option<WaitGuard>,
 }
 
-/// The result of a background task.
 enum TaskResult {
     Connected(NodeId, Result<Connection, ClientError>),
     MetadataRefreshed(Arc<str>, Result<TopicMetadata, ClientError>),
@@ -58,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (next_wake, results) =
             sender.step(&mut shared.state(), finished.take(), Instant::now());
         deliver_results(&shared, results);
-        // A timer that fires early costs one loop iteration; resetting it may cost a system call.
+        // Never postpone a running timer: firing early costs one loop iteration, but a reset may cost a system call.
         if let Some(next_wake) =
             next_wake.filter(|next_wake| timer.is_elapsed() || *next_wake < timer.deadline())
         {
@@ -81,7 +80,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Buffer space is released last, so that a flush returns only after all results are delivered.
+/// Releases the buffer space only after delivering the results, so that a flush does not return before then.
 fn deliver_results(shared: &Shared, results: Vec<CompletedBatch>) {
     if results.is_empty() {
         return;
@@ -137,7 +136,7 @@ impl Sender {
                 let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
                 let (result, new_leader) = request.batch_result(queue);
                 queue.handle_response(request.id, result, now, &mut state.send_state);
-                // Follow the hint only once, since two brokers may name each other as leader.
+                // Follow the leader hint (KIP-951) only once: two brokers may name each other as leader.
                 if new_leader.is_some() && queue.has_failed_once() {
                     (queue.leader, queue.retry_at) = (new_leader, now);
                 }
@@ -243,7 +242,7 @@ impl Sender {
                 if channel.connection.as_ref().is_some_and(is_usable) {
                     send_produce_request(channel, state, &self.shared);
                 } else if channel.in_flight() == 0 {
-                    // Reconnect only now, since requests on a new connection could overtake those on the old one.
+                    // Reconnect only with no request in flight, or new requests could overtake the old ones.
                     channel.is_connecting = true;
                     if channel.connection.is_some() && options.acks == Acks::None {
                         // With acks=0, a broker signals that it is no longer the leader by closing the connection.
@@ -294,7 +293,7 @@ impl Sender {
             TaskResult::PartitionsAdded(identity, queues, result) => {
                 self.is_registering = false;
                 match result {
-                    // That transaction failed and was aborted in the meantime.
+                    // The transaction that these partitions were added to has since failed and been aborted.
                     _ if state.send_state.identity != Some(identity) => {}
                     Ok(()) => queues
                         .into_iter()
@@ -382,5 +381,5 @@ fn back_off_or_fail(
 
 /// Highest version of Produce that uses topic names instead of ids.
 const MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES: i16 = 12;
-/// Highest Produce version with which the leader does not add the partition to the transaction.
+/// Highest Produce version for transaction version 1; later ones make the leader add the partition to the transaction.
 const MAX_PRODUCE_VERSION_TV1: i16 = 11;

@@ -41,7 +41,7 @@ enum Phase {
     Empty,
     /// The transaction contains records or offsets.
     Ongoing,
-    /// The coordinator may have received this decision, so it can no longer be changed.
+    /// The coordinator may have received the EndTxn request, so the choice of commit or abort is final.
     Ending {
         is_commit: bool,
     },
@@ -237,7 +237,7 @@ impl Shared {
             v3_and_below_topics: topics.collect(),
             ..Default::default()
         };
-        // Later versions are for brokers.
+        // Versions above 3 are sent only by brokers.
         let added = coordinator.send_with_retries(&request, 3, |response| {
             let all = response
                 .results_by_topic_v3_and_below

@@ -86,7 +86,7 @@ async fn resolve_topic_names(member: &Member, target: &[TopicPartitions]) -> (As
     (assignment, is_complete)
 }
 
-/// If this fails, the coordinator removes the member after its session timeout.
+/// Leaves the group. If this fails, the coordinator removes the member after its session timeout.
 pub(super) async fn leave(member: &Member) {
     let limit = member.coordinator.client.options().connection.request_timeout;
     let _ = timeout(limit, member.coordinator.send(&base_request(member, -1), i16::MAX)).await;

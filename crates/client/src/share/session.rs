@@ -39,7 +39,6 @@ pub(super) struct ShareSession {
     gaps: PendingAcks,
 }
 
-/// The outcome of a request.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) records: Vec<SharedRecord>,
@@ -82,9 +81,9 @@ impl ShareSession {
             let client = &self.member.coordinator.client;
             self.partitions.values().for_each(|topic| client.forget_topic(topic));
             *self = Self::new(self.member.clone(), self.node);
-            // The records' locks are released with the session.
+            // Drop the fetched records: the leader releases their locks when the session closes.
             outcome.records.clear();
-            // A permanent error recurs with the next fetch.
+            // With acknowledgements, report the error to the next commit; a permanent error recurs in the next fetch.
             match has_acks {
                 true => outcome.unconfirmed = Some(error),
                 false => outcome.failure = Some(error).filter(|error| !is_transient(error)),
@@ -283,7 +282,7 @@ impl ShareSession {
         Ok(())
     }
 
-    /// If this fails, the leader releases the records when the connection closes.
+    /// Closes the session. If this fails, the leader releases the records when the connection closes.
     pub(super) async fn close(mut self) {
         if !self.gaps.is_empty() {
             self.exchange(PendingAcks::new(), None).await;
@@ -294,7 +293,7 @@ impl ShareSession {
     }
 }
 
-/// Returns the first offset, last offset and type of each run. If a record was acknowledged twice, the later
+/// Returns the first offset, last offset and type of each range. If a record was acknowledged twice, the later
 /// acknowledgement wins.
 fn ack_ranges(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
     all.reverse();

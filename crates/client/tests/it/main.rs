@@ -186,7 +186,6 @@ fn fetch_body(
     encode(&FetchResponse { responses: [topic].into(), ..Default::default() }, version)
 }
 
-/// Decodes a request's body.
 fn decode<M: Message>(version: i16, body: Bytes) -> M {
     M::decode(&mut Reader::new(body), version).unwrap()
 }

@@ -80,7 +80,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A fragment of the broker's private key.
 fn key_fragment(key: &[u8]) -> Vec<u8> {
     key[40..56].to_vec()
 }

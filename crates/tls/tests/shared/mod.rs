@@ -8,7 +8,6 @@ use ottla_types::WallTime;
 /// 1 January 2027.
 pub(crate) const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 
-/// The path of a store.
 pub(crate) fn store_path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/stores").join(name)
 }
