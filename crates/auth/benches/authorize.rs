@@ -21,21 +21,21 @@ fn topic(at: u64) -> String {
     format!("shop.orders.{at:05}")
 }
 
-fn read(principal: Principal, name: &str) -> Acl {
+fn allow_read(principal: Principal, name: &str) -> Acl {
     Acl::allow(principal, Operation::Read, ResourceType::Topic, name)
 }
 
 fn bench_authorize(c: &mut Criterion) {
     let user = |at: u64| Principal::user(&format!("CN=service-{at:05},O=Shop"));
     let distributions: [(&str, Authorizer); 4] = [
-        ("a topic for each user", authorizer(|at| read(user(at), &topic(at)))),
-        ("all topics for one user", authorizer(|at| read(user(0), &topic(at)))),
-        ("all users of one topic", authorizer(|at| read(user(at), &topic(0)))),
+        ("a topic for each user", authorizer(|at| allow_read(user(at), &topic(at)))),
+        ("all topics for one user", authorizer(|at| allow_read(user(0), &topic(at)))),
+        ("all users of one topic", authorizer(|at| allow_read(user(at), &topic(0)))),
         (
             "prefixes for one user",
             authorizer(|at| Acl {
                 pattern_type: PatternType::Prefixed,
-                ..read(user(0), &topic(at))
+                ..allow_read(user(0), &topic(at))
             }),
         ),
     ];
@@ -61,7 +61,7 @@ fn bench_authorize(c: &mut Criterion) {
     group.finish();
     let mut authorizer = distributions[1].1.clone();
     c.bench_function("add one ACL to a user with 10,000", |b| {
-        b.iter(|| authorizer.change([], [(Uuid::ONE, read(user(0), "bills"))]));
+        b.iter(|| authorizer.change([], [(Uuid::ONE, allow_read(user(0), "bills"))]));
     });
 }
 

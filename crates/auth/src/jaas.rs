@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_hidden() {
+    fn debug_output_hides_option_values() {
         let modules = JaasModule::parse_all("a.B required password=\"hunter2\";").unwrap();
         assert_eq!(
             format!("{modules:?}"),

@@ -15,54 +15,54 @@ static MEMORY: CountingAllocator = CountingAllocator;
 
 const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
-fn scram(message: &str) {
+fn parse_scram(message: &str) {
     let _ = ScramServer::start(ScramMechanism::Sha256, message.as_bytes());
 }
 
-fn plain(message: &str) {
+fn parse_plain(message: &str) {
     let _ = PlainMessage::parse(message.as_bytes()).map(|message| message.check(None));
 }
 
-fn oauth(message: &str) {
+fn parse_oauth(message: &str) {
     let _ = OAuthMessage::parse(message.as_bytes());
 }
 
-fn claims(claims: &str) {
+fn check_claims(claims: &str) {
     let token = format!("eyJhbGciOiJub25lIn0.{}.", URL_SAFE_NO_PAD.encode(claims));
     let _ = UnsecuredTokens::default().check(&token, NOW);
 }
 
-fn keys(text: &str) {
+fn parse_jwks(text: &str) {
     let _ = JsonWebKeys::parse(text);
 }
 
-fn jaas(text: &str) {
+fn parse_jaas(text: &str) {
     let _ = JaasModule::parse_all(text);
 }
 
-fn principals(text: &str) {
+fn parse_principals(text: &str) {
     let _ = Principal::parse_list(text);
 }
 
-fn tls_rules(text: &str) {
+fn parse_tls_rules(text: &str) {
     let _ = TlsNameRules::parse(text);
 }
 
-fn tls_name(name: &str) {
+fn map_tls_name(name: &str) {
     let rules = TlsNameRules::parse("RULE:x/y/,RULE:(.|..)*?/$1$1/U").unwrap();
     let _ = rules.apply(name);
 }
 
-fn kerberos_rules(text: &str) {
+fn parse_kerberos_rules(text: &str) {
     let _ = KerberosRules::parse("R", [text]);
 }
 
-fn kerberos_name(name: &str) {
+fn map_kerberos_name(name: &str) {
     let rules = KerberosRules::parse("R", ["RULE:[2:$1$2@$0](.*)s/a|@.*/bb/g/L"]).unwrap();
     let _ = rules.apply(name);
 }
 
-fn operation(text: &str) {
+fn parse_operation(text: &str) {
     let _ = text.parse::<Operation>();
 }
 
@@ -70,36 +70,36 @@ type Parser = fn(&str);
 
 /// Each parser with an input of three parts, the second of which is repeated.
 const INPUTS: [(Parser, [&str; 3]); 30] = [
-    (plain, ["\0a\0", "b", ""]),
-    (plain, ["", "\0", ""]),
-    (scram, ["n,,n=a,r=b", ",c=d", ""]),
-    (scram, ["n,,n=", "=2C", ",r=b"]),
-    (scram, ["n,a=", "=3D", ",n=a,r=b"]),
-    (scram, ["", ",", ""]),
-    (oauth, ["n,,\x01auth=Bearer x\x01", "a=b\x01", "\x01"]),
-    (oauth, ["n,,\x01auth=Bearer ", "x", "\x01\x01"]),
-    (oauth, ["n,,\x01auth=Bearer ", " ", "x\x01\x01"]),
-    (claims, [r#"{"sub":"a","exp":1e10,"scope":[""#, "a\",\"", "\"]}"]),
-    (claims, [r#"{"sub":"a","exp":1e10,"x":"#, "[", "]}"]),
-    (claims, [r#"{"sub":"a","exp":1"#, "0", "}"]),
-    (keys, [r#"{"keys":["#, r#"{"kty":"RSA","n":"AQAB","e":"AQAB"},"#, "{}]}"]),
-    (jaas, ["a required", " b=\"c\"", ";"]),
-    (jaas, ["a required b=\"", "\\\"", "\";"]),
-    (jaas, ["", "a required;", ""]),
-    (jaas, ["a required ", "/**/", ";"]),
-    (jaas, ["a required ", "\"", ";"]),
-    (principals, ["", "User:a;", ""]),
-    (tls_rules, ["", "DEFAULT,", ""]),
-    (tls_rules, ["", "RULE:a/b/L,", ""]),
-    (tls_rules, ["RULE:", "a", "/b/"]),
-    (tls_rules, ["RULE:(a)/", "$1", "/"]),
-    (tls_name, ["CN=", "a", ""]),
-    (kerberos_rules, ["RULE:[1:", "$1", "]"]),
-    (kerberos_rules, ["RULE:[1:$1](", "a", ")s/a/b/"]),
-    (kerberos_name, ["", "a", "/b@R"]),
-    (kerberos_name, ["", "a/", "b@R"]),
-    (operation, ["", "_", "READ"]),
-    (operation, ["", "READ", ""]),
+    (parse_plain, ["\0a\0", "b", ""]),
+    (parse_plain, ["", "\0", ""]),
+    (parse_scram, ["n,,n=a,r=b", ",c=d", ""]),
+    (parse_scram, ["n,,n=", "=2C", ",r=b"]),
+    (parse_scram, ["n,a=", "=3D", ",n=a,r=b"]),
+    (parse_scram, ["", ",", ""]),
+    (parse_oauth, ["n,,\x01auth=Bearer x\x01", "a=b\x01", "\x01"]),
+    (parse_oauth, ["n,,\x01auth=Bearer ", "x", "\x01\x01"]),
+    (parse_oauth, ["n,,\x01auth=Bearer ", " ", "x\x01\x01"]),
+    (check_claims, [r#"{"sub":"a","exp":1e10,"scope":[""#, "a\",\"", "\"]}"]),
+    (check_claims, [r#"{"sub":"a","exp":1e10,"x":"#, "[", "]}"]),
+    (check_claims, [r#"{"sub":"a","exp":1"#, "0", "}"]),
+    (parse_jwks, [r#"{"keys":["#, r#"{"kty":"RSA","n":"AQAB","e":"AQAB"},"#, "{}]}"]),
+    (parse_jaas, ["a required", " b=\"c\"", ";"]),
+    (parse_jaas, ["a required b=\"", "\\\"", "\";"]),
+    (parse_jaas, ["", "a required;", ""]),
+    (parse_jaas, ["a required ", "/**/", ";"]),
+    (parse_jaas, ["a required ", "\"", ";"]),
+    (parse_principals, ["", "User:a;", ""]),
+    (parse_tls_rules, ["", "DEFAULT,", ""]),
+    (parse_tls_rules, ["", "RULE:a/b/L,", ""]),
+    (parse_tls_rules, ["RULE:", "a", "/b/"]),
+    (parse_tls_rules, ["RULE:(a)/", "$1", "/"]),
+    (map_tls_name, ["CN=", "a", ""]),
+    (parse_kerberos_rules, ["RULE:[1:", "$1", "]"]),
+    (parse_kerberos_rules, ["RULE:[1:$1](", "a", ")s/a/b/"]),
+    (map_kerberos_name, ["", "a", "/b@R"]),
+    (map_kerberos_name, ["", "a/", "b@R"]),
+    (parse_operation, ["", "_", "READ"]),
+    (parse_operation, ["", "READ", ""]),
 ];
 
 #[test]

@@ -235,7 +235,7 @@ fn parse_group_protocol(text: &str, classic: GroupProtocol) -> Result<GroupProto
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Settings, String> {
+    fn parse_settings(text: &str) -> Result<Settings, String> {
         let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
         let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         Settings::new(ClientOptions::new(Vec::new()), &properties)
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn properties_are_interpreted_as_in_the_java_client() {
         let sticky = "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
-        let all = read(&format!(
+        let all = parse_settings(&format!(
             "{sticky} group.protocol=CLASSIC enable.auto.commit=false auto.commit.interval.ms=7"
         ))
         .unwrap();
@@ -253,11 +253,18 @@ mod tests {
             (all.group.protocol, all.group.commit_interval),
             (GroupProtocol::Cooperative, None)
         );
-        assert_eq!(read("compression.type=none unknown=1").unwrap().producer.batch_bytes, 16384);
         assert_eq!(
-            read("acks=2").unwrap_err(),
+            parse_settings("compression.type=none unknown=1").unwrap().producer.batch_bytes,
+            16384
+        );
+        assert_eq!(
+            parse_settings("acks=2").unwrap_err(),
             "invalid value \"2\" for acks: expected 0, 1 or all"
         );
-        assert!(read("acks=1 enable.idempotence=true").unwrap_err().ends_with("unless acks=all"));
+        assert!(
+            parse_settings("acks=1 enable.idempotence=true")
+                .unwrap_err()
+                .ends_with("unless acks=all")
+        );
     }
 }

@@ -142,7 +142,7 @@ impl AccessTokens {
         Box::pin(async {
             let token = self.token().await?;
             let message = OAuthMessage::new(token, self.0.extensions.clone());
-            Ok(message.map_err(|error| self.0.unusable(error))?.to_bytes())
+            Ok(message.map_err(|error| self.0.unusable_token_error(error))?.to_bytes())
         })
     }
 
@@ -213,7 +213,7 @@ impl TokenSource {
                 None => return Err(error),
             }
         };
-        let lifetime = TokenLife::of(&token).map_err(|error| self.unusable(error))?;
+        let lifetime = TokenLife::of(&token).map_err(|error| self.unusable_token_error(error))?;
         Ok((token, lifetime))
     }
 
@@ -230,13 +230,13 @@ impl TokenSource {
         let response = self.endpoint.submit(authorization, form.expose().to_owned()).await;
         let response = response.map_err(failed)?;
         if response.status == 200 || response.status == 201 {
-            return granted_token(&response.body).map_err(|error| self.unusable(error));
+            return granted_token(&response.body).map_err(|error| self.unusable_token_error(error));
         }
         let (from, reason) = (self.endpoint.to_string(), grant_refusal(&response.body));
         Err(TokenError::Rejected { from, status: response.status, reason })
     }
 
-    fn unusable(&self, source: OAuthError) -> TokenError {
+    fn unusable_token_error(&self, source: OAuthError) -> TokenError {
         TokenError::Unusable { from: self.endpoint.to_string(), source }
     }
 }

@@ -15,7 +15,7 @@ use crate::blocking::run_blocking;
 use crate::http::Endpoint;
 
 /// The fetcher for [`ottla_tls::TlsSettings::crl_fetcher`]. It supports `http:` and `file:` URLs.
-pub static CRL_FETCHER: CrlFetcher = CrlFetcher::new(get);
+pub static CRL_FETCHER: CrlFetcher = CrlFetcher::new(get_or_fetch);
 
 /// How long a CRL is used without fetching it again, as in Java.
 const FRESH_FOR: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ impl Entry {
     }
 }
 
-fn get(url: &str) -> FetchResult {
+fn get_or_fetch(url: &str) -> FetchResult {
     let mut cache = CACHE.lock();
     if URLS_MAX <= cache.len() && !cache.contains_key(url) {
         let oldest = cache.iter().min_by_key(|(_, entry)| entry.started.or(entry.ended));
@@ -187,7 +187,7 @@ mod tests {
         for (url, cause) in
             [("ldap://ca/x", "only http: and file:"), ("file:///no/crl", "failed to read the file")]
         {
-            let error = get(url).unwrap_err();
+            let error = get_or_fetch(url).unwrap_err();
             assert!(error.contains(url) && error.contains(cause), "{error}");
         }
     }

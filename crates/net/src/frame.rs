@@ -26,7 +26,7 @@ pub enum FrameError {
         size: i32,
     },
     /// The size is above the current limit.
-    #[error("frame size {size} is above the limit of {limit} bytes{}", other_protocol(*size))]
+    #[error("frame size {size} is above the limit of {limit} bytes{}", wrong_protocol_hint(*size))]
     TooLarge {
         /// The size as sent.
         size: usize,
@@ -36,7 +36,7 @@ pub enum FrameError {
 }
 
 /// Returns a hint if the size bytes look like the start of another protocol; otherwise an empty string.
-fn other_protocol(size: usize) -> &'static str {
+fn wrong_protocol_hint(size: usize) -> &'static str {
     match u32::try_from(size).unwrap_or_default().to_be_bytes() {
         // A TLS handshake: its record type and version.
         [0x16, 3, _, _] => ": the client speaks TLS, and this listener does not",

@@ -80,7 +80,7 @@ pub enum FetchError {
     #[error("HTTP request failed: {0}")]
     Http(String),
     /// The response status is not 200.
-    #[error("the server responded with status {0}{redirect}", redirect = redirect(*.0))]
+    #[error("the server responded with status {0}{redirect}", redirect = redirect_hint(*.0))]
     Status(u16),
     /// The response or the file is larger than [`Endpoint::answer_max`].
     #[error("the content exceeds {0} bytes")]
@@ -90,7 +90,7 @@ pub enum FetchError {
     TimedOut(Duration),
 }
 
-const fn redirect(status: u16) -> &'static str {
+const fn redirect_hint(status: u16) -> &'static str {
     match status {
         300..400 => "; redirects are not followed, so use the target URL",
         _ => "",

@@ -124,7 +124,7 @@ impl Output {
             let scratch = scratch.get_mut(..len).unwrap_or_default();
             let read = file.file.read_at(scratch, file.position)?;
             if read == 0 {
-                return Err(truncated());
+                return Err(truncated_file_error());
             }
             let mut with_file = slices;
             if let Some(slot) = with_file.get_mut(used) {
@@ -190,14 +190,14 @@ fn send_file(stream: &TcpStream, range: &FileRange) -> io::Result<usize> {
         range.position,
         range.len.min(SENDFILE_BYTES_MAX),
     )? {
-        0 if range.len > 0 => Err(truncated()),
+        0 if range.len > 0 => Err(truncated_file_error()),
         sent => Ok(sent),
     }
 }
 
 /// The error for a file that is shorter than its range. The connection must be closed, because the frame's size is
 /// already sent.
-fn truncated() -> io::Error {
+fn truncated_file_error() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "file ended before the end of the requested range")
 }
 

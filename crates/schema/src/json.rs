@@ -34,7 +34,7 @@ impl Message {
         style: JsonStyle,
     ) -> Result<Value, DecodeError> {
         let flexible = self.flexible.contains(version);
-        Decoder { message: self, version, flexible, style }.object(&self.name, reader)
+        Decoder { message: self, version, flexible, style }.read_struct(&self.name, reader)
     }
 }
 
@@ -46,12 +46,12 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn object(&self, name: &str, reader: &mut Reader) -> Result<Value, DecodeError> {
+    fn read_struct(&self, name: &str, reader: &mut Reader) -> Result<Value, DecodeError> {
         let fields = self.fields(name);
         let mut values: Vec<Option<Value>> = Vec::with_capacity(fields.len());
         for field in fields {
             let is_inline = field.versions.contains(self.version) && self.tag(field).is_none();
-            values.push(if is_inline { Some(self.field(field, reader)?) } else { None });
+            values.push(if is_inline { Some(self.read_field(field, reader)?) } else { None });
         }
         if self.flexible {
             for _ in 0..reader.uvarint(FIELD)? {
@@ -61,7 +61,7 @@ impl Decoder<'_> {
                 let mut tagged = fields.iter().zip(&mut values);
                 if let Some((field, value)) = tagged.find(|(field, _)| self.tag(field) == Some(tag))
                 {
-                    *value = Some(self.field(field, &mut inner)?);
+                    *value = Some(self.read_field(field, &mut inner)?);
                 }
             }
         }
@@ -94,23 +94,28 @@ impl Decoder<'_> {
         field.tag.filter(|(_, versions)| versions.contains(self.version)).map(|(tag, _)| tag)
     }
 
-    fn field(&self, field: &Field, reader: &mut Reader) -> Result<Value, DecodeError> {
+    fn read_field(&self, field: &Field, reader: &mut Reader) -> Result<Value, DecodeError> {
         let is_nullable_struct =
             matches!(field.ty, Type::Struct(_)) && field.nullable.contains(self.version);
         if is_nullable_struct && reader.i8(FIELD)? < 0 {
             return Ok(Value::Null);
         }
-        self.value(&field.ty, self.flexible && !field.classic, reader)
+        self.read_value(&field.ty, self.flexible && !field.classic, reader)
     }
 
-    fn value(&self, ty: &Type, compact: bool, reader: &mut Reader) -> Result<Value, DecodeError> {
+    fn read_value(
+        &self,
+        ty: &Type,
+        compact: bool,
+        reader: &mut Reader,
+    ) -> Result<Value, DecodeError> {
         Ok(match ty {
-            Type::Struct(name) => self.object(name, reader)?,
+            Type::Struct(name) => self.read_struct(name, reader)?,
             Type::Array(element) => {
-                let Some(len) = len(compact, reader, LengthWidth::Long)? else {
+                let Some(len) = read_len(compact, reader, LengthWidth::Long)? else {
                     return Ok(Value::Null);
                 };
-                let elements = (0..len).map(|_| self.value(element, compact, reader));
+                let elements = (0..len).map(|_| self.read_value(element, compact, reader));
                 Value::Array(elements.collect::<Result<_, _>>()?)
             }
             Type::Plain("bool") => Value::from(reader.bool(FIELD)?),
@@ -120,35 +125,35 @@ impl Decoder<'_> {
             Type::Plain("int64") => Value::from(reader.i64(FIELD)?),
             Type::Plain("uint16") => Value::from(reader.u16(FIELD)?),
             Type::Plain("uint32") => Value::from(reader.u32(FIELD)?),
-            Type::Plain("float64") => self.float(reader.f64(FIELD)?),
+            Type::Plain("float64") => self.float_to_json(reader.f64(FIELD)?),
             Type::Plain("uuid") => Value::from(Uuid(reader.array16(FIELD)?).to_string()),
             Type::Plain("string") => match read_blob(compact, reader, LengthWidth::Short)? {
                 None => Value::Null,
-                Some(bytes) => self.text(&String::from_utf8_lossy(&bytes)),
+                Some(bytes) => self.text_to_json(&String::from_utf8_lossy(&bytes)),
             },
             // `bytes` and `records`.
             Type::Plain(_) => match read_blob(compact, reader, LengthWidth::Long)? {
                 None => Value::Null,
-                Some(bytes) => self.bytes(&bytes),
+                Some(bytes) => self.bytes_to_json(&bytes),
             },
         })
     }
 
-    fn float(&self, value: f64) -> Value {
+    fn float_to_json(&self, value: f64) -> Value {
         match self.style {
             JsonStyle::Kafka => Value::from(value),
             JsonStyle::Ottla => Value::from(format!("{value:?}")),
         }
     }
 
-    fn text(&self, text: &str) -> Value {
+    fn text_to_json(&self, text: &str) -> Value {
         match self.style {
             JsonStyle::Kafka => Value::from(text),
             JsonStyle::Ottla => Value::from(printable_text(text)),
         }
     }
 
-    fn bytes(&self, bytes: &[u8]) -> Value {
+    fn bytes_to_json(&self, bytes: &[u8]) -> Value {
         match self.style {
             JsonStyle::Kafka => Value::from(STANDARD.encode(bytes)),
             JsonStyle::Ottla => Value::from(printable_bytes(bytes)),
@@ -165,7 +170,7 @@ impl Decoder<'_> {
             Type::Plain("uuid") => Value::from(Uuid::ZERO.to_string()),
             Type::Plain("string") => Value::from(default.unwrap_or_default().trim_matches('"')),
             Type::Plain("bytes" | "records") => Value::from(""),
-            Type::Plain("float64") => self.float(0.0),
+            Type::Plain("float64") => self.float_to_json(0.0),
             Type::Plain(_) => {
                 Value::from(default.and_then(|text| text.parse::<i64>().ok()).unwrap_or(0))
             }
@@ -213,12 +218,12 @@ fn read_blob(
     reader: &mut Reader,
     width: LengthWidth,
 ) -> Result<Option<Bytes>, DecodeError> {
-    let len = len(compact, reader, width)?;
+    let len = read_len(compact, reader, width)?;
     len.map(|len| reader.bytes_exact(FIELD, len)).transpose()
 }
 
 /// Reads the length of a field; `None` for null.
-fn len(
+fn read_len(
     compact: bool,
     reader: &mut Reader,
     width: LengthWidth,

@@ -20,7 +20,7 @@ pub struct SchemaError {
 /// The result of parsing part of a line; the error is the reason why the line is invalid.
 type ParseResult<T> = Result<T, String>;
 
-fn number<T: std::str::FromStr<Err = ParseIntError>>(text: &str) -> ParseResult<T> {
+fn parse_number<T: std::str::FromStr<Err = ParseIntError>>(text: &str) -> ParseResult<T> {
     text.parse().map_err(|error| format!("{text:?}: {error}"))
 }
 
@@ -42,10 +42,10 @@ impl Versions {
             return Ok(Self::NONE);
         }
         if let Some(low) = text.strip_suffix('+') {
-            return Ok(Self { low: number(low)?, high: i16::MAX });
+            return Ok(Self { low: parse_number(low)?, high: i16::MAX });
         }
         let (low, high) = text.split_once('-').unwrap_or((text, text));
-        Ok(Self { low: number(low)?, high: number(high)? })
+        Ok(Self { low: parse_number(low)?, high: parse_number(high)? })
     }
 
     /// Whether `version` is in this range.
@@ -224,7 +224,7 @@ fn add_line(
     let words: Vec<&str> = line.split_whitespace().collect();
     let indent = line.len() - line.trim_start().len();
     if indent == 0 {
-        messages.push(message(&words)?);
+        messages.push(parse_message_header(&words)?);
         *open = vec![(2, 0)];
         return Ok(());
     }
@@ -237,7 +237,7 @@ fn add_line(
         open.push((indent + 2, find_or_add_struct(message, name)));
         return Ok(());
     }
-    let field = field(&words)?;
+    let field = parse_field(&words)?;
     let (_, struct_index) = *open.last().ok_or("field outside any struct")?;
     if let Some(name) = field.ty.struct_name() {
         // The struct's fields may follow, indented by two more spaces; a shared struct is defined later.
@@ -257,7 +257,7 @@ fn find_or_add_struct(message: &mut Message, name: &str) -> usize {
     message.structs.len() - 1
 }
 
-fn message(words: &[&str]) -> ParseResult<Message> {
+fn parse_message_header(words: &[&str]) -> ParseResult<Message> {
     let [first, name, kind, attributes @ ..] = words else {
         return Err("expected `message NAME KIND`".to_owned());
     };
@@ -276,7 +276,7 @@ fn message(words: &[&str]) -> ParseResult<Message> {
     };
     for attribute in attributes {
         match attribute.split_once('=') {
-            Some(("key", key)) => message.key = Some(number(key)?),
+            Some(("key", key)) => message.key = Some(parse_number(key)?),
             Some(("versions", versions)) => message.versions = Versions::parse(versions)?,
             Some(("flexible", versions)) => message.flexible = Versions::parse(versions)?,
             Some(("listeners", names)) => {
@@ -289,7 +289,7 @@ fn message(words: &[&str]) -> ParseResult<Message> {
     Ok(message)
 }
 
-fn field(words: &[&str]) -> ParseResult<Field> {
+fn parse_field(words: &[&str]) -> ParseResult<Field> {
     let [name, ty, versions, attributes @ ..] = words else {
         return Err("expected `NAME TYPE VERSIONS`".to_owned());
     };
@@ -310,7 +310,7 @@ fn field(words: &[&str]) -> ParseResult<Field> {
             Some(("default", value)) => field.default = Some(value.to_owned()),
             Some(("tag", tag)) => {
                 let (tag, versions) = tag.split_once('@').ok_or("tag without versions")?;
-                field.tag = Some((number(tag)?, Versions::parse(versions)?));
+                field.tag = Some((parse_number(tag)?, Versions::parse(versions)?));
             }
             Some(("entity", _)) => {}
             Some(("flexible", "none")) => field.classic = true,

@@ -17,7 +17,7 @@ const SHA1_OUTPUT_LEN: usize = 20;
 
 /// Reads all entries. As in Java, the store's integrity is not checked without a password.
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, StoreError> {
-    let (body, digest) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated)?;
+    let (body, digest) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
     if let Some(password) = passwords.store {
         let hash = Sha1::new_with_prefix(utf16_be(password)).chain_update(b"Mighty Aphrodite");
         if hash.chain_update(body).finalize()[..] != digest[..] {
@@ -55,7 +55,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
     Ok(entries)
 }
 
-fn truncated() -> StoreError {
+fn truncated_error() -> StoreError {
     StoreError::Malformed("it is truncated".to_owned())
 }
 
@@ -69,8 +69,9 @@ fn decrypt_key(encrypted: &[u8], password: &str) -> Result<PKey<Private>, StoreE
     if oid.components() != KEY_PROTECTOR_OID {
         return Err(StoreError::malformed("its key is encrypted with an unknown algorithm"));
     }
-    let (salt, data) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated)?;
-    let (data, checksum) = data.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated)?;
+    let (salt, data) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
+    let (data, checksum) =
+        data.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
     let password = utf16_be(password);
     let hash = |more: &[u8]| Sha1::new_with_prefix(&password).chain_update(more).finalize();
     let mut stream = hash(salt);
@@ -91,7 +92,7 @@ struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(truncated)?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(truncated_error)?;
         self.0 = rest;
         Ok(taken)
     }

@@ -48,7 +48,7 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
             fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
         });
     }
-    fn attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
+    fn write_attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
         writer.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
             fields.next().write_set_of(|values| value(values.next()));
@@ -65,8 +65,8 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
                 .write_tagged(Tag::context(0), |it| write_typed(it, X509_CERTIFICATE, certificate));
             fields.next().write_set_of(|all| {
                 let any = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
-                attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
-                attribute(all.next(), TRUSTED_KEY_USAGE, |it| it.write_oid(&any));
+                write_attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
+                write_attribute(all.next(), TRUSTED_KEY_USAGE, |it| it.write_oid(&any));
             });
         });
     });
@@ -287,7 +287,7 @@ impl Bags {
         let Self { keys, certificates } = self;
         // Reversed, so that the first certificate with a given name or id wins, as in Java.
         let all = certificates.iter().rev();
-        let by_subject = all.clone().map(|(_, it)| (encoded(it.subject_name()), it)).collect();
+        let by_subject = all.clone().map(|(_, it)| (name_to_der(it.subject_name()), it)).collect();
         let by_key: BTreeMap<_, _> =
             all.map(|(bag_attributes, it)| (bag_attributes.key_id.as_slice(), it)).collect();
         let first = certificates.first().map(|(_, found)| found);
@@ -313,15 +313,17 @@ impl Bags {
     }
 }
 
-fn encoded(name: &X509NameRef) -> Option<Vec<u8>> {
+fn name_to_der(name: &X509NameRef) -> Option<Vec<u8>> {
     name.to_der().ok()
 }
 
 /// Builds the chain from a certificate up to a self-issued issuer, in Java's order.
 fn chain_from(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
     let (mut chain, mut last) = (vec![first.clone()], first);
-    while chain.len() < CHAIN_MAX && encoded(last.issuer_name()) != encoded(last.subject_name()) {
-        match by_subject.get(&encoded(last.issuer_name())) {
+    while chain.len() < CHAIN_MAX
+        && name_to_der(last.issuer_name()) != name_to_der(last.subject_name())
+    {
+        match by_subject.get(&name_to_der(last.issuer_name())) {
             Some(issuer) if !chain.contains(issuer) => last = issuer,
             _ => break,
         }

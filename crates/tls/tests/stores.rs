@@ -200,7 +200,7 @@ fn corrupt_certificates_never_panic() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_no_certificate(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_do_not_parse_as_a_certificate(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         assert_eq!(certificate_facts(&bytes), None);
     }
 }

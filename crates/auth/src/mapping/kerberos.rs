@@ -66,7 +66,7 @@ impl KerberosRules {
             };
             Ok(Rule::Format(Format {
                 components,
-                parts: parts(get(3).unwrap_or_default(), components)?,
+                parts: split_format(get(3).unwrap_or_default(), components)?,
                 filter: get(4).map(Pattern::new).transpose()?,
                 substitution,
                 case: Case::from_suffix(get(8)),
@@ -128,7 +128,7 @@ impl Rule {
 }
 
 /// Splits a format such as `$1@$0` at its component references.
-fn parts(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>, String> {
+fn split_format(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>, String> {
     let mut pieces = format.split('$');
     let mut parts = vec![(pieces.next().unwrap_or_default().to_owned(), None)];
     for piece in pieces {
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     /// Rules, an input name, and Kafka 4.3.1's result with default realm `R.COM`.
-    const MAPPED: [(&[&str], &str, Option<&str>); 24] = [
+    const KAFKA_CASES: [(&[&str], &str, Option<&str>); 24] = [
         (&["DEFAULT"], "alice@R.COM", Some("alice")),
         (&["DEFAULT"], "alice/host@R.COM", Some("alice")),
         (&["DEFAULT"], "alice@OTHER.COM", None),
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn names_are_mapped_as_in_kafka() {
-        for (rules, name, expected) in MAPPED {
+        for (rules, name, expected) in KAFKA_CASES {
             let parsed = KerberosRules::parse("R.COM", rules.iter().copied());
             let mapped = parsed.ok().and_then(|rules| rules.apply(name).ok());
             assert_eq!(mapped.as_deref(), expected, "{rules:?} applied to {name}");

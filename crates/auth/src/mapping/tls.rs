@@ -114,7 +114,7 @@ mod tests {
     const DUKE: &str = "CN=Duke,OU=ServiceUsers,O=Org,C=US";
 
     /// Rules, an input name, and Kafka 4.3.1's result.
-    const MAPPED: [(&str, &str, Option<&str>); 22] = [
+    const KAFKA_CASES: [(&str, &str, Option<&str>); 22] = [
         ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", DUKE, Some("Duke")),
         ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", "CN=Duke,OU=SME,O=Org", None),
         (
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn names_are_mapped_as_in_kafka() {
-        for (rules, name, expected) in MAPPED {
+        for (rules, name, expected) in KAFKA_CASES {
             let mapped = TlsNameRules::parse(rules).ok().and_then(|rules| rules.apply(name).ok());
             assert_eq!(mapped.as_deref(), expected, "{rules} applied to {name}");
         }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_actionable() {
+    fn errors_name_the_invalid_rule_or_the_unmapped_name() {
         let error = TlsNameRules::parse("DEFAULT, RULE:(a/b/").unwrap_err();
         assert!(
             error.to_string().starts_with("invalid rule `RULE:(a/b/`: Parsing error"),

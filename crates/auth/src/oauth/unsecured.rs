@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_checked() {
+    fn token_with_an_invalid_claim_is_rejected() {
         let validator = UnsecuredTokens {
             required_scope: vec!["read".into()],
             clock_skew: Duration::from_secs(1),

@@ -168,7 +168,7 @@ impl Admin {
                 assignor: group.protocol_data.as_str().to_owned(),
                 coordinator,
                 epochs: None,
-                members: group.members.iter().map(member).collect(),
+                members: group.members.iter().map(classic_member_from_wire).collect(),
             })
         };
         self.client.retry(&format!("describing group {id}"), true, attempt).await
@@ -381,7 +381,9 @@ fn consumer_group_from_wire(
     }
 }
 
-fn member(member: &describe_groups_response::DescribedGroupMember) -> GroupMember {
+fn classic_member_from_wire(
+    member: &describe_groups_response::DescribedGroupMember,
+) -> GroupMember {
     let text = |text: &Str| text.as_str().to_owned();
     GroupMember {
         id: text(&member.member_id),

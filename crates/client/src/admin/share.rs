@@ -97,7 +97,7 @@ impl Admin {
                     fenced: false,
                 },
                 epochs: Some((group.group_epoch, group.assignment_epoch)),
-                members: group.members.iter().map(member).collect(),
+                members: group.members.iter().map(member_from_wire).collect(),
             }))
         };
         self.client.retry(&format!("describing group {id}"), true, attempt).await
@@ -288,7 +288,7 @@ fn in_flight_from_wire(
     })
 }
 
-fn member(member: &share_group_describe_response::Member) -> GroupMember {
+fn member_from_wire(member: &share_group_describe_response::Member) -> GroupMember {
     let assigned = member.assignment.topic_partitions.iter().map(|topic| {
         let indexes = topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
         (topic.topic_name.as_str().to_owned(), indexes.collect())

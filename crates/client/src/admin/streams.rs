@@ -115,7 +115,7 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
         });
     let subtopologies: BTreeMap<_, _> = entries.collect();
     let members = group.members.iter().map(|it| {
-        let tasks = tasks(&it.assignment);
+        let tasks = tasks_from_wire(&it.assignment);
         let inputs =
             tasks.active.iter().filter_map(|(id, indexes)| Some((subtopologies.get(id)?, indexes)));
         let inputs = inputs.flat_map(|(subtopology, indexes)| {
@@ -142,7 +142,7 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
                 topology_epoch,
                 process,
                 tasks,
-                target: self::tasks(&it.target_assignment),
+                target: tasks_from_wire(&it.target_assignment),
             },
         )
     });
@@ -159,7 +159,7 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
     StreamsGroup { group, subtopologies, members }
 }
 
-fn tasks(assignment: &wire::Assignment) -> StreamsTasks {
+fn tasks_from_wire(assignment: &wire::Assignment) -> StreamsTasks {
     let entry = |ids: &wire::TaskIds| {
         (
             ids.subtopology_id.to_string(),

@@ -231,12 +231,12 @@ impl PartitionQueue {
         };
         batch.request_id = None;
         let error = match result {
-            Ok(base) => return self.succeed(at, base, now, send_state),
+            Ok(base) => return self.handle_success(at, base, now, send_state),
             Err(error) => error,
         };
         let code = error.code();
         if code == Some(ErrorCode::DuplicateSequenceNumber) {
-            return self.succeed(at, None, now, send_state);
+            return self.handle_success(at, None, now, send_state);
         }
         batch.is_in_doubt |= !code.is_some_and(|code| NOT_WRITTEN_ERRORS.contains(&code));
         self.may_pipeline = false;
@@ -260,7 +260,7 @@ impl PartitionQueue {
         }
     }
 
-    fn succeed(
+    fn handle_success(
         &mut self,
         at: usize,
         base: Option<Offset>,
