@@ -108,7 +108,7 @@ impl Proxy {
         *lock(&self.shared.blocked) = true;
     }
 
-    /// Delivers everything that [`Proxy::cut`] held back and resumes forwarding.
+    /// Delivers everything that [`Proxy::block`] held back and resumes forwarding.
     pub fn unblock(&self) {
         *lock(&self.shared.blocked) = false;
         self.shared.unblocked.notify_all();

@@ -13,7 +13,6 @@ use ottla_protocol::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-/// The read and write timeout.
 const IO_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A single connection to a broker.

@@ -250,7 +250,7 @@ impl ScriptRunner {
                 let placeholders = self.placeholders.iter();
                 let mut text = placeholders
                     .fold(text, |text, (value, name)| text.replace(value.as_str(), name));
-                // Short values are ordinary words and numbers, which must match without replacement.
+                // Short values, such as ordinary words and numbers, are not replaced, so they must match literally.
                 for (name, value) in self.variables.iter().filter(|(_, v)| v.len() >= 16) {
                     text = text.replace(value.as_str(), &format!("<{name}>"));
                 }

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::driver::Driver;
 
-/// The timeout for one tool run.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kafka's scripts and their main classes.

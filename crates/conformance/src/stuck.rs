@@ -45,8 +45,8 @@ pub fn connect_stalled(bootstrap: &str, topic: &str, count: u32) -> Result<Vec<T
     (0..count).map(connect_stalled).collect()
 }
 
-/// Opens half-open connections. A quarter each send nothing, send half a length prefix, send part of a large request,
-/// or only shut down their write half.
+/// Opens half-open connections. There are four equal groups: they send nothing, send half a length prefix, send part of
+/// a large request, or only shut down their write half.
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.

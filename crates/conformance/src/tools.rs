@@ -10,7 +10,6 @@ use serde_json::json;
 use crate::json_process::JsonProcess;
 use crate::setup::tool_class;
 
-/// The timeout for one tool run.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A JVM that runs Kafka's tools on request.

@@ -10,7 +10,6 @@ use ottla_types::{MonoTime, Offset, PartitionIndex};
 use crate::operation::{Operation, OperationKind, Outcome};
 use crate::report::{Anomaly, Finding, Report};
 
-/// An acknowledged commit.
 #[derive(Clone, Copy)]
 struct AckedCommit {
     begun: MonoTime,
@@ -39,7 +38,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             }
         }
     }
-    // Replace each commit with the highest one acknowledged by the time it completed.
+    // Compute a running maximum: replace each commit with the highest commit acknowledged up to its end time.
     for commits in acked.values_mut() {
         commits.sort_by_key(|commit| commit.ended);
         let mut highest: Option<AckedCommit> = None;

@@ -106,7 +106,6 @@ fn count_outcome(report: &mut Report, outcome: Outcome) {
     }
 }
 
-/// Records that a value was read.
 fn record_read(
     states: &mut HashMap<Value, ValueState>,
     client: ClientId,

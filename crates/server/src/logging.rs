@@ -38,7 +38,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let mut errors = Vec::new();
     let initial = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {
         let text = std::env::var(name).ok().filter(|text| !text.trim().is_empty())?;
-        // The former names of two crates still select them.
+        // Two renamed crates can still be selected by their former names.
         let text = text.replace("ottla_controller", "ottla_metadata_service");
         let text = text.replace("ottla_coordinators", "ottla_coordinator_service");
         Targets::from_str(&text).map_err(|error| errors.push((name, error))).ok()

@@ -36,7 +36,6 @@ impl ShutdownSignals {
         self.is_pending = true;
     }
 
-    /// Waits for a shutdown signal.
     pub(crate) async fn wait_first(&mut self) {
         if std::mem::take(&mut self.is_pending) {
             return;
@@ -61,8 +60,8 @@ impl ShutdownSignals {
         receiver
     }
 
-    /// Waits for a second shutdown signal. `timeout`, and a shell that runs a wrapper, signal a process and then its
-    /// process group, so signals that closely follow the first are ignored.
+    /// Waits for a second shutdown signal. Signals that closely follow the first are ignored, because the `timeout`
+    /// command and shells that run a wrapper signal both a process and its process group.
     pub(crate) async fn wait_second(&mut self) {
         let first_at = tokio::time::Instant::now();
         loop {

@@ -75,8 +75,8 @@ fn port_hint(error: &io::Error, port: u16, change_port_hint: &str) -> String {
     }
 }
 
-/// The failure to report for a directory that cannot be used or formatted. No hint may cause data loss: a node that
-/// must start from scratch gets a new directory.
+/// The failure to report for a directory that cannot be used or formatted. Following a hint must never lose data, so a
+/// hint to start from scratch suggests a new directory.
 pub(crate) fn storage_failure(error: &StorageError) -> Failure {
     let text = with_causes(error);
     let (exit, hint) = match error {

@@ -35,7 +35,6 @@ pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exi
     Ok(Exit::Ok)
 }
 
-/// Converts the command-line arguments to format options.
 fn format_options(
     args: &StorageFormatArgs,
     config: &BrokerConfig,
@@ -113,7 +112,7 @@ fn parse_format_args(text: &str, config: &BrokerConfig) -> Result<FormatOptions,
     let voters_unspecified = !(args.standalone || args.no_initial_controllers)
         && args.initial_controllers.is_none()
         && config.quorum.voters.is_empty();
-    // The same default as without the variable.
+    // Apply the same `--standalone` default as when `STORAGE_FORMAT_ARGS` is not set.
     args.standalone |= voters_unspecified && storage::may_format_itself(config);
     format_options(&args, config)
 }

@@ -16,7 +16,6 @@ use crate::machine::HashChain;
 use crate::network::NetworkConditions;
 use crate::world::{Action, RunPlan, Violation, VoterMode, World};
 
-/// The state of fault injection.
 #[derive(Debug)]
 pub(crate) struct FaultState {
     /// A voter that has lost its disk and is still in the voter set.
@@ -37,7 +36,7 @@ pub fn cluster_plan(seed: u64) -> RunPlan {
     let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
     let rules = Rules { min_isr: 2, lag_max };
     let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
-    // In this mode neither followers nor producers wait for syncs.
+    // With lazy syncs, neither followers nor producers wait for syncs.
     let syncs_lazily = durability == Durability::Os && seed.is_multiple_of(2);
     let conditions = NetworkConditions {
         loss: *random.choose(&[0, 5, 50]),
@@ -231,7 +230,6 @@ impl World {
         }
     }
 
-    /// Shuts a node down cleanly and schedules its restart.
     fn stop_and_schedule_restart(&mut self, node_index: usize) -> Result<(), Violation> {
         if self.nodes[node_index].running.is_some() {
             self.log(node_index, "stops");

@@ -93,7 +93,6 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { bail!("failed seeds: {failed:?}") }
 }
 
-/// The totals of the seeds run so far.
 #[derive(Default)]
 struct RunTotals {
     time: Duration,

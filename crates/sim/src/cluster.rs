@@ -1,7 +1,7 @@
 //! Brokers and their clients on top of the simulated quorum: every node is both a controller and a broker.
 //!
-//! A [`Broker`] drives the real state machines, one [`Step`] at a time. Its outputs are collected in an [`StepOutput`], which
-//! the world executes: messages are delayed or lost, syncs take time, and events are passed to the invariants.
+//! A [`Broker`] drives the real state machines, one [`Step`] at a time. Its outputs are collected in a [`StepOutput`],
+//! which the world executes: messages are delayed or lost, syncs take time, and events are passed to the invariants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -133,7 +133,6 @@ pub(crate) enum Step {
     },
 }
 
-/// The outputs of a step.
 #[derive(Debug, Default)]
 pub(crate) struct StepOutput {
     events: Vec<Event>,
@@ -185,8 +184,9 @@ pub(crate) struct Cluster {
     clock_skews_ms: Vec<i64>,
     /// The last process to lose power while its unsynced data existed only in the memory of other brokers.
     last_power_loss: Option<(NodeId, IncarnationId)>,
-    /// The high watermarks at the start of the recovery phase. The next field holds the copy positions at that time.
+    /// The high watermarks at the start of the recovery phase.
     recovery_start_offsets: BTreeMap<Partition, Offset>,
+    /// The copy positions at the start of the recovery phase.
     recovery_start_copy_positions: Vec<u64>,
 }
 
@@ -289,7 +289,7 @@ impl Cluster {
     ) -> Option<()> {
         let now = self.now(to, now);
         match message {
-            // The world passes it to the controller.
+            // The world delivers controller requests itself.
             Message::ControllerRequest(_) => {}
             Message::ControllerResponse { generation, purpose, response } => {
                 let broker = self.broker(to, generation)?;
@@ -429,7 +429,6 @@ impl Cluster {
     }
 }
 
-/// The index of a node.
 fn broker_index(node: NodeId) -> usize {
     usize::try_from(node.0).expect("node ids are small") - 1
 }
@@ -579,7 +578,6 @@ impl World {
         self.execute_output(out)
     }
 
-    /// Crashes the broker on a node.
     pub(crate) fn crash_broker(&mut self, node_index: usize) {
         let Some(cluster) = &mut self.cluster else { return };
         let (seed, killed) = (self.random.bits(), self.random.once_in(3));
@@ -604,7 +602,6 @@ impl World {
         cluster.pending_calls.retain(|(controller, ..), _| *controller != node_index);
     }
 
-    /// Shuts down the broker on a node cleanly.
     pub(crate) fn stop_broker(&mut self, node_index: usize) {
         let Some(cluster) = &mut self.cluster else { return };
         cluster.brokers[node_index].stop();
@@ -623,7 +620,6 @@ impl World {
         self.log(node_index, "has a wall clock jump");
     }
 
-    /// Starts the clients.
     pub(crate) fn start_clients(&mut self) {
         let Some(cluster) = &self.cluster else { return };
         for client in 0..cluster.clients.len() {

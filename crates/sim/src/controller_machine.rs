@@ -22,7 +22,6 @@ use crate::event::{AcknowledgedResult, ControllerView, MachineEvent};
 use crate::machine::StateMachine;
 use crate::random_requests::{self, SimConfigRules, TRACKED_CONFIG};
 
-/// The id of the simulated cluster.
 pub(crate) const CLUSTER_ID: &str = "sim";
 /// The broker session timeout: a broker that sends no heartbeat for this long is fenced.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +46,7 @@ impl ControllerMachine {
     /// A [`crate::StateMachineFactory`] for a controller that receives random requests.
     pub fn create(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
         let mut config = config(node, seed);
-        // Short enough to trigger within a short run.
+        // A short interval, so that the unclean election check runs even in a short simulation.
         config.unclean_interval = Duration::from_secs(5);
         config.balance_interval = Some(Duration::from_secs(7));
         Box::new(Self::new(config, false))

@@ -137,7 +137,6 @@ pub fn broker_invariants(settings: ClusterSettings) -> Vec<Box<dyn Invariant>> {
     invariants
 }
 
-/// The invariants of share groups and streams groups.
 fn group_invariants(settings: GroupSettings) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(ShareInitializationOrder::default()),

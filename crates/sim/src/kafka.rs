@@ -18,7 +18,6 @@ use crate::event::{BatchId, Event};
 use crate::machine::StateMachine;
 use crate::world::{Action, Violation, World};
 
-/// One run of Kafka.
 struct KafkaRun<'a> {
     node: NodeId,
     epoch: LeaderEpoch,
@@ -32,7 +31,7 @@ impl World {
     /// soon afterwards.
     pub(crate) fn run_kafka_takeover(&mut self, node_index: usize) -> Result<(), Violation> {
         if self.nodes[node_index].running.is_none() {
-            // After a crash, Ottla's files may hold entries that are not in Kafka's.
+            // Skip a crashed node, whose Ottla files may hold entries that are not in Kafka's files.
             return Ok(());
         }
         self.stop_cleanly(node_index)?;

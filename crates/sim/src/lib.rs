@@ -2,8 +2,8 @@
 //!
 //! A [`World`] is a single-threaded cluster: real [`ottla_quorum::Quorum`]s on a simulated network and simulated disks,
 //! with one clock and one seed. [`run_seed`] injects faults and checks the [`invariants`] after every step; the same
-//! seed produces the same run, line by line. The state machine on top of the quorum is a [`StateMachine`]: either [`HashChain`]
-//! or the real controller ([`ControllerMachine`]).
+//! seed produces the same run, line by line. The state machine on top of the quorum is a [`StateMachine`]: either
+//! [`HashChain`] or the real controller ([`ControllerMachine`]).
 #![allow(
     clippy::indexing_slicing,
     reason = "the simulation assigns all node indexes; there is no external input"

@@ -1,7 +1,7 @@
 //! A simulated node: a quorum, a state machine, a disk, and the driver that connects them.
 //!
 //! The driver is a minimal user of `ottla_quorum`. Operations that take time (writes, messages, snapshot fetches)
-//! become a [`IoRequest`] that the world completes later.
+//! become an [`IoRequest`] that the world completes later.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -52,7 +52,6 @@ impl Effects {
     }
 }
 
-/// A running node process.
 pub(crate) struct NodeProcess {
     pub(crate) quorum: Quorum,
     pub(crate) machine: Box<dyn StateMachine>,
@@ -87,7 +86,7 @@ impl SimNode {
     ) -> Result<Effects, OpenError> {
         self.incarnation += 1;
         let mut config = QuorumConfig::new("sim", self.key(), self.static_voters.clone(), seed);
-        // Small, so that trimming and snapshots happen frequently.
+        // Small limits, so that trimming and snapshots happen frequently.
         config.trim_from = 4 << 10;
         config.keep_for_peers = 16 << 10;
         config.election_backoff_max = Duration::from_millis(1000);

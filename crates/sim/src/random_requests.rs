@@ -36,12 +36,8 @@ pub(crate) struct ClientRequest {
 pub(crate) enum ResponseCheck {
     Register(NodeId),
     Topics,
-    Config {
-        topic: TopicId,
-        value: u64,
-    },
+    Config { topic: TopicId, value: u64 },
     ProducerIds,
-    /// Nothing is checked.
     Unchecked,
 }
 

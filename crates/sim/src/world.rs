@@ -109,7 +109,6 @@ pub struct World {
     pub(crate) chaos: Option<FaultState>,
     /// The offset after the last acknowledged proposal.
     acknowledged_end: u64,
-    /// The number of acknowledged batches.
     acknowledgements: u64,
     /// The node whose disk writes are currently very slow.
     pub(crate) slow_disk: Option<usize>,
@@ -486,7 +485,6 @@ impl World {
         Ok(())
     }
 
-    /// Creates an empty state machine for a node.
     pub(crate) fn create_machine(&self, node_index: usize, seed: u64) -> Box<dyn StateMachine> {
         (self.plan.machine)(self.nodes[node_index].node, seed)
     }

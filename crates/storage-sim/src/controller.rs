@@ -98,7 +98,6 @@ impl ActiveController {
     }
 }
 
-/// Accepts all configs.
 struct PermissiveConfigRules;
 
 impl ConfigRules for PermissiveConfigRules {

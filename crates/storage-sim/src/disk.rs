@@ -16,7 +16,7 @@ use crate::scheduler::{Signal, pause, preempt, random};
 pub(crate) struct Tripwire {
     /// Number of mutating disk calls until it trips; 0 if it is not armed.
     calls_left: AtomicU64,
-    /// Whether only renames and removals count.
+    /// Whether only renames and removals decrement `calls_left`.
     names_only: AtomicBool,
     tripped: Signal,
 }

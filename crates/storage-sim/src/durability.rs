@@ -1,6 +1,6 @@
 //! Checks what a broker considers durable against a copy of its disk that has lost power.
 //!
-//! A real power cut kills the process, so it can test only a few moments of a run. A copy can test all of them.
+//! A real power cut kills the process, so a run can have only a few. A copy of the disk can be checked at any time.
 
 use std::error::Error;
 use std::path::Path;

@@ -220,7 +220,7 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     let has_sizes = matches!(disk.read_small(&path.with_file_name("ottla-log-sizes")), Ok(Some(_)));
     let is_clean =
         matches!(disk.read_small(&path.with_file_name(".kafka_cleanshutdown")), Ok(Some(_)));
-    // With three replicas, the unclean election needed after the last leader is corrupted could choose one that lags.
+    // Corrupting the last leader forces an unclean election. With three replicas, that could elect a lagging replica.
     let is_pair =
         world.with(|state| state.partition(partition)).is_some_and(|it| it.replicas.len() == 2);
     if has_sizes && is_clean && is_pair && random(|random| random.once_in(2)) {
@@ -248,7 +248,7 @@ fn offload_segments(world: &World, id: NodeId) -> Option<()> {
     let (partition, disk, path) = kill_and_choose_replica(world, id, |replicas, _| replicas == 1)?;
     let mut files = disk.list(&path).ok()?;
     files.sort_by(|one, other| one.name.cmp(&other.name));
-    // Kafka would complete a compaction first.
+    // Skip a partition with `.swap` files, because Kafka would complete that compaction first.
     files.iter().all(|file| !file.name.ends_with(".swap")).then_some(())?;
     let mut bases = files.iter().filter_map(|file| file.name.strip_suffix(".log"));
     let (first, second) = (bases.next()?, Offset(bases.next()?.parse().ok()?));

@@ -53,7 +53,8 @@ pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     }
 }
 
-/// Asks the leaders of corrupt replicas whether they serve them, as `send_leader_checks` does over the network.
+/// Asks the leader of each corrupt replica whether it serves the partition, as `send_leader_checks` does over the
+/// network.
 pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
     let directories = &broker.replicas.directories;
     while broker.process.is_serving() {
@@ -70,7 +71,7 @@ pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
     }
 }
 
-/// A fetch offset implies that all earlier records are durable.
+/// Must precede a fetch, because a fetch offset implies that all earlier records are durable.
 fn block_until_durable(broker: &Broker, followed: &[FollowedPartition]) {
     let partitions: Vec<_> = followed.iter().map(|(partition, _)| partition.clone()).collect();
     let mut durable = pin!(wait_until_durable(&partitions));
@@ -79,7 +80,6 @@ fn block_until_durable(broker: &Broker, followed: &[FollowedPartition]) {
     {}
 }
 
-/// One fetch request.
 struct Fetch<'a> {
     world: &'a World,
     broker: &'a Broker,

@@ -81,7 +81,7 @@ fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
             let expired = partition.with_log(|log| {
                 let expired =
                     log.expired_segments(node.clock.wall(), partition.high_watermark()).ok()?;
-                // The last segment can only be replaced, which needs a new file.
+                // A log's only segment is exempt, because deleting it requires creating a new one.
                 expired
                     .first()
                     .map(|it| it.base_offset)

@@ -53,7 +53,7 @@ pub(crate) struct PartitionHistory {
     by_key: BTreeMap<Bytes, Vec<Serial>>,
     /// The highest offset passed to DeleteRecords.
     pub(crate) deleted_to: Offset,
-    /// The broker from which an external program removed the records below this offset.
+    /// The broker whose oldest records an external program removed, and the offset below which it removed them.
     pub(crate) offloaded: Option<(NodeId, Offset)>,
     /// The broker whose replica was removed or repaired.
     pub(crate) removed_from: Option<NodeId>,
@@ -65,7 +65,7 @@ pub(crate) struct PartitionHistory {
     pub(crate) lost_when_new: BTreeSet<NodeId>,
     /// The last broker to reject a batch because of a resource shortage, and when.
     pub(crate) last_rejection: Option<(NodeId, Duration)>,
-    /// The leader epoch and offset up to which each follower has told its leader that its records are durable.
+    /// The leader epoch and offset up to which each follower has reported its records to the leader as durable.
     pub(crate) reported_durable: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
     /// For each broker, the metadata end offset at which it was last removed from the replicas.
     pub(crate) unassigned_at: BTreeMap<NodeId, Offset>,
@@ -78,7 +78,6 @@ impl PartitionHistory {
     }
 }
 
-/// A snapshot of a replica's log.
 #[derive(Debug)]
 pub(crate) struct LogContent {
     pub(crate) start: Offset,

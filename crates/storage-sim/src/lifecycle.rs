@@ -1,4 +1,4 @@
-//! Simulates the requests that the `controller` and `partitions` crates send from a broker to the controller:
+//! Simulates the requests that the `metadata-service` and `partitions` crates send from a broker to the controller:
 //! registration, heartbeats, directory assignments and ISR changes. Responses may be lost.
 
 use std::future::poll_fn;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use ottla_testkit::Random;
 
-/// An administrative operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
     MoveReplica,
@@ -21,7 +20,6 @@ pub(crate) enum Operation {
     ElectPreferred,
 }
 
-/// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultKind {
     Kill,
@@ -41,8 +39,8 @@ pub(crate) enum FaultKind {
     /// Another program removes a partition's oldest segments from a stopped broker, as Kafka's tiered storage does.
     OffloadSegments,
     ControllerFailover,
-    /// The scrubber reports segments of a running broker as corrupt. Their bytes stay intact, so only the repair can lose
-    /// records.
+    /// The scrubber reports segments of a running broker as corrupt. Their bytes stay intact, so only the repair can
+    /// lose records.
     ScrubFinding,
 }
 
@@ -59,8 +57,7 @@ pub(crate) struct Plan {
     pub(crate) topics: usize,
     /// Duration of the stage with operations and faults.
     pub(crate) duration: Duration,
-    /// Maximum pause between produce requests in milliseconds. The next two fields are the same for operations and
-    /// faults.
+    /// Maximum pauses in milliseconds: between produce requests, between operations, and between faults.
     pub(crate) produce_millis: u64,
     pub(crate) operation_millis: u64,
     pub(crate) fault_millis: u64,
@@ -125,8 +122,8 @@ impl Plan {
         self.serial_periods >> (time.as_secs() / 2 % 64) & 1 == 1
     }
 
-    /// Whether a complete log may look incomplete: a power cut may leave a gap in unsynced records, and a crash may leave
-    /// the checkpoints of a deleted log with the same name.
+    /// Whether a complete log may look incomplete: a power cut may leave a gap in unsynced records, and a crash may
+    /// leave the checkpoints of a deleted log with the same name.
     pub(crate) fn may_mislead_recovery(&self) -> bool {
         let deletes =
             |operation: &_| matches!(operation, Operation::RecreateTopic | Operation::Reassign);

@@ -33,7 +33,7 @@ pub(crate) struct Process {
     /// Notified when one of these flags changes.
     pub(crate) interrupted: Signal,
     broker: Mutex<Option<Arc<Broker>>>,
-    /// Each request in progress holds a clone.
+    /// Counts the requests in progress: each holds a clone of this `Arc`.
     requests: Arc<()>,
 }
 

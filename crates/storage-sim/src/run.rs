@@ -100,7 +100,6 @@ fn repair_hosts(world: &World) {
     });
 }
 
-/// Waits until `check` succeeds.
 fn wait_for(world: &World, mut check: impl FnMut() -> Result<(), String>) {
     let deadline = now() + RECOVERY_TIMEOUT;
     while world.sleep_in_stage(Stage::Recovery, Duration::from_millis(500)) {

@@ -66,7 +66,6 @@ struct Thread {
     timed_out: bool,
 }
 
-/// The outcome of a simulation.
 pub(crate) struct SimulationOutcome {
     pub(crate) time: Duration,
     pub(crate) turns: u64,
@@ -285,7 +284,7 @@ impl Signal {
     pub(crate) fn new() -> Self {
         let executor = executor();
         let mut state = executor.state.borrow_mut();
-        // All other keys are addresses, which are larger, so they cannot collide.
+        // Other wait keys are memory addresses, which are larger than this counter, so keys cannot collide.
         state.last_key += 1;
         Self(state.last_key)
     }

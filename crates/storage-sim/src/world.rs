@@ -43,7 +43,6 @@ pub(crate) struct World {
     findings: Arc<Mutex<Findings>>,
     /// Notified when the metadata changes.
     pub(crate) published: Signal,
-    /// Notified when the stage changes.
     stage_changed: Signal,
 }
 

@@ -20,7 +20,6 @@ use crate::wait::{wait_for, wait_until};
 /// Timeout for the cluster to reach a state, allowing for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Timeout of a single command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Number of bytes from the end of each node's log that a failed test prints.

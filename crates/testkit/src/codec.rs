@@ -12,7 +12,7 @@ use ottla_schema::Message;
 
 /// Defines the tests of a crate's generated messages, and the counting allocator that they need.
 ///
-/// `golden` is the bytes that Kafka wrote (recorded by crate `conformance`), and the messages that they lack.
+/// `golden` is a pair: the bytes that Kafka wrote (recorded by the `conformance` crate), and the messages not covered.
 #[macro_export]
 macro_rules! codec_tests {
     (

@@ -25,7 +25,6 @@ pub enum FieldEncoding {
     CompactString,
 }
 
-/// Bytes per row of a dump.
 const BYTES_PER_ROW: usize = 8;
 
 /// Formats an annotated hex dump of `bytes`, which must consist of exactly these fields.

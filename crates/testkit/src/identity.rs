@@ -35,7 +35,6 @@ struct ProviderState {
     is_stopped: bool,
     /// Number of requests by path.
     requests: BTreeMap<String, usize>,
-    /// The lifetime of issued tokens.
     token_lifetime: Duration,
 }
 
@@ -175,7 +174,6 @@ fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
 }
 
 impl ProviderState {
-    /// The JWKS document.
     fn keys(&self) -> Value {
         let point = self.key.public_key().as_ref();
         let coordinate = |from: usize| URL_SAFE_NO_PAD.encode(&point[from..from + 32]);

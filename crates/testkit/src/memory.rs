@@ -36,7 +36,8 @@ pub struct AllocationStats {
 }
 
 impl CountingAllocator {
-    /// Runs `code` on this thread and returns its result and allocations; all zero unless [`CountingAllocator`] is installed.
+    /// Runs `code` on this thread and returns its result and allocation statistics, which are zero unless
+    /// [`CountingAllocator`] is installed.
     pub fn measure<T>(code: impl FnOnce() -> T) -> (T, AllocationStats) {
         let before = LIVE.get();
         PEAK.set(before);
@@ -92,7 +93,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // The old block may exist until the new one is filled.
+        // Count the new block first, because both blocks may exist while the data is copied.
         record_alloc(size);
         record_dealloc(layout.size());
         // SAFETY: as above; `ptr` came from `System` with `layout`.

@@ -25,10 +25,8 @@ const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 /// Timeout for a node to start responding; a JVM on a loaded machine needs most of it.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout for a node to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout of a single readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Exit code of a JVM terminated by SIGTERM: 128 plus the signal number.

@@ -156,7 +156,6 @@ impl PowerCutDisk {
 
 impl Drop for PowerCutDisk {
     fn drop(&mut self) {
-        // Only a mounted disk can be unmounted.
         if is_mounted(&self.path())
             && let Err(error) = self.unmount()
         {

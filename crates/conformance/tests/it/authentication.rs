@@ -93,7 +93,6 @@ fn check(language: &Language, library: &str) -> Result<()> {
 /// A node with one listener of each kind.
 struct SecuredNode {
     node: Node,
-    /// The address of the SASL listener.
     sasl: String,
     /// The address of the listener that requires a client certificate.
     mtls: String,

@@ -36,7 +36,7 @@ const DENIED: usize = 3;
 const PASSWORD: &str = "hush";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// One request, and the number in the names of its users.
+/// One request. `number` appears in the names of the users that send it.
 struct Row {
     number: usize,
     api: ApiKey,
@@ -174,7 +174,6 @@ impl Row {
     }
 }
 
-/// Executes a script and returns the last response.
 fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
     let mut last = Json::Null;
     for step in script::parse(text)? {
@@ -209,7 +208,7 @@ fn options(rows: usize) -> NodeOptions {
         .with("share.coordinator.state.topic.num.partitions", "1")
         .with("group.consumer.assignment.interval.ms", "0")
         .with("group.share.assignment.interval.ms", "0")
-        // Members send only one heartbeat.
+        // Members send only one heartbeat, so their sessions must outlast the test.
         .with("group.consumer.max.session.timeout.ms", "600000")
         .with("group.consumer.session.timeout.ms", "600000")
         .with("group.share.max.session.timeout.ms", "600000")

@@ -1,5 +1,5 @@
-//! Broker behaviours that clients rely on and that simple brokers get wrong, with one test each. `documented_tests` checks that
-//! every behaviour in docs/compatibility.md has a test.
+//! Broker behaviours that clients rely on and that simple brokers get wrong, with one test each. `documented_tests`
+//! checks that every behaviour in docs/compatibility.md has a test.
 
 mod admin;
 mod connections;
@@ -15,7 +15,6 @@ use ottla_conformance::script::{self, ScriptRunner};
 use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::Value as Json;
 
-/// The timeout for every wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node, and a connection that sends script requests to it.

@@ -292,7 +292,7 @@ fn members_and_offsets_survive_coordinator_failover() -> Result<()> {
     cluster.stop()
 }
 
-/// Another broker may have become the coordinator and hold newer offsets. With stale offsets, a
+/// While a coordinator is cut off, another broker may have taken over and hold newer offsets. With stale offsets, a
 /// consume-transform-produce client would process records twice.
 #[test]
 fn coordinator_cut_off_from_controller_serves_no_stable_offsets() -> Result<()> {

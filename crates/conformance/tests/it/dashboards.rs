@@ -80,7 +80,6 @@ impl Fixture {
         Ok(json["data"].clone())
     }
 
-    /// Returns whether a query has a non-empty result.
     fn has_data(&self, query: &str) -> Result<bool> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let data = self.call_api("POST", "/api/v1/query", &format!("query={encoded}"))?;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::Result;
 use ottla_testkit::Cluster;
 
-/// The timeout for every wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three nodes with short timeouts for detecting unresponsive nodes.

@@ -103,7 +103,7 @@ fn static_member_rejoins_without_a_rebalance() -> Result<()> {
     let mut instances: Vec<_> = members.iter().map(|m| m["instance"].clone()).collect();
     instances.sort_by_key(ToString::to_string);
     assert_eq!(instances, [json!("one"), json!("two")]);
-    // A member that is still running would rejoin.
+    // Stop the member first, or it would rejoin after its removal.
     setup.call(json!({"do": "member.stop", "member": "b2"}))?;
     setup.call(
         json!({"do": "removeMembersFromConsumerGroup", "group": "g", "instances": ["two"]}),

@@ -166,7 +166,7 @@ fn mutate(frame: &mut Vec<u8>, random: &mut Random) {
         4 => drop(frame.drain(at..(at + 4).min(frame.len()))),
         // Change the length, the API key or the version.
         5 => frame[at.min(7)] = *random.choose(&[0, 1, 0x7f, 0xff]),
-        // Set a count that no frame can hold.
+        // Write `i32::MAX`, a count too large for any frame.
         _ => drop(frame.splice(at..(at + 4).min(frame.len()), [0x7f, 0xff, 0xff, 0xff])),
     }
 }

@@ -175,7 +175,7 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     cluster.check_records()
 }
 
-/// With `min.insync.replicas=1` the first broker is not eligible, but it is the first in the assignment.
+/// With `min.insync.replicas=1` the first broker is not in the ELR, but it is the first replica in the assignment.
 #[test]
 fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     ensure_java!();
@@ -225,7 +225,7 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     cluster.check_records()
 }
 
-/// Each broker hands its partitions over to the other before it learns that the other's disk is full too.
+/// Each broker transfers leadership to the other before it learns that the other's disk is full too.
 #[test]
 fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     ensure_java!();

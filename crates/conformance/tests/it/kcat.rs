@@ -28,7 +28,6 @@ fn kcat(test: &str, node: &Node) -> Option<Command> {
     Some(command)
 }
 
-/// A node, and kcat to run against it.
 struct Fixture {
     node: Node,
     test: &'static str,

@@ -154,7 +154,6 @@ fn start(kind: NodeKind, realm: &Realm) -> Result<(Node, String)> {
     Ok((node, address))
 }
 
-/// Creates a topic with Kafka's tool, or with Ottla's.
 fn create_topic(
     realm: &Realm,
     client_kind: NodeKind,

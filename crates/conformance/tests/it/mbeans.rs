@@ -18,7 +18,6 @@ use crate::metrics::run_known_workload;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const AGENT: &str = "java/libs/jolokia-agent-jvm-2.5.0-javaagent.jar";
 
-/// A node that serves Jolokia requests.
 struct JolokiaNode {
     node: Node,
     jolokia: String,
@@ -214,7 +213,7 @@ fn value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option
 fn mbean_names_and_counts_match_kafka() -> Result<()> {
     ensure_java!();
     if NodeKind::target() == NodeKind::Kafka {
-        // Kafka would be compared with itself.
+        // Skip the test, which would compare Kafka with itself.
         return Ok(());
     }
     let (kafka, ottla) =

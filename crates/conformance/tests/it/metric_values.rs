@@ -11,7 +11,6 @@ use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The metrics page of a node.
 struct MetricsPage(String);
 
 impl MetricsPage {

@@ -106,7 +106,6 @@ fn compare<'a>(
     Ok(())
 }
 
-/// Writes the input files for `kafka-delete-records`.
 fn write_delete_records_files(dir: &Path) -> Result<()> {
     let write = |name: &str, text: &str| std::fs::write(dir.join(format!("{name}.json")), text);
     write("nothing", "{")?;
@@ -389,7 +388,6 @@ fn strip_position(line: &str) -> &str {
     }
 }
 
-/// Returns whether the line is part of a Java stack trace.
 fn is_stack_trace(line: &str) -> bool {
     let head = line.split([':', ' ']).next().unwrap_or_default();
     let is_class = head.contains('.') && (head.ends_with("Exception") || head.ends_with("Error"));

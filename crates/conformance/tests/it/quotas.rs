@@ -174,7 +174,7 @@ fn java_clients_are_throttled_without_losing_records() -> Result<()> {
 #[test]
 fn batch_larger_than_the_quota_is_still_fetched() -> Result<()> {
     if NodeKind::target() == NodeKind::Kafka {
-        // Kafka never sends such a batch.
+        // Kafka never returns a batch that is larger than the quota.
         return Ok(());
     }
     let (_node, mut client) = QuotaClient::start(NodeKind::Ottla)?;

@@ -145,7 +145,6 @@ fn is_kafka_tool(command: &str) -> bool {
 /// A shell in a working directory, with `ottla` and Kafka's scripts on its `PATH`.
 struct Terminal {
     shell: Shell,
-    /// The shell's working directory.
     work_dir: PathBuf,
     /// The ports in the documents, each with the free port that replaces it.
     ports: Vec<(u16, u16)>,

@@ -17,7 +17,6 @@ use serde_json::json;
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// The bootstrap address of a cluster.
 #[derive(Clone, Copy)]
 struct Bootstrap<'a>(&'a str);
 

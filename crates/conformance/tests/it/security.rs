@@ -61,7 +61,6 @@ fn admin(node: &Node) -> Result<ScriptRunner> {
     client(node, node.bootstrap(), None)
 }
 
-/// Executes a script; returns the last response.
 fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
     let mut last = Json::Null;
     for step in script::parse(text)? {

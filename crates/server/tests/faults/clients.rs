@@ -7,7 +7,6 @@ use anyhow::{Context as _, Result, ensure};
 use crate::workload::{Load, Workload};
 use crate::{TOPIC, ensure_no_anomalies, three_nodes_with_topic};
 
-/// How long each client lives.
 const CLIENT_LIFETIME: Duration = Duration::from_millis(700);
 
 /// A client with no successful operation for this long is considered stuck.

@@ -12,14 +12,12 @@ use crate::{TOPIC, ensure_no_anomalies, ensure_replicas_equal, first_partition_l
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Kinds of corruption.
 #[derive(Clone, Copy, Debug)]
 enum CorruptionKind {
     /// One bit in the middle is flipped.
     FlipBit,
     /// The file is truncated to half its length.
     Halve,
-    /// Two chunks are swapped.
     SwapChunks,
 }
 
@@ -54,7 +52,6 @@ fn change(path: &Path, change: CorruptionKind) -> Result<()> {
     Ok(std::fs::write(path, content)?)
 }
 
-/// The data directory of a node.
 pub(crate) fn data_dir(cluster: &Cluster, node: u64) -> PathBuf {
     Path::new(cluster.node_info(node)["folder"].as_str().unwrap_or_default()).join("data")
 }
@@ -199,7 +196,7 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
     ensure_replicas_equal(cluster)
 }
 
-/// The older records of the corrupt replica may be those whose tombstones the leader has already removed.
+/// The corrupt replica must not keep its older records, because the leader may already have removed their tombstones.
 #[test]
 fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
     let configs = ["ottla.scrub.interval.ms=500", "log.initial.task.delay.ms=0"];

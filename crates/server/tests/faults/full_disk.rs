@@ -12,7 +12,6 @@ use crate::{TOPIC, create_topic, ensure_no_anomalies, start_with_dedicated_contr
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The node whose disk is small.
 const SMALL_DISK_NODE: u64 = 2;
 
 /// Appears in the node's log once the disk is full, whether a record or a metadata write failed.

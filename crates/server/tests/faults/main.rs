@@ -33,7 +33,6 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_history::{Anomaly, Report};
 use ottla_testkit::{Cluster, use_binary};
 
-/// The topic that all tests use.
 const TOPIC: &str = "facts";
 
 /// Configs that let a cluster detect a failed node quickly.
@@ -67,7 +66,6 @@ fn start_cluster_on(disks: &[&Path]) -> Result<Cluster> {
     Cluster::start_on_disks(disks, &FAST_FAILOVER_CONFIGS)
 }
 
-/// A cluster with dedicated controllers.
 fn start_with_dedicated_controllers(brokers: u32, controllers: u32) -> Result<Cluster> {
     select_binary();
     Cluster::start_with_separate_roles(brokers, controllers, &FAST_FAILOVER_CONFIGS)
@@ -89,7 +87,6 @@ fn three_nodes_with_topic(partitions: u32) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The leader of the first partition.
 fn first_partition_leader(cluster: &Cluster) -> Result<u64> {
     ottla_testkit::wait_for("a leader", std::time::Duration::from_secs(60), || {
         cluster.partitions(TOPIC).ok()?.first()?.leader

@@ -20,7 +20,6 @@ const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
 /// Maximum extra fsync latency of a slow disk, in milliseconds.
 const MAX_SYNC_DELAY_MS: u64 = 300;
 
-/// Kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// SIGKILL.
@@ -44,12 +43,11 @@ const FAULTS: [(Fault, &str, &str, u64); 6] = [
     (Fault::Stop, "stops", "OTTLA_STOPS", 1),
     (Fault::Cut, "cuts", "OTTLA_CUTS", 1),
     (Fault::Slow, "slows", "OTTLA_SLOWS", 1),
-    // There are separate tests for these.
+    // Rolling restarts and reassignments are off by default, because separate tests cover them.
     (Fault::Roll, "rolls", "OTTLA_ROLLS", 0),
     (Fault::Move, "moves", "OTTLA_MOVES", 0),
 ];
 
-/// A number from an environment variable, if it is set.
 pub(crate) fn env_number(variable: &str) -> Result<Option<u64>> {
     let text = std::env::var(variable).ok();
     text.map(|text| text.parse().with_context(|| format!("{variable}={text}"))).transpose()
@@ -113,7 +111,6 @@ fn record_results(run: &mut Value, report: &Report) -> Result<()> {
     Ok(())
 }
 
-/// Injects faults into a cluster while clients are running.
 struct FaultInjector {
     cluster: Cluster,
     workload: Workload,

@@ -23,10 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delivery timeout: longer than any fault, so that producers keep retrying until it is over.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Timeout of the final read.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Records per send operation.
 const RECORDS_PER_SEND: u64 = 10;
 
 /// The clients of a workload.
@@ -38,11 +36,9 @@ pub(crate) struct Load {
     pub(crate) acks_one_producers: u32,
     /// Number of consumers that read all records as they arrive.
     pub(crate) consumers: u32,
-    /// Number of partitions in the topic.
     pub(crate) partitions: u32,
 }
 
-/// Running clients.
 pub(crate) struct Workload {
     runtime: Runtime,
     shared: Arc<SharedState>,

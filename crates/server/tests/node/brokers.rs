@@ -171,7 +171,7 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
         next += 1;
         create_topic(&first, &format!("many-{next:03}"), "50").is_ok() && !first_segment.exists()
     })?;
-    // Once with a log that ends before the snapshot, and once without a log.
+    // Two brokers must fetch the snapshot: one whose log ends before it, and a new one without a log.
     late.restart()?;
     ensure!(!checkpoints(&late).is_empty(), "the broker fetched no snapshot");
     let new = formatted_broker(13, &controllers, NodeOptions::default())?;

@@ -74,7 +74,7 @@ fn all_nodes_have_the_same_metadata_at_an_offset() -> Result<()> {
         samples = vec![values_of(offset), values_of("ottla_metadata_hash"), values_of(offset)];
         let equal =
             |all: &Vec<Option<f64>>| all[0].is_some() && all.iter().all(|value| *value == all[0]);
-        // The offsets did not change while they were read.
+        // The offsets must not have changed while the hashes were read.
         equal(&samples[0]) && samples[0] == samples[2]
     })
     .with_context(|| format!("{samples:?}"))?;

@@ -103,7 +103,6 @@ const SITUATIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Timeout of a command.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]

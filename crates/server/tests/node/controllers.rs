@@ -67,8 +67,8 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     wait_until("a snapshot", TIMEOUT, || snapshot().is_some())?;
     controllers[victim].stop()?;
     let files = [
-        // Tested first: after a clean shutdown a corrupt log is an error. Otherwise it would be repaired from the
-        // second file.
+        // The log is tested first, because its corruption is an error only after a clean shutdown. Otherwise it would
+        // be repaired from `ottla-quorum.wal`.
         log.join("00000000000000000000.log"),
         controllers[victim].data_dir().join("ottla-quorum.wal"),
         controllers[victim].data_dir().join("ottla-quorum.state"),
@@ -222,7 +222,6 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     create_topic(&observer, "third", "1")
 }
 
-/// Directory ids of the controllers.
 const DIRECTORY_IDS: [&str; 5] = [
     "AAAAAAAAAAEAAAAAAAAAAQ",
     "AAAAAAAAAAEAAAAAAAAAAg",
@@ -253,7 +252,7 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
     let mut cluster = start_initial_voters(3, &[])?;
     let observer = cluster.broker(11)?;
     create_topic(&observer, "first", "1")?;
-    // Once with a follower and once with the leader.
+    // Change the endpoint of a follower first, then of the leader.
     for is_leader in [false, true] {
         let leader_id = quorum_leader(&observer).context("no leader")? - 1;
         let moved = if is_leader { leader_id } else { (leader_id + 1) % 3 };

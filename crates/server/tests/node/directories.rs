@@ -143,7 +143,7 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
     let mut node = running_node(NodeOptions::default().with("log.dirs", &list))?;
     let bootstrap = node.bootstrap().to_owned();
-    // The log start offset is inside a batch, so the copy of the log cannot imply it.
+    // The log start offset is inside a batch, so it cannot be derived from the copied batches.
     for value in ["deleted\n", "deleted\nkept\n"] {
         run_ok(&["-b", &bootstrap, "produce", "t"], value)?;
     }

@@ -175,7 +175,7 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
     fixture.node.restart()?;
     fixture.produce_until_full("linked")?;
-    // Otherwise a leader would keep acknowledging records while it transfers leadership.
+    // Even a small record is rejected, or a leader would keep acknowledging records while it transfers leadership.
     ensure!(
         fixture.run(&["produce", "linked"], "small\n")?.code != Some(0),
         "a record was accepted"

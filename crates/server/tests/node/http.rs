@@ -212,7 +212,7 @@ fn reports_client_connections_and_group_history() {
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
     let _connection = TcpStream::connect(bootstrap).unwrap();
-    // The broker's connections to its own controller.
+    // Client `broker-1` is the broker itself, connected to its own controller.
     let client = query(&["client", "show", "broker-1"]);
     assert_eq!(client["connections"][0]["softwareName"], "ottla", "{client}");
     assert!(query(&["client", "list"]).as_array().is_some_and(|all| all.len() >= 2));
@@ -237,7 +237,6 @@ fn listener_none_opens_no_port() {
     assert_eq!(count_listening_sockets(pid), 2, "one for clients, one for controllers");
 }
 
-/// The number of listening sockets of this process.
 fn count_listening_sockets(pid: u32) -> usize {
     let inodes: Vec<String> = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .unwrap()

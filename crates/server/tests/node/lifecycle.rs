@@ -116,7 +116,6 @@ fn shutdown_completes_pending_fetches() {
     assert_eq!(response[4..], [0, 0, 0, 9], "correlation id");
 }
 
-/// Whether a process handles this signal.
 fn handles_signal(pid: u32, signal: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
@@ -130,7 +129,7 @@ fn sigterm_during_startup_shuts_down_cleanly() {
     let mut node = running_node(NodeOptions::default()).unwrap();
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "many", "--partitions", "50"], "").unwrap();
-    // There is a log to recover.
+    // Kill the node, so that the next startup has to recover its logs.
     node.kill9().unwrap();
     let log = node.dir().join("second.log");
     let mut process =

@@ -101,8 +101,8 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     ensure!(consume_all(&node)? == before);
     node.stop()?;
 
-    // A flipped byte in the middle: the records there are lost, and only `--accept-damage` truncates the records after
-    // them.
+    // A flipped byte in the middle loses the records there. The repair truncates the later records only with
+    // `--accept-damage`.
     let mut content = std::fs::read(&active)?;
     content[200] ^= 1;
     std::fs::write(&active, content)?;

@@ -50,7 +50,6 @@ impl SecuredNode {
         Ok(Self { node, process, address: format!("127.0.0.1:{port}") })
     }
 
-    /// Writes a client properties file.
     pub(crate) fn write_client_config(&self, name: &str, settings: &[&str]) -> Result<PathBuf> {
         let path = self.node.dir().join(name);
         fs::write(&path, settings.join("\n"))?;
@@ -73,7 +72,6 @@ impl SecuredNode {
     }
 }
 
-/// The last lines of a log.
 fn tail(log: &str) -> String {
     let last: Vec<_> = log.lines().rev().take(20).collect();
     last.into_iter().rev().collect::<Vec<_>>().join("\n")

@@ -134,7 +134,7 @@ fn a_node_starts_from_its_files_and_users_log_in() -> Result<()> {
     node.succeeds("admin", &["produce", "orders"], "one\n")?;
     let read = ["consume", "orders", "--from-beginning", "--exit-at-end"];
     ensure!(node.run("ada", &read, "")?.code != Some(0), "ada must have no ACLs yet");
-    // The output includes the command to run, and nothing else is needed.
+    // `acl explain` prints the command that grants the missing ACL, and running that command is enough.
     let explain = ["acl", "explain", "ada", "read", "--topic", "orders"];
     let denied = node.succeeds("admin", &explain, "")?;
     ensure!(denied.starts_with("Denied: User:ada, read on topic orders.\n"), "{denied}");

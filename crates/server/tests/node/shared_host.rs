@@ -20,8 +20,8 @@ fn default_metrics_port_in_use_does_not_stop_the_node() {
     );
 }
 
-/// Kafka 4 starts on such a directory and renames its partition directories to `-stray`, because the controller does
-/// not know them.
+/// Kafka 4 starts on an unmigrated ZooKeeper directory and renames its partition directories to `-stray`, because the
+/// controller does not know them.
 #[test]
 fn zookeeper_directory_is_not_modified_until_migrated() {
     let mut node = formatted_node(NodeOptions::default()).unwrap();

@@ -33,7 +33,6 @@ pub(crate) fn ottla(arguments: &[&str]) -> Result<ProgramOutput> {
     ottla_with_input(arguments, "")
 }
 
-/// Runs a command with the given standard input.
 pub(crate) fn ottla_with_input(arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
     run_with_timeout(&mut command(arguments), stdin, TIMEOUT)
 }
@@ -76,7 +75,6 @@ pub(crate) fn formatted_node(options: NodeOptions) -> Result<Node> {
     Ok(node)
 }
 
-/// A running node.
 pub(crate) fn running_node(options: NodeOptions) -> Result<Node> {
     let mut node = formatted_node(options)?;
     node.start_as(NodeKind::Ottla)?;

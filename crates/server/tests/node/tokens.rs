@@ -66,7 +66,6 @@ impl Fixture {
         self.node.run(&client, &["topic", "list"], "")
     }
 
-    /// Lists topics with a token from a file.
     fn list_topics_with_token(&mut self, token: &str) -> Result<ProgramOutput> {
         let file = self.node.node.dir().join("token");
         fs::write(&file, format!("{token}\n"))?;

@@ -72,15 +72,15 @@ pub(crate) struct Process {
     startup: StartupState,
     pub(super) replicas: BTreeMap<Partition, Replica>,
     pub(super) fetchers: BTreeMap<NodeId, LeaderFetcher>,
-    /// Partitions that need an ISR change. The next field is the id of the AlterPartition request in flight.
+    /// Partitions that need an ISR change.
     pub(super) pending_isr_changes: BTreeSet<Partition>,
+    /// The id of the AlterPartition request in flight.
     pub(super) isr_request_in_flight: Option<u64>,
     pub(super) last_isr_request_id: u64,
     pub(super) delayed_fetches: Vec<super::leader::DelayedFetch>,
     pub(super) groups: Option<Coordinator<GroupShard>>,
     pub(super) transactions: Option<Coordinator<TxnShard>>,
     pub(super) shares: Option<ShareBroker>,
-    /// The transaction coordinator's requests in flight.
     pub(super) txn_requests: TxnRequests,
     /// The last producer id that the controller allocated to this broker.
     pub(super) producer_id: Option<ProducerId>,

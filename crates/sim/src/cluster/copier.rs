@@ -30,12 +30,11 @@ use crate::event::{CopiedRecord, Partition};
 
 /// A request that gets no response within this time is retried on a new connection.
 const REQUEST_TIMEOUT_MS: u128 = 2_000;
-/// The maximum count of numbers per transaction, which equals the limit on batches in flight.
+/// How many numbers a transaction copies at most. This equals the limit on batches in flight.
 const NUMBERS_MAX: u64 = 5;
 /// Input positions are committed as offsets of nonexistent partitions, starting at this index.
 const FIRST_INPUT: u32 = 100;
 
-/// The stage of a copier.
 #[derive(Debug)]
 enum Stage {
     /// Initializing the transactional id, which fences the other copier.
@@ -43,14 +42,20 @@ enum Stage {
     /// Fetching the committed input position.
     FetchPosition,
     /// Producing one batch per number and partition; `None` marks an acknowledged batch.
-    Produce { next: u64, batches: Vec<Option<(Partition, Sequence, Bytes)>> },
+    Produce {
+        next: u64,
+        batches: Vec<Option<(Partition, Sequence, Bytes)>>,
+    },
     /// Committing the input position within the transaction.
-    CommitPosition { next: u64 },
-    /// Committing or aborting the transaction.
-    EndTxn { outcome: Outcome, next: u64 },
+    CommitPosition {
+        next: u64,
+    },
+    EndTxn {
+        outcome: Outcome,
+        next: u64,
+    },
 }
 
-/// A transactional copy client.
 #[derive(Debug)]
 pub(crate) struct Copier {
     client: usize,
@@ -67,7 +72,6 @@ pub(crate) struct Copier {
     pub(super) position: u64,
 }
 
-/// A response to a copier.
 pub(super) enum CopierResponse {
     Coordinator(Response),
     Group(GroupResponse),
@@ -77,7 +81,6 @@ pub(super) enum CopierResponse {
 /// The stage transition that a response causes.
 enum Transition {
     Advance(Stage),
-    /// Stay in the current stage.
     Stay,
     /// Another process has taken over the transactional id, or the transaction no longer exists.
     Restart,

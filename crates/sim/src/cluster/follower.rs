@@ -18,7 +18,6 @@ use crate::event::Partition;
 const FETCH_TIMEOUT: Duration = Duration::from_millis(4_000);
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// The fetch state for one leader.
 #[derive(Default)]
 pub(crate) struct LeaderFetcher {
     pub(super) core: Fetcher<Partition>,
@@ -103,7 +102,6 @@ impl Broker {
         }
     }
 
-    /// Handles a leader's fetch response.
     pub(super) fn handle_fetch_response(
         &mut self,
         leader: NodeId,
@@ -147,7 +145,7 @@ impl Broker {
             }
         }
         if !truncations.is_empty() {
-            // After a power loss, no recovery point may be beyond its log end offset.
+            // Checkpoint now, so that no recovery point is beyond its log end offset after a power loss.
             process.write_recovery_points();
         }
         let Process { fetchers, replicas, .. } = process;

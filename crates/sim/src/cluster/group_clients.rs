@@ -27,12 +27,11 @@ const SHARE_CONSUMERS: [Lifetime; 5] = [
     Lifetime::Temporary,
     Lifetime::Temporary,
 ];
-/// The process of each stream thread.
+/// The index of the process that runs each stream thread.
 const STREAM_THREADS: [usize; 5] = [0, 1, 1, 2, 2];
 /// How long the groups have to catch up after the cluster has recovered.
 const CATCH_UP_MS: u64 = 30_000;
 
-/// The context that a client uses during one step.
 pub(super) struct ClientContext<'a> {
     pub(super) now: MonoTime,
     /// The metadata of a random broker, which may be stale.

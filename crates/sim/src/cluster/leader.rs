@@ -16,7 +16,6 @@ use crate::event::Partition;
 /// How long a fetch may wait for records.
 const FETCH_WAIT: Duration = Duration::from_millis(2_000);
 
-/// A follower's fetch request.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchRequest {
     pub(crate) from: usize,

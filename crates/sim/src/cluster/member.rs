@@ -17,7 +17,6 @@ const GROUP: &str = "group";
 /// A request that gets no response within this time is abandoned, and the next one is sent on a new connection.
 pub(super) const REQUEST_TIMEOUT_MS: u64 = 3_000;
 
-/// A consumer group member.
 #[derive(Debug)]
 pub(crate) struct Member {
     id: MemberId,
@@ -139,7 +138,6 @@ impl Member {
         }))
     }
 
-    /// Handles the response to the request in flight.
     pub(super) fn handle_response(&mut self, request_id: u64, response: Response) {
         if self.in_flight.is_none_or(|(sent_id, _)| sent_id != request_id) {
             return;

@@ -11,7 +11,6 @@ use super::share::{ShareFetchResponse, ShareMessage};
 use super::txn_write::TxnWrite;
 use crate::event::Partition;
 
-/// A message on the network.
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     ControllerRequest(ControllerCall),
@@ -43,7 +42,6 @@ pub(crate) enum Message {
         request_id: u64,
         response: Box<ottla_group::Response>,
     },
-    /// A request to the transaction coordinator.
     TxnRequest {
         from: usize,
         request_id: u64,
@@ -71,7 +69,6 @@ pub(crate) enum Message {
     ShareFetchResponse(ShareFetchResponse),
 }
 
-/// A request to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerCall {
     pub(crate) from: usize,
@@ -80,7 +77,6 @@ pub(crate) struct ControllerCall {
     pub(crate) request: Request,
 }
 
-/// The purpose of a request to the controller.
 #[derive(Clone, Debug)]
 pub(crate) enum CallPurpose {
     /// A registration or heartbeat, with its send time.

@@ -28,20 +28,17 @@ pub(crate) enum PartitionResponse {
     Rejected,
 }
 
-/// The outcome of applying a fetch response on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchOutcome {
     Unchanged,
     Appended,
     Stale,
     Failed,
-    /// The log must be truncated first.
     Truncate(Truncation),
     /// The log must be truncated fully and restarted at this offset before the response can be applied.
     RestartAt(Offset),
 }
 
-/// How to truncate a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Truncation {
     To(Offset),
@@ -57,7 +54,6 @@ pub(crate) struct DelayedProduce {
     pub(crate) reply_to: Option<(usize, u64)>,
 }
 
-/// A batch for the leader to append.
 pub(crate) struct NewBatch {
     pub(crate) records: Bytes,
     pub(crate) origin: AppendOrigin,
@@ -160,7 +156,7 @@ impl Replica {
         match transition {
             Turn::LeadsOn => {}
             Turn::Leads => self.record_role(),
-            // A real broker responds to them with NOT_LEADER_OR_FOLLOWER.
+            // A real broker responds to the delayed produce requests with NOT_LEADER_OR_FOLLOWER.
             Turn::Follows { .. } => self.delayed_produces.clear(),
         }
         self.record_changes(&changes)
@@ -239,7 +235,6 @@ impl Replica {
         (PartitionResponse::Records { high_watermark, log_start: start, records }, needs_isr_change)
     }
 
-    /// Applies a leader's fetch response.
     pub(crate) fn apply_fetch_response(
         &mut self,
         sent: &Position,
@@ -312,7 +307,6 @@ impl Replica {
         self.log_mut().expire(now, committed).expect("the simulated disk does not fail")
     }
 
-    /// Deletes the expired segments.
     pub(crate) fn delete_expired(&mut self, expiry: Expiry) {
         let expired = self.log_mut().delete_expired(expiry);
         if let Some(files) = expired.expect("the simulated disk does not fail") {
@@ -320,7 +314,6 @@ impl Replica {
         }
     }
 
-    /// Truncates a follower's log.
     pub(crate) fn truncate(&mut self, sent: &Position, truncation: Truncation, now: WallTime) {
         let truncation = match truncation {
             Truncation::To(to) => self.core.truncate(sent, to, now),
@@ -335,7 +328,6 @@ impl Replica {
         }
     }
 
-    /// Completes the sync in progress.
     pub(crate) fn complete_sync(&mut self) {
         let Some(job) = self.sync.take() else { return };
         let outcome = job.run();
@@ -388,7 +380,6 @@ fn append_error_code(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// The ids of the batches in `records`.
 pub(super) fn batch_ids(records: &Bytes) -> Vec<BatchId> {
     let unwrap_batch = |batch: Result<Batch, _>| batch.expect("the log holds valid batches");
     Batches::new(records.clone()).map(|batch| BatchId::of(unwrap_batch(batch).bytes())).collect()

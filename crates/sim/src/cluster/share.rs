@@ -1,7 +1,8 @@
 //! Share groups (KIP-932) on a broker: its share coordinator, its share-partition leaders and its share sessions.
 //!
-//! The state machines are the real ones from crate `share`. The code around them mirrors `ottla_coordinator_service::share`
-//! and the ShareFetch handler, with messages and deadlines instead of tasks. Fetches do not wait for records.
+//! The state machines are the real ones from the `share` crate. The code around them mirrors
+//! `ottla_coordinator_service::share` and the ShareFetch handler, with messages and deadlines instead of tasks. Fetches
+//! do not wait for records.
 
 mod consumer;
 mod coordinator;
@@ -35,19 +36,29 @@ use initializer::Initializer;
 pub(super) use initializer::observe_heartbeat;
 use leader::Leader;
 
-/// A share group message for a broker.
 #[derive(Clone, Debug)]
 pub(crate) enum ShareMessage {
     /// A member's ShareFetch.
     Fetch(Box<FetchRequest>),
     /// The connection with this id is closed.
     Disconnected(u64),
-    /// A request to the share coordinator.
-    StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: StateRequest },
-    /// The share coordinator's response.
-    StateResponse { request_id: u64, result: Result<Stored, ShareError> },
+    StateRequest {
+        from: usize,
+        request_id: u64,
+        key: ShareKey,
+        state_request: StateRequest,
+    },
+    StateResponse {
+        request_id: u64,
+        result: Result<Stored, ShareError>,
+    },
     /// A produce request to the dead-letter topic, with acks=all.
-    DeadLetters { from: usize, request_id: u64, partition: Partition, records: Bytes },
+    DeadLetters {
+        from: usize,
+        request_id: u64,
+        partition: Partition,
+        records: Bytes,
+    },
 }
 
 /// The response to a ShareFetch, with its request id.
@@ -260,7 +271,7 @@ impl Broker {
             let next = shares
                 .poll(cx)
                 .filter(|next| shares.scheduled_deadline.is_none_or(|it| *next < it));
-            // Otherwise the run would loop without advancing its clock.
+            // A deadline that is already due would make the run loop without advancing its clock.
             assert!(
                 next.is_none_or(|next| now.mono < next),
                 "a deadline that is already due was not handled"

@@ -16,7 +16,6 @@ use crate::event::BrokerEvent;
 /// The single-partition topic that stores the coordinator's records.
 pub(crate) const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
-/// The transaction timeout.
 pub(super) const TRANSACTION_TIMEOUT_MS: i32 = 10_000;
 /// A request that gets no response within this time is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(400);
@@ -158,7 +157,6 @@ impl Broker {
         }
     }
 
-    /// Handles a partition leader's response to a marker.
     pub(super) fn handle_marker_response(
         &mut self,
         request_id: u64,

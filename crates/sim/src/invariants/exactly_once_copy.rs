@@ -5,7 +5,7 @@
 //! transaction was only partially committed. A duplicate means that part of a transaction was lost, or that two
 //! processes used the same transactional id at the same time.
 //!
-//! Source: KIP-98, KIP-447; reliability rows "transactions are whole" and "read, process, write".
+//! Source: KIP-98, KIP-447 (atomic transactions and consume-transform-produce).
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use crate::event::{BatchId, BrokerEvent, Event, Partition};
 
-/// One replica's log.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     /// The log start offset; earlier records were deleted.
@@ -17,7 +16,6 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The log end offset.
     pub(crate) fn end(&self) -> u64 {
         self.batches.last().map_or(self.start, |last| last.end)
     }
@@ -69,12 +67,10 @@ impl Logs {
         Some((*node, *partition, broker_event))
     }
 
-    /// The log of one replica.
     pub(crate) fn get(&self, partition: Partition, node: u32) -> Option<&Log> {
         self.0.get(&partition)?.get(&node)
     }
 
-    /// The logs of all replicas of a partition.
     pub(crate) fn replicas_of(&self, partition: Partition) -> impl Iterator<Item = &Log> {
         self.0.get(&partition).into_iter().flat_map(BTreeMap::values)
     }

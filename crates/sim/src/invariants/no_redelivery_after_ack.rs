@@ -1,9 +1,9 @@
 //! NoRedeliveryAfterAck: once a leader has confirmed that a record is accepted or rejected, that leader does not
 //! deliver it again, and no leader of a later epoch ever delivers it.
 //!
-//! The second part also covers deliveries before the confirmation, because a new leader's state read fences the old
-//! leader's writes. As in Kafka, a deposed leader that has not yet learned of its successor may still deliver the
-//! record, because an acquisition writes nothing.
+//! The rule for later epochs also covers deliveries before the confirmation, because a new leader's state read fences
+//! the old leader's writes. As in Kafka, a deposed leader that has not yet learned of its successor may still deliver
+//! the record, because an acquisition writes nothing.
 //!
 //! Source: KIP-932, durable share-partition state and fencing by leader epoch.
 

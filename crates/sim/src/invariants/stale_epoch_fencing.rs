@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::event::{BrokerEvent, Event, Partition};
 
-/// Checks that a fenced producer epoch writes no more records.
+/// Checks that no more records are written with a fenced producer epoch.
 #[derive(Debug, Default)]
 pub struct StaleEpochFencing {
     committed: BTreeMap<Partition, u64>,

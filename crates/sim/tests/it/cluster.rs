@@ -24,8 +24,8 @@ fn cluster_regression_seeds_pass() {
     // 12: a follower reported unsynced records to its next leader. 3219: a follower kept uncommitted records below
     // offsets that its leader had deleted. 9481: a leader lost power and the other nodes crashed right afterwards,
     // which is more than `ottla.durability=os` tolerates. 9786: a clean shutdown skipped the sync that should have
-    // written an epoch's start offset. 13433: a partition was reassigned back to a node that had crashed and had been
-    // down when the partition was reassigned away.
+    // written an epoch's start offset. 13433: a partition was reassigned away from a crashed node while it was down,
+    // and later reassigned back to it.
     for seed in [12, 3219, 9481, 9786, 13433] {
         run_plan(seed, CHAOS_MS, cluster_plan(seed));
     }

@@ -197,7 +197,7 @@ fn new_voter_catches_up_first_and_is_no_majority_alone() -> Result {
     // A majority of four voters is three, so the new voter is needed.
     world.crash(leader);
     assert!(count_acknowledgements(&mut world, 10_000) > 0);
-    // The new voter alone is no majority.
+    // The new voter alone is not a majority.
     for node in (0..3).filter(|node| *node != leader) {
         world.crash(node);
     }

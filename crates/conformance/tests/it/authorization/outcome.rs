@@ -30,7 +30,6 @@ const NAME_FIELDS: [&str; 10] = [
     "principalName",
 ];
 
-/// Summarizes a response.
 pub(crate) fn outcome(response: &Json) -> String {
     match response {
         Json::Object(fields) => summarize_fields(fields),

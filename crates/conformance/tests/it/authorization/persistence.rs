@@ -107,7 +107,7 @@ fn options() -> NodeOptions {
         )
         .with("listener.name.login.scram-sha-512.sasl.jaas.config", &format!("{SCRAM};"))
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        // The node itself does not authenticate here.
+        // The node's own connections are not authenticated, so ANONYMOUS must be a super user.
         .with("super.users", "User:root;User:ANONYMOUS")
         .with("delegation.token.secret.key", "secret")
 }

@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 /// One permission: an operation on a resource.
 pub(crate) type Permission = (Operation, Kind, &'static str);
 
-/// A request, and the rights that it needs.
+/// A request, and the permissions that it needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
     pub(crate) permissions: &'static [Permission],

@@ -179,7 +179,6 @@ fn check_ipv4_and_ipv6(host: &str) -> Result<()> {
     Ok(())
 }
 
-/// Responses to pipelined requests arrive in request order.
 #[test]
 fn responses_arrive_in_request_order() -> Result<()> {
     let mut fixture = Fixture::start()?;

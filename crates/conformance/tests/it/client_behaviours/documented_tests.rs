@@ -37,8 +37,8 @@ fn every_documented_test_exists() -> Result<()> {
     Ok(())
 }
 
-/// Returns the source of a test module. `groups` is a file in this crate's tests and `client_behaviours::random_records` a file in a
-/// subdirectory; server tests are looked up in the server crate.
+/// Returns the source of a test module. A module path such as `groups` or `client_behaviours::records` is looked up in
+/// this crate's tests, then in the server crate's.
 fn source(file: &str) -> Result<String> {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = file.replace("::", "/");

@@ -281,7 +281,7 @@ fn a_compacted_topic_rejects_records_without_keys() -> Result<()> {
     Ok(())
 }
 
-/// J04. Java producers are idempotent by default. InitProducerId works without a transactional id, a duplicate batch
+/// J04: Java producers are idempotent by default. InitProducerId works without a transactional id, a duplicate batch
 /// gets its original offset, a sequence gap is an error, and all of this holds after a broker restart.
 #[test]
 fn duplicate_batch_gets_its_original_offset() -> Result<()> {

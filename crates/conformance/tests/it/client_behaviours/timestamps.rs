@@ -82,7 +82,7 @@ fn max_timestamp_is_computed_from_the_records() -> Result<()> {
             );
         }
     }
-    // Once old records have been deleted twice, retention has checked every log.
+    // Wait for two deletions in topic `old`, so that a full retention pass has covered topic `t` too.
     for expected_start in [2, 4] {
         produce(&mut fixture, "old", now - HOUR, now - HOUR + 1, "")?;
         let start = || {

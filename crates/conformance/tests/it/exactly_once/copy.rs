@@ -40,7 +40,6 @@ pub(crate) fn start_cluster_with_coordinators() -> Result<Cluster> {
 pub(crate) struct CopyJob {
     from: String,
     to: String,
-    /// The transactional id.
     transactional_id: String,
     group: String,
     aborts: bool,
@@ -177,7 +176,6 @@ pub(crate) fn id_with_coordinator(
         .with_context(|| format!("node {node} leads no coordinator partition"))
 }
 
-/// Waits for a copy job to finish.
 pub(crate) fn join(handle: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
     handle.join().ok().context("the copy job panicked")?
 }

@@ -1,6 +1,6 @@
 //! Copies records between topics while a client, a coordinator or a leader is killed, paused, restarted or isolated.
-//! Every record must arrive exactly once. Covers rows J07, J08 and J09: a coordinator or leader fails during
-//! transactions, or two nodes both believe they are the coordinator.
+//! Every record must arrive exactly once. Covers J07, J08 and J09 of the anomaly checklist in docs/testing.md: a
+//! coordinator or leader fails during transactions, or two nodes both believe they are the coordinator.
 //!
 //! `OTTLA_MATRIX=all` runs every combination with 20,000 records each, and `OTTLA_MATRIX=Cut,Leader` the combinations
 //! with this fault and victim. By default each fault and each victim occurs once, paired according to the seed.
@@ -32,7 +32,6 @@ enum Fault {
 enum Victim {
     /// The client that runs the copy job.
     Client,
-    /// The transaction coordinator.
     Coordinator,
     /// The leader of a partition of the output topic.
     Leader,

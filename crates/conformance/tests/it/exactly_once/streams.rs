@@ -129,7 +129,7 @@ impl WordCountFixture {
     }
 }
 
-/// Two instances share the work. One is killed and restarted with its state, and then each broker is.
+/// Two instances share the work. One is killed and restarted with its state, and then each broker is killed in turn.
 #[test]
 fn word_counts_stay_exact_when_instances_and_brokers_are_killed() -> Result<()> {
     ensure_java!();

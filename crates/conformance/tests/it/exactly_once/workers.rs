@@ -56,8 +56,8 @@ fn group_copies_exactly_once_across_a_rebalance() -> Result<()> {
     cluster.stop()
 }
 
-/// J11: clients are killed at every step of a transaction, and then each node is. No transaction blocks consumers for
-/// longer than its timeout.
+/// J11: clients are killed at every step of a transaction, and then each node is killed. No transaction blocks
+/// consumers for longer than its timeout.
 #[test]
 fn no_transaction_hangs_after_a_client_dies_at_any_step() -> Result<()> {
     const STEPS: [&[&str]; 6] = [

@@ -276,7 +276,7 @@ fn broker_kills(row: &mut Row<'_>) -> Result<Cell> {
     row.finish("kills", &["k"])
 }
 
-/// Returns a timestamp in epoch milliseconds. Retention would delete much older records.
+/// Returns a timestamp in epoch milliseconds that is recent enough for its records to survive retention.
 fn an_hour_ago() -> Result<u128> {
     Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() - 3_600_000)
 }

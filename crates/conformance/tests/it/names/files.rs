@@ -55,7 +55,6 @@ const OFFSETS: &[(&str, &str)] = &[
     ("broken", "r-{x},0,1\nr-{x},0\n"),
 ];
 
-/// Writes the files in [`OFFSETS`].
 pub(crate) fn write_offset_files(dir: &Path, sides: &[&str]) -> Result<()> {
     for side in sides {
         for (name, text) in OFFSETS {

@@ -79,7 +79,7 @@ fn share_and_streams_group_tools_match_kafka() -> Result<()> {
         let event = |line| {
             let mut event: Value = serde_json::from_str(line)?;
             ensure!(event["timestamp"].take().is_u64(), "{line}");
-            // Kafka's set of offsets is unordered.
+            // Kafka prints the offsets in no particular order.
             Ok(event.to_string().replace("[1,0]", "[0,1]"))
         };
         output.stdout.lines().map(event).collect::<Result<Vec<_>>>()

@@ -76,7 +76,7 @@ fn client_certificate_validation_matches_kafka() -> Result<()> {
 fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let stores = [
         ("BER", "server-ber.p12", "secret", ""),
-        // The testkit removes a key whose value is empty, and a properties file ignores this space.
+        // A space stands for the empty password: the testkit drops empty properties, and the parser trims the space.
         ("EMPTY", "server-empty.p12", " ", ""),
         ("KEY", "server-key-password.p12", "secret", "key-secret"),
     ];

@@ -138,7 +138,7 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
     node.restart()?;
     ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
 
-    // The controller cannot validate this for another node, so the running listener must reject it.
+    // The controller cannot validate another node's key store, so that node must reject the expired certificate.
     let expired = (key_store.0, &*store_path("expired.pem").display().to_string());
     ensure!(
         alter_broker_configs(&mut client(&first, first.controller(), None)?, 2, &[expired])?

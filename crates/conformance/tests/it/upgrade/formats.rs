@@ -43,8 +43,7 @@ fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
     found.flatten().collect()
 }
 
-/// Ensures that a format version cannot be bumped without adding a golden directory, while the old directories must
-/// still open.
+/// Fails if a format version is bumped without adding a golden directory. The old directories must still open.
 #[test]
 fn every_written_format_version_has_a_golden_directory() -> Result<()> {
     let mut recorded = BTreeSet::new();

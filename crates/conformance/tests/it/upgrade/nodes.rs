@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// An Ottla binary or a directory of Kafka's jars. Without a path, the default that other tests use.
+/// An Ottla binary or a directory of Kafka's jars. A path of `None` selects the default that other tests use.
 #[derive(Clone)]
 pub(super) struct Program(pub(super) NodeKind, pub(super) Option<PathBuf>);
 
@@ -34,12 +34,13 @@ pub(super) fn options() -> NodeOptions {
         .with("transaction.state.log.replication.factor", "3")
         .with("transaction.state.log.min.isr", "2")
         .with("transaction.state.log.num.partitions", "3")
-        // Metadata snapshots are written, loaded and transferred constantly.
+        // A low threshold, so that metadata snapshots are constantly written, loaded and transferred.
         .with("metadata.log.max.record.bytes.between.snapshots", "8192")
 }
 
 impl Nodes {
-    /// Prepares three brokers and `dedicated_controllers` dedicated controllers. With none, the brokers are also the controllers.
+    /// Prepares three brokers and `dedicated_controllers` dedicated controllers. If that is 0, the brokers are also the
+    /// controllers.
     pub(super) fn prepare(dedicated_controllers: u32, options: &NodeOptions) -> Result<Self> {
         let dir = TempDir::new("roll")?;
         if dedicated_controllers == 0 {

@@ -1,5 +1,5 @@
 //! Rolling upgrades under load. By default, each test rolls the current binary once. `cargo xtask upgrade` specifies
-//! another program and the number of upgrade and downgrade rounds, and then the gaps between writes are limited too.
+//! another program and the number of upgrade and downgrade rounds. Such a run also limits the gaps between writes.
 #![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 
 use anyhow::{Context, Result, ensure};

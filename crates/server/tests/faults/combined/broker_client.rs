@@ -63,7 +63,6 @@ impl BrokerClient {
         Ok(response)
     }
 
-    /// Metadata of all topics.
     pub(super) async fn metadata(&mut self) -> Result<MetadataResponse> {
         self.send(&MetadataRequest { topics: None, ..MetadataRequest::default() }).await
     }

@@ -81,12 +81,12 @@ impl Feature {
         NAMES.iter().find(|(feature, _)| *feature == self).map_or("", |(_, name)| name)
     }
 
-    /// Whether the fault schedule injects it, which includes operator actions on a stopped node.
+    /// Whether the fault schedule injects this feature. Operator actions on a stopped node count as faults.
     pub(super) fn is_fault(self) -> bool {
         Self::Kill <= self
     }
 
-    /// Whether it fills a disk with a topic, and then frees space through Kafka's APIs.
+    /// Whether this feature fills a disk with a topic, and then frees space through Kafka's APIs.
     pub(super) fn is_reclaim(self) -> bool {
         matches!(
             self,
@@ -102,7 +102,7 @@ impl Feature {
         matches!(self, Self::LostPartition | Self::LostLogDirectory)
     }
 
-    /// Whether it is possible, and loses no data, in a cluster of this size.
+    /// Whether this feature is possible, and loses no data, in a cluster of this size.
     pub(super) fn fits(self, brokers: u32, controllers: u32) -> bool {
         match self {
             Self::NetworkPartition => 1 < brokers + controllers,
@@ -112,7 +112,6 @@ impl Feature {
     }
 }
 
-/// Parses a comma-separated list of names.
 pub(super) fn parse(list: &str) -> Result<Features> {
     let find = |name| {
         Feature::all().find(|feature| feature.name() == name).with_context(|| {

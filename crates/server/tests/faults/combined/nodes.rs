@@ -48,7 +48,6 @@ const CONFIGS: [(&str, &str); 22] = [
     ("transaction.state.log.num.partitions", "2"),
 ];
 
-/// All nodes of a run.
 #[derive(Debug)]
 pub(super) struct Nodes {
     // Fields are dropped in this order: kill, unmount, delete.
@@ -138,7 +137,6 @@ impl Nodes {
         Ok(())
     }
 
-    /// Fails if a thread of any node has panicked.
     pub(super) fn check_no_panic(&self) -> Result<(), Violation> {
         for node in self.ids() {
             if let Some(line) = self.log(node).lines().find(|line| line.contains("panicked")) {
@@ -148,7 +146,6 @@ impl Nodes {
         Ok(())
     }
 
-    /// The first errors in a node's log.
     pub(super) fn first_errors(&self, node: NodeId, count: usize) -> Vec<String> {
         let log = self.log(node);
         log.lines().filter(|line| line.contains("ERROR")).take(count).map(str::to_owned).collect()

@@ -60,7 +60,7 @@ pub(super) struct TopicPlan {
     /// Number of keys that are written repeatedly.
     pub(super) keys: u64,
     pub(super) is_compacted: bool,
-    /// Whether retention and DeleteRecords apply to it.
+    /// Whether retention and DeleteRecords apply to the topic.
     pub(super) is_trimmed: bool,
     pub(super) is_recreated: bool,
     pub(super) delete_retention_ms: Option<i64>,
@@ -114,7 +114,6 @@ impl Plan {
         self.topics.iter().find(|topic| topic.name == name)
     }
 
-    /// Draws one change of a topic config.
     pub(super) fn draw_config(&self, random: &mut Random) -> (&'static str, &'static str) {
         let config = *random.choose(&TUNABLE_CONFIGS);
         self.draw_value(random, config)
@@ -136,7 +135,7 @@ impl Plan {
         self.features.iter().any(|feature| feature.destroys_replicas())
     }
 
-    /// Each topic property is always set for one topic, and at random for the others.
+    /// Each property (compacted, trimmed, recreated) is forced for one topic index, and drawn at random for the rest.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let min_replicas = if self.destroys_replicas() { 2 } else { 1 };
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
@@ -150,7 +149,8 @@ impl Plan {
         let drops_tombstones = random.once_in(2) && is_compacted && replication_factor == 1;
         let sizes: &[u32] = if self.brokers == 1 { &[2, 8, 16, 32] } else { &[2, 4, 8, 12] };
         let mut configs = TUNABLE_CONFIGS.map(|config| self.draw_value(random, config)).to_vec();
-        // Preallocation takes up to 1 MiB for each partition, which only a few partitions can afford on a small disk.
+        // Preallocation takes up to 1 MiB per partition and the disks are small, so only topics with few partitions use
+        // it.
         let partitions = *random.choose(sizes);
         if random.once_in(4) && partitions <= 8 {
             configs.push(("preallocate", "true"));

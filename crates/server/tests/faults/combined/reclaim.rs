@@ -32,7 +32,7 @@ const CONFIG_CHANGES: u32 = 32;
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
     reclaim: Reclaim,
-    /// Index of the broker's disk that holds the metadata log, or else the most partitions.
+    /// Index of the broker's disk that holds the metadata log or, if none does, of the disk with the most partitions.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
 }

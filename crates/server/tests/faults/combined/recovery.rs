@@ -49,7 +49,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
     agreed_assignments(context).await.map(drop)
 }
 
-/// Returns the number of moves between log directories in progress, if it is below `limit` and no directory is offline.
+/// Counts the log directory moves in progress. Fails if the count is not below `limit` or a directory is offline.
 pub(super) async fn count_moves(context: &Context, limit: usize) -> Result<usize> {
     let mut moves = Vec::new();
     for broker in context.plan.broker_ids() {

@@ -177,7 +177,7 @@ impl Run {
     /// The remedy must free the space, and the cluster must recover, while the ballast is still there.
     fn reclaim_space(&mut self, phase: &Phase, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
-        // Otherwise the remedy could rely on space left free by rejected appends, compaction and retention.
+        // Refill the disk, or the remedy could rely on space left free by rejected appends, compaction and retention.
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
         self.retry("changing configs on a full disk", async || {
             reclaim::change_configs(&context).await

@@ -43,7 +43,6 @@ pub(super) enum ViolationKind {
     SpaceNotFreed,
 }
 
-/// A broken guarantee.
 #[derive(Clone, Debug)]
 pub(super) struct Violation {
     pub(super) kind: ViolationKind,

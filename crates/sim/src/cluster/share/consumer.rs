@@ -23,7 +23,6 @@ use crate::event::Partition;
 
 /// `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a temporary group is used.
 const TEMPORARY_GROUP_SECONDS: u64 = 40;
 /// Offsets that are multiples of this are poison records: every consumer releases them.
 const POISON_INTERVAL: u64 = 41;

@@ -18,7 +18,7 @@ impl SimCoordinator for ShareShard {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
 
     fn create(_: ClusterSettings) -> Self {
-        // Small enough that most loads begin with a pruned log.
+        // Snapshot and prune often, so that the coordinator usually loads from a pruned log.
         let mut config = ShardConfig::default();
         config.updates_per_snapshot = 20;
         config.snapshot_age_max = Duration::from_secs(15);

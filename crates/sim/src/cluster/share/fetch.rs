@@ -22,7 +22,6 @@ pub(super) const FINAL_EPOCH: i32 = -1;
 /// How long a response waits for acknowledgements to be stored: three write timeouts of the share coordinator.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A ShareFetch request.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchRequest {
     /// The member's address on the network.
@@ -46,7 +45,6 @@ impl FetchRequest {
 /// The acquired records, or a session error. Members ignore per-partition errors.
 pub(super) type FetchResponse = Result<Vec<(Partition, Range<Offset>)>, ErrorCode>;
 
-/// A share session.
 pub(super) struct Session {
     next_epoch: i32,
     connection: u64,

@@ -35,7 +35,6 @@ pub(crate) fn observe_heartbeat(
     }
 }
 
-/// An initialization in progress.
 pub(super) struct Initializer {
     group: GroupId,
     work: StateWork,

@@ -1,7 +1,7 @@
 //! The leader of one share-partition: the real [`SharePartition`], and the reads and writes of its state.
 //!
-//! It mirrors `queue.rs` and `task.rs` of `ottla_coordinator_service::share`: one write is in flight at a time and is retried
-//! unchanged, and locks expire only between writes.
+//! It mirrors `share_partition.rs` and `task.rs` of `ottla_coordinator_service::share`: one write is in flight at a
+//! time and is retried unchanged, and locks expire only between writes.
 
 use std::ops::Range;
 
@@ -23,7 +23,6 @@ const READ_BYTES: usize = 2_000;
 /// Acknowledgements for one partition, in offset order.
 pub(super) type Acks = Vec<(Range<Offset>, Ack)>;
 
-/// The leader of one share-partition.
 pub(super) struct Leader {
     key: ShareKey,
     /// The leader epoch in which this leader was created.

@@ -158,7 +158,7 @@ impl StreamsMember {
     pub(crate) fn handle_response(&mut self, response: Response, now: MonoTime) {
         let state = &mut self.state;
         match response {
-            // If the member is fenced, its next heartbeat fails too.
+            // Commit errors are ignored: if the member is fenced, its next heartbeat fails too.
             Response::OffsetCommit(_) => {}
             // This response belongs to the thread's previous member id.
             Response::Streams(Ok(StreamsResponse::Heartbeat(it))) if it.epoch == Epoch::LEFT => {}

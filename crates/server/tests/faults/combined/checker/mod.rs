@@ -179,7 +179,6 @@ impl Checker {
         self.records.len()
     }
 
-    /// Number of committed records.
     pub(super) fn committed_count(&self) -> usize {
         self.partitions.values().map(|model| model.committed.len()).sum()
     }

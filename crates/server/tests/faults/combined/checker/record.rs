@@ -34,7 +34,6 @@ impl fmt::Display for PartitionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId(pub(crate) usize);
 
-/// Index of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionId(pub(super) usize);
 
@@ -67,7 +66,6 @@ impl RecordContent {
     }
 }
 
-/// Isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
     ReadUncommitted,

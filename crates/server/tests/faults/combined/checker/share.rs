@@ -59,7 +59,6 @@ impl Checker {
         })
     }
 
-    /// Number of records whose acceptance was confirmed.
     pub(crate) fn accepted_count(&self) -> usize {
         self.records.iter().filter(|record| record.accepted_in.is_some()).count()
     }

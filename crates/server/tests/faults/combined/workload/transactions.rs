@@ -11,7 +11,7 @@ use super::pace;
 use super::producer::{new_producer, send_some};
 use crate::combined::context::Context;
 
-/// Two, so that transactions interleave in a partition.
+/// Two producers, so that transactions interleave in a partition.
 pub(super) const PRODUCERS: usize = 2;
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
