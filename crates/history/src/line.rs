@@ -47,29 +47,29 @@ impl Operation {
             OperationKind::Send(sent, outcome) => {
                 let row =
                     |s: &Sent| format!("[{},{},{}]", s.partition, s.value.0, offset(s.offset));
-                rows(&mut line, "send", sent.iter().map(row));
+                write_rows(&mut line, "send", sent.iter().map(row));
                 Some(*outcome)
             }
             OperationKind::Poll(read) => {
                 let row = |r: &Read| format!("[{},{},{}]", r.partition, r.offset, r.value.0);
-                rows(&mut line, "poll", read.iter().map(row));
+                write_rows(&mut line, "poll", read.iter().map(row));
                 None
             }
             OperationKind::Assign => {
-                rows(&mut line, "assign", std::iter::empty());
+                write_rows(&mut line, "assign", std::iter::empty());
                 None
             }
             OperationKind::Commit(offsets, outcome) => {
-                rows(&mut line, "commit", offsets.iter().map(partition_offset));
+                write_rows(&mut line, "commit", offsets.iter().map(partition_offset));
                 Some(*outcome)
             }
             OperationKind::Committed(offsets) => {
-                rows(&mut line, "committed", offsets.iter().map(partition_offset));
+                write_rows(&mut line, "committed", offsets.iter().map(partition_offset));
                 None
             }
         };
         if let Some(outcome) = outcome {
-            let _ = write!(line, r#","outcome":"{}""#, name(outcome));
+            let _ = write!(line, r#","outcome":"{}""#, outcome_name(outcome));
         }
         line.push('}');
         line
@@ -93,7 +93,7 @@ impl Operation {
     }
 }
 
-fn rows(line: &mut String, name: &str, rows: impl Iterator<Item = String>) {
+fn write_rows(line: &mut String, name: &str, rows: impl Iterator<Item = String>) {
     let _ = write!(line, r#","{name}":["#);
     for (at, row) in rows.enumerate() {
         line.push_str(if at == 0 { "" } else { "," });
@@ -102,7 +102,7 @@ fn rows(line: &mut String, name: &str, rows: impl Iterator<Item = String>) {
     line.push(']');
 }
 
-fn name(outcome: Outcome) -> &'static str {
+fn outcome_name(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Acked => "acked",
         Outcome::Failed => "failed",
@@ -145,11 +145,15 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
         client: ClientId(client),
         begun: MonoTime::from_nanos(begun.ok_or("missing begun field")?),
         ended: MonoTime::from_nanos(ended.ok_or("missing ended field")?),
-        deed: to_deed(key, &rows, outcome)?,
+        deed: to_operation_kind(key, &rows, outcome)?,
     })
 }
 
-fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<OperationKind, &'static str> {
+fn to_operation_kind(
+    key: &str,
+    rows: &[Row],
+    outcome: Option<&str>,
+) -> Result<OperationKind, &'static str> {
     let outcome = match outcome {
         Some("acked") => Some(Outcome::Acked),
         Some("failed") => Some(Outcome::Failed),
@@ -158,14 +162,16 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<OperationKi
         None => None,
     };
     let partition_offset = |row: &Row| match row {
-        ([Some(partition), Some(offset), _], 2) => Some((index(*partition)?, Offset(*offset))),
+        ([Some(partition), Some(offset), _], 2) => {
+            Some((to_partition_index(*partition)?, Offset(*offset)))
+        }
         _ => None,
     };
     let deed = match (key, outcome) {
         ("send", Some(outcome)) => {
             let sent = |row: &Row| match row {
                 ([Some(partition), Some(value), offset], 3) => Some(Sent {
-                    partition: index(*partition)?,
+                    partition: to_partition_index(*partition)?,
                     value: Value(*value),
                     offset: offset.map(Offset),
                 }),
@@ -179,7 +185,7 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<OperationKi
         ("poll", None) => {
             let read = |row: &Row| match row {
                 ([Some(partition), Some(offset), Some(value)], 3) => Some(Read {
-                    partition: index(*partition)?,
+                    partition: to_partition_index(*partition)?,
                     offset: Offset(*offset),
                     value: Value(*value),
                 }),
@@ -201,7 +207,7 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<OperationKi
     deed.ok_or("a row has the wrong fields for this operation")
 }
 
-fn index(partition: u64) -> Option<PartitionIndex> {
+fn to_partition_index(partition: u64) -> Option<PartitionIndex> {
     u32::try_from(partition).ok().map(PartitionIndex)
 }
 

@@ -98,7 +98,7 @@ impl Disk {
 }
 
 /// Logs a call that modifies the disk.
-fn logged<T>(call: std::fmt::Arguments<'_>, path: &Path, result: io::Result<T>) -> io::Result<T> {
+fn log_call<T>(call: std::fmt::Arguments<'_>, path: &Path, result: io::Result<T>) -> io::Result<T> {
     tracing::debug!(
         error = result.as_ref().err().map(tracing::field::display),
         "{}: {call}",
@@ -118,13 +118,13 @@ impl Storage for Disk {
 
     fn create(&self, path: &Path) -> io::Result<File> {
         self.device.tripwire.on_disk_call(false);
-        logged(format_args!("create"), path, self.storage.create(path))
+        log_call(format_args!("create"), path, self.storage.create(path))
             .map(|file| self.file(file, path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.device.tripwire.on_disk_call(true);
-        logged(format_args!("create directory"), path, self.storage.create_dir(path))
+        log_call(format_args!("create directory"), path, self.storage.create_dir(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -135,22 +135,22 @@ impl Storage for Disk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         // Checkpoints are replaced constantly, and would otherwise attract most of the faults.
         self.device.tripwire.on_disk_call(from.extension().is_none_or(|suffix| suffix != "tmp"));
-        logged(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
+        log_call(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.device.tripwire.on_disk_call(true);
-        logged(format_args!("remove"), path, self.storage.remove_file(path))
+        log_call(format_args!("remove"), path, self.storage.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.device.tripwire.on_disk_call(true);
-        logged(format_args!("remove directory"), path, self.storage.remove_dir_all(path))
+        log_call(format_args!("remove directory"), path, self.storage.remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.device
-            .sync(|| logged(format_args!("sync directory"), path, self.storage.sync_dir(path)))
+            .sync(|| log_call(format_args!("sync directory"), path, self.storage.sync_dir(path)))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<()>> {
@@ -173,7 +173,7 @@ impl StorageFile for File {
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
         self.device.tripwire.on_disk_call(false);
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        logged(
+        log_call(
             format_args!("write {len} at {position}"),
             &self.path,
             self.file.write_at(parts, position),
@@ -182,12 +182,12 @@ impl StorageFile for File {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.device.tripwire.on_disk_call(true);
-        logged(format_args!("set length {len}"), &self.path, self.file.set_len(len))
+        log_call(format_args!("set length {len}"), &self.path, self.file.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         self.device.tripwire.on_disk_call(false);
-        logged(format_args!("allocate {len}"), &self.path, self.file.allocate(len))
+        log_call(format_args!("allocate {len}"), &self.path, self.file.allocate(len))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -195,7 +195,7 @@ impl StorageFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.device.sync(|| logged(format_args!("sync"), &self.path, self.file.sync()))
+        self.device.sync(|| log_call(format_args!("sync"), &self.path, self.file.sync()))
     }
 
     fn lend(_: &Arc<Self>) -> Option<Arc<std::fs::File>> {

@@ -113,7 +113,7 @@ impl Plan {
             serial_periods: if random.once_in(2) { random.bits() } else { 0 },
             operations: operations.into_iter().filter(|_| random.once_in(2)).collect(),
             faults: faults.into_iter().filter(|_| random.once_in(3)).collect(),
-            settings: settings(random),
+            settings: draw_settings(random),
         }
     }
 
@@ -137,7 +137,7 @@ impl Plan {
     }
 }
 
-fn settings(random: &mut Random) -> BTreeMap<String, String> {
+fn draw_settings(random: &mut Random) -> BTreeMap<String, String> {
     let choices: [(&str, &[&str]); 19] = [
         ("process.roles", &["broker"]),
         ("controller.listener.names", &["CONTROLLER"]),

@@ -81,7 +81,7 @@ fn check(language: &Language, library: &str) -> Result<()> {
     }
     let secured = SecuredNode::start(NodeKind::target())?;
     let driver = start(language, library, secured.node.bootstrap())?;
-    let cells = Client { driver, topics: 0 }.try_all(library, &secured);
+    let cells = Client { driver, topics: 0 }.test_all_methods(library, &secured);
     let cells = cells.with_context(|| secured.node.tail())?;
     let table = Table {
         first_column: "client over TLS",
@@ -160,7 +160,7 @@ struct Client {
 
 impl Client {
     /// Returns the cells of the library's row.
-    fn try_all(&mut self, library: &str, secured: &SecuredNode) -> Result<Vec<String>> {
+    fn test_all_methods(&mut self, library: &str, secured: &SecuredNode) -> Result<Vec<String>> {
         let mut cells = Vec::new();
         for mechanism in MECHANISMS {
             let mut unsupported = UNSUPPORTED.iter();

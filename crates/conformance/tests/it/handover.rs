@@ -42,7 +42,7 @@ fn take_turn(node: &mut Node, broker: NodeKind, turn: usize, records: usize) -> 
     if turn > 0 {
         check_all_data(&mut driver, turn, records)?;
     }
-    write_more(&mut driver, turn)?;
+    write_turn_data(&mut driver, turn)?;
     check_all_data(&mut driver, turn + 1, records + RECORDS)?;
     Ok(driver)
 }
@@ -160,7 +160,7 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// Writes one turn's data: a new topic with configs, records in every codec to an existing topic, committed offsets and
 /// a config change.
-fn write_more(driver: &mut Driver, turn: usize) -> Result<()> {
+fn write_turn_data(driver: &mut Driver, turn: usize) -> Result<()> {
     let configs =
         json!({"retention.ms": format!("{}", 1_000_000_000 + turn), "segment.bytes": "1048576"});
     driver.call(&json!({"do": "createTopics", "topic": format!("turn-{turn}"), "partitions": 2, "factor": 1, "configs": configs}))?;

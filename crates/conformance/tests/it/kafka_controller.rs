@@ -102,7 +102,7 @@ impl MixedCluster {
     }
 }
 
-fn only_second_has_leader(partition: &Value) -> bool {
+fn only_second_partition_has_leader(partition: &Value) -> bool {
     partition["leader"].is_u64() == (partition["partition"] == 1)
 }
 
@@ -127,7 +127,10 @@ fn an_eligible_replica_with_a_missing_or_corrupt_log_does_not_lead_and_rejoins()
         cluster.brokers[0].restart()?;
         if is_other_down {
             // The intact partition gets a leader once the broker is unfenced.
-            cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+            cluster.await_partitions(
+                "only the intact replica to lead",
+                only_second_partition_has_leader,
+            )?;
             cluster.brokers[1].restart()?;
         }
         cluster.await_in_sync()?;
@@ -148,7 +151,8 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     cluster.brokers.iter_mut().rev().try_for_each(|broker| broker.stop().map(drop))?;
     std::fs::rename(&directory, &backup)?;
     cluster.brokers[0].restart()?;
-    cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+    cluster
+        .await_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
     cluster.brokers[0].stop()?;
     std::fs::rename(&backup, &directory)?;
     cluster.brokers[0].restart()?;
@@ -189,7 +193,8 @@ fn an_unclean_election_skips_a_missing_log() -> Result<()> {
         drop(cluster.ottla("partition elect --unclean t --yes", ""));
         cluster.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
-    cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+    cluster
+        .await_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
     cluster.brokers[1].restart()?;
     cluster.await_in_sync()?;
     cluster.check_records()
@@ -212,7 +217,8 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     }
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
     (0..2).try_for_each(|broker| cluster.await_log(broker, "the replica has lost records"))?;
-    cluster.await_partitions("only the intact replicas to lead", only_second_has_leader)?;
+    cluster
+        .await_partitions("only the intact replicas to lead", only_second_partition_has_leader)?;
     cluster.brokers[0].stop()?;
     for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
         std::fs::write(cluster.log_dirs[0].join(name), "0\n1\nt 1 0\n")?;

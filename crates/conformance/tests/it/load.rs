@@ -174,7 +174,7 @@ fn aborted_run_is_still_checked_and_exits_like_k6() -> Result<()> {
 }
 
 #[test]
-fn segments_share_a_load_and_check_their_own_records() -> Result<()> {
+fn execution_segments_split_the_load_and_check_their_own_records() -> Result<()> {
     let node = node()?;
     let load = LoadFixture::new(
         node.bootstrap(),

@@ -48,7 +48,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn tools_match_kafka() -> Result<()> {
     ensure_java!();
     let node = Node::start(NodeKind::target(), NodeOptions::default())?;
-    let links = links()?;
+    let links = create_tool_links()?;
     files::write(links.path(), &SIDES)?;
     let mut tools = ToolRunner::start(links.path())?;
     let _members = start_members(&node, links.path())?;
@@ -61,7 +61,7 @@ fn tools_match_kafka() -> Result<()> {
 }
 
 /// Creates a directory with a symlink for each tool.
-fn links() -> Result<TempDir> {
+fn create_tool_links() -> Result<TempDir> {
     let links = TempDir::new("links")?;
     let output = run_with_timeout(
         Command::new(ottla_binary()?).arg("link-tools").arg(links.path()),

@@ -123,7 +123,7 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
 }
 
 #[test]
-fn console_producer_consumer_groups_and_offsets() -> Result<()> {
+fn console_clients_and_group_tools_agree_on_records_and_offsets() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     setup.create_topic("lines", 1)?;
@@ -182,7 +182,7 @@ fn console_producer_consumer_groups_and_offsets() -> Result<()> {
 }
 
 #[test]
-fn remaining_online_tools_work() -> Result<()> {
+fn kafka_admin_tools_work_against_a_running_node() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     setup.create_topic("t", 1)?;

@@ -34,7 +34,7 @@ const CORRUPTIONS: [(&str, bool, CorruptionKind); 8] = [
     ("leader-epoch-checkpoint", true, CorruptionKind::FlipBit),
 ];
 
-fn change(path: &Path, change: CorruptionKind) -> Result<()> {
+fn apply_corruption(path: &Path, change: CorruptionKind) -> Result<()> {
     let mut content = std::fs::read(path).with_context(|| path.display().to_string())?;
     // Ignore preallocated zeros at the end.
     let written = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -72,7 +72,7 @@ fn corrupt_partitions(cluster: &Cluster, node: u64) -> Result<()> {
             matching_files(&data_dir(cluster, node).join(format!("{TOPIC}-{partition}")), suffix)?;
         let file = if pick_first { found.drain(..).next() } else { found.pop() };
         let file = file.with_context(|| format!("no {suffix} file in partition {partition}"))?;
-        change(&file, kind)?;
+        apply_corruption(&file, kind)?;
     }
     Ok(())
 }
@@ -141,7 +141,7 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     let leader_id = first_partition_leader(&cluster)?;
     let logs = matching_files(&data_dir(&cluster, leader_id).join(format!("{TOPIC}-0")), ".log")?;
     ensure!(logs.len() > 2, "{logs:?}");
-    change(&logs[1], CorruptionKind::FlipBit)?;
+    apply_corruption(&logs[1], CorruptionKind::FlipBit)?;
     cluster.ottla(&["partition", "move", TOPIC, "--replication-factor", "3", "--no-wait"], "")?;
     wait_until("three replicas in sync", TIMEOUT, || {
         cluster.partitions(TOPIC).is_ok_and(|partitions| partitions[0].isr.len() == 3)
@@ -175,7 +175,8 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
     cluster.wait_in_sync(TOPIC)?;
     let log = |node| std::fs::read_to_string(data_dir(&cluster, node).with_file_name("log"));
     let offsets = [log(1)?.len(), log(3)?.len()];
-    (0..PARTITIONS).try_for_each(|it| change(&segments(it)[0], CorruptionKind::FlipBit))?;
+    (0..PARTITIONS)
+        .try_for_each(|it| apply_corruption(&segments(it)[0], CorruptionKind::FlipBit))?;
     let finished = "re-replicated the corrupt records";
     wait_until("the repairs", TIMEOUT, || {
         log(2).is_ok_and(|log| PARTITIONS <= log.matches(finished).count())
@@ -214,7 +215,7 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
         cluster.ottla(&["produce", TOPIC, "--key-separator", ":"], &line).is_ok()
             && 4 < files(".log").len()
     })?;
-    change(&files(".log")[3], CorruptionKind::FlipBit)?;
+    apply_corruption(&files(".log")[3], CorruptionKind::FlipBit)?;
     let first = dir.join("00000000000000000000-0.quarantine");
     wait_until("the first segment to be quarantined", TIMEOUT, || first.exists())?;
     wait_until("the segments to be fetched again", TIMEOUT, || 4 < files(".log").len())?;

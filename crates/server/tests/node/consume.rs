@@ -6,7 +6,7 @@ use ottla_testkit::NodeOptions;
 use crate::support::{run_ok, running_node};
 
 #[test]
-fn count_commits_only_the_printed_records() -> Result<()> {
+fn consume_with_count_commits_only_the_printed_records() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
     let run = |command: &str, stdin| {
         run_ok(

@@ -100,7 +100,7 @@ fn standalone_and_initial_controllers_create_a_dynamic_quorum() {
 }
 
 #[test]
-fn a_release_and_features_can_be_chosen() {
+fn format_applies_release_version_and_feature_levels() {
     let (mut node, file) = prepared_node(NodeOptions::default());
     let extra_args = ["--release-version", "4.2", "--feature", "group.version=0"];
     let result = ottla(&format_command(&file, &extra_args)).unwrap();

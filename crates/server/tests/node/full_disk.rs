@@ -66,7 +66,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
             fixture.node.restart()?;
             fixture.produce_until_full(&format!("large{round}"))?;
         }
-        fixture.check_reports()?;
+        fixture.check_full_disk_is_reported()?;
         let read = fixture.ottla(
             &format!("consume large{round} --from-beginning --exit-at-end --format %o\\n"),
             "",
@@ -128,7 +128,7 @@ impl FullDiskNode {
         anyhow::bail!("the disk did not fill up")
     }
 
-    fn check_reports(&mut self) -> Result<()> {
+    fn check_full_disk_is_reported(&mut self) -> Result<()> {
         let doctor = self.run(&["doctor"], "")?;
         ensure!(
             doctor.code == Some(10) && doctor.stdout.contains(": 0 B free"),

@@ -207,7 +207,7 @@ fn restart_after_sigkill_is_fast_and_keeps_acknowledged_records() {
 }
 
 #[test]
-fn a_port_in_use_is_a_conflict_and_changes_nothing() {
+fn port_in_use_fails_startup_and_changes_nothing() {
     let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = holder.local_addr().unwrap();
     let node = formatted_node(NodeOptions::default()).unwrap();
@@ -220,7 +220,7 @@ fn a_port_in_use_is_a_conflict_and_changes_nothing() {
 }
 
 #[test]
-fn a_directory_in_use_is_a_conflict() {
+fn locked_log_directory_fails_startup() {
     let node = running_node(NodeOptions::default()).unwrap();
     let result = ottla(&["server", &properties_path(&node)]).unwrap();
     let data = node.data_dir().display().to_string();

@@ -68,7 +68,7 @@ impl InitializedNode {
         run_with_timeout(command.arg(settings).args(arguments), stdin, TIMEOUT)
     }
 
-    fn succeeds(&self, user: &str, arguments: &[&str], stdin: &str) -> Result<String> {
+    fn run_ok(&self, user: &str, arguments: &[&str], stdin: &str) -> Result<String> {
         let result = self.run(user, arguments, stdin)?;
         ensure!(result.code == Some(0), "{user} {arguments:?}: {}{}", result.stdout, result.stderr);
         Ok(result.stdout)
@@ -131,26 +131,23 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
 #[test]
 fn a_node_starts_from_its_files_and_users_log_in() -> Result<()> {
     let node = InitializedNode::new()?;
-    node.succeeds("admin", &["produce", "orders"], "one\n")?;
+    node.run_ok("admin", &["produce", "orders"], "one\n")?;
     let read = ["consume", "orders", "--from-beginning", "--exit-at-end"];
     ensure!(node.run("ada", &read, "")?.code != Some(0), "ada must have no ACLs yet");
     // `acl explain` prints the command that grants the missing ACL, and running that command is enough.
     let explain = ["acl", "explain", "ada", "read", "--topic", "orders"];
-    let denied = node.succeeds("admin", &explain, "")?;
+    let denied = node.run_ok("admin", &explain, "")?;
     ensure!(denied.starts_with("Denied: User:ada, read on topic orders.\n"), "{denied}");
     let grant = denied.lines().find_map(|line| line.trim().strip_prefix("ottla "));
     let grant: Vec<&str> = grant.context("no command")?.split(' ').collect();
-    node.succeeds("admin", &grant, "")?;
-    let allowed = node.succeeds("admin", &[&explain[..], &["--json"]].concat(), "")?;
+    node.run_ok("admin", &grant, "")?;
+    let allowed = node.run_ok("admin", &[&explain[..], &["--json"]].concat(), "")?;
     let allowed: serde_json::Value = serde_json::from_str(&allowed)?;
     ensure!(allowed["allowed"] == true && allowed["notes"] == serde_json::json!([]), "{allowed}");
-    ensure!(
-        node.succeeds("ada", &read, "")? == "one\n",
-        "ada must be able to read after the grant"
-    );
-    let admin = node.succeeds("admin", &["acl", "explain", "admin", "all", "--cluster"], "")?;
+    ensure!(node.run_ok("ada", &read, "")? == "one\n", "ada must be able to read after the grant");
+    let admin = node.run_ok("admin", &["acl", "explain", "admin", "all", "--cluster"], "")?;
     ensure!(admin.contains("The user is listed in the brokers' super.users"), "{admin}");
-    let doctor = node.succeeds("admin", &["doctor"], "")?;
+    let doctor = node.run_ok("admin", &["doctor"], "")?;
     ensure!(doctor.ends_with("\nhealthy\n"), "{doctor}");
     // The documented way to fix a broker's dynamic config through a controller.
     let settings = node.path("node-1/controller-client.properties").display().to_string();

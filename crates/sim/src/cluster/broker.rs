@@ -286,7 +286,7 @@ impl Broker {
                 }
                 continue;
             };
-            let replication = replication(state, *node);
+            let replication = to_replication(state, *node);
             let is_open = process.replicas.contains_key(&id);
             if !is_open {
                 let replica = process.open(&name, id, &replication, cluster_settings, now);
@@ -599,7 +599,7 @@ impl Process {
     }
 }
 
-fn replication(state: &PartitionState, node: NodeId) -> Replication {
+fn to_replication(state: &PartitionState, node: NodeId) -> Replication {
     let assignment = Assignment {
         leader_epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,

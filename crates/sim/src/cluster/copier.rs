@@ -31,9 +31,9 @@ use crate::event::{CopiedRecord, Partition};
 /// A request that gets no response within this time is retried on a new connection.
 const REQUEST_TIMEOUT_MS: u128 = 2_000;
 /// How many numbers a transaction copies at most. This equals the limit on batches in flight.
-const NUMBERS_MAX: u64 = 5;
+const MAX_NUMBERS_PER_TRANSACTION: u64 = 5;
 /// Input positions are committed as offsets of nonexistent partitions, starting at this index.
-const FIRST_INPUT: u32 = 100;
+const FIRST_INPUT_PARTITION: u32 = 100;
 
 #[derive(Debug)]
 enum Stage {
@@ -132,7 +132,7 @@ impl Copier {
         if let Stage::Produce { next, batches } = &mut self.stage
             && batches.is_empty()
         {
-            let numbers = *next..*next + 1 + random.below(NUMBERS_MAX);
+            let numbers = *next..*next + 1 + random.below(MAX_NUMBERS_PER_TRANSACTION);
             *next = numbers.end;
             self.attempts += 1;
             let attempt = self.attempt();
@@ -249,7 +249,7 @@ impl Copier {
         let topic = OffsetFetchTopic {
             topic: Topic::from(DATA_TOPIC),
             topic_id: TopicId::default(),
-            partitions: vec![PartitionIndex(FIRST_INPUT + self.input)],
+            partitions: vec![PartitionIndex(FIRST_INPUT_PARTITION + self.input)],
         };
         GroupRequest::OffsetFetch(OffsetFetch {
             group: "copies".into(),
@@ -263,7 +263,7 @@ impl Copier {
 
     fn offset_commit_request(&self, next: u64, producer: ProducerIdAndEpoch) -> TxnOffsetCommit {
         let partition = OffsetCommitPartition {
-            partition: PartitionIndex(FIRST_INPUT + self.input),
+            partition: PartitionIndex(FIRST_INPUT_PARTITION + self.input),
             offset: CommittedOffset(i64::try_from(next).expect("small")),
             leader_epoch: None,
             metadata: String::new(),

@@ -28,7 +28,7 @@ const SHARE_CONSUMERS: [Lifetime; 5] = [
     Lifetime::Temporary,
 ];
 /// The index of the process that runs each stream thread.
-const STREAM_THREADS: [usize; 5] = [0, 1, 1, 2, 2];
+const STREAM_THREAD_PROCESSES: [usize; 5] = [0, 1, 1, 2, 2];
 /// How long the groups have to catch up after the cluster has recovered.
 const CATCH_UP_MS: u64 = 30_000;
 
@@ -68,7 +68,7 @@ impl GroupClients {
             let address = FIRST_ADDRESS + clients.len();
             clients.push(GroupClient::Share(ShareConsumer::new(address, lifetime)));
         }
-        for process in STREAM_THREADS {
+        for process in STREAM_THREAD_PROCESSES {
             let address = FIRST_ADDRESS + clients.len();
             clients.push(GroupClient::Streams(StreamsMember::new(address, process)));
         }

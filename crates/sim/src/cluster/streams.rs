@@ -61,11 +61,11 @@ fn topology() -> StreamsGroupTopologyValue {
 /// All tasks of the topology, and whether each is stateful.
 pub(super) fn all_tasks(image: &ClusterImage) -> Vec<(Task, bool)> {
     let inputs = image.topic(DATA_TOPIC).into_iter().flat_map(|topic| topic.partitions.keys());
-    let stateless = inputs.map(|index| (task_reading(DATA_TOPIC, index.to_wire()), false));
-    stateless.chain((0..STATEFUL_TASKS).map(|it| (task_reading(REPARTITION, it), true))).collect()
+    let stateless = inputs.map(|index| (task_for_input(DATA_TOPIC, index.to_wire()), false));
+    stateless.chain((0..STATEFUL_TASKS).map(|it| (task_for_input(REPARTITION, it), true))).collect()
 }
 
-fn task_reading(topic: &str, partition: i32) -> Task {
+fn task_for_input(topic: &str, partition: i32) -> Task {
     Task { subtopology: if topic == DATA_TOPIC { STATELESS } else { STATEFUL }.into(), partition }
 }
 
@@ -100,7 +100,7 @@ pub(super) fn observe_response(
         ) if group.as_str() == GROUP => {
             for topic in topics {
                 for (index, _) in topic.partitions.iter().filter(|(_, result)| result.is_ok()) {
-                    let task = task_reading(&topic.topic, index.to_wire());
+                    let task = task_for_input(&topic.topic, index.to_wire());
                     let event = StreamsEvent::OffsetCommitted(member.clone(), task);
                     out.events.push(Event::Streams(event));
                 }

@@ -184,7 +184,7 @@ fn bootstrap_checkpoint_voters_are_written_to_the_log() -> Result {
 }
 
 #[test]
-fn new_voter_catches_up_first_and_is_no_majority_alone() -> Result {
+fn new_voter_catches_up_first_and_is_not_a_majority_alone() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
     world.run(2_000, None)?;

@@ -114,7 +114,7 @@ fn receive_post(listener: &TcpListener) -> Result<Vec<u8>> {
 }
 
 #[test]
-fn prometheus_and_collectors_get_the_totals() -> Result<()> {
+fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
     let Some(program) = crate::dashboards::binary_path("load test totals", "prometheus") else {
         return Ok(());
     };

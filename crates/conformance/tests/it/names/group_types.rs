@@ -8,7 +8,7 @@ use ottla_conformance::{ToolRunner, ensure_java, run_tool};
 use ottla_testkit::{Node, NodeKind, NodeOptions, Process, ottla_at, run_with_timeout, wait_until};
 use serde_json::{Value, json};
 
-use super::{SIDES, TIMEOUT, compare, links};
+use super::{SIDES, TIMEOUT, compare, create_tool_links};
 
 /// Creates the streams groups `app-SIDE`, with offsets and internal topics, and `live`, with an idle member that has a
 /// long session timeout.
@@ -53,7 +53,7 @@ fn share_and_streams_group_tools_match_kafka() -> Result<()> {
         .with("group.streams.initial.rebalance.delay.ms", "0")
         .with("group.streams.max.session.timeout.ms", "600000")
         .with("group.streams.session.timeout.ms", "600000");
-    let (node, links) = (Node::start(NodeKind::target(), options)?, links()?);
+    let (node, links) = (Node::start(NodeKind::target(), options)?, create_tool_links()?);
     create_streams_groups(&node)?;
     let mut member = Command::new(links.path().join("kafka-console-share-consumer.sh"));
     member.args(["--bootstrap-server", node.bootstrap(), "--topic", "live", "--group", "busy"]);

@@ -10,7 +10,7 @@ use ottla_testkit::{
 };
 use serde_json::json;
 
-use super::{SIDES, TIMEOUT, compare, links};
+use super::{SIDES, TIMEOUT, compare, create_tool_links};
 
 #[test]
 fn transaction_and_metadata_tools_match_kafka() -> Result<()> {
@@ -19,7 +19,7 @@ fn transaction_and_metadata_tools_match_kafka() -> Result<()> {
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with("super.users", "User:ANONYMOUS")
         .with("transaction.state.log.num.partitions", "1");
-    let (mut setup, links) = (Setup::with(options)?, links()?);
+    let (mut setup, links) = (Setup::with(options)?, create_tool_links()?);
     for name in SIDES.into_iter().chain(["open"]) {
         setup.create_topic(name, 1)?;
         let config = json!({"transactional.id": name, "transaction.timeout.ms": 600_000});
@@ -52,7 +52,7 @@ fn transaction_and_metadata_tools_match_kafka() -> Result<()> {
 
 #[test]
 fn replica_verification_reports_lag() -> Result<()> {
-    let (cluster, links) = (Cluster::start(3, &[])?, links()?);
+    let (cluster, links) = (Cluster::start(3, &[])?, create_tool_links()?);
     cluster.ottla(&["topic", "create", "t", "--replication-factor", "3"], "")?;
     cluster.ottla(&["produce", "t"], "a\nb\nc\n")?;
     let mut command = Command::new(links.path().join("kafka-replica-verification.sh"));
@@ -84,7 +84,7 @@ fn kafka_scripts_start_monitor_and_stop_a_node() -> Result<()> {
         .with("node.id", &port)
         .with("controller.quorum.voters", "")
         .with("ottla.http.listener", &format!("127.0.0.1:{port}"));
-    let (node, links) = (Node::prepare(options)?, links()?);
+    let (node, links) = (Node::prepare(options)?, create_tool_links()?);
     node.format(NodeKind::Ottla)?;
     let script = |name: &str| Command::new(links.path().join(format!("kafka-{name}.sh")));
     let run =

@@ -160,7 +160,7 @@ fn jvm_options_enable_crl_distribution_point_checks() -> Result<()> {
 }
 
 #[test]
-fn jvm_trust_store_applies_to_a_listener_without_one() -> Result<()> {
+fn listener_without_a_trust_store_uses_the_jvm_trust_store() -> Result<()> {
     let (ca, other) = (Ca::start()?, Ca::start()?);
     let mut options =
         mtls_options(&ca.issue(1, "")?, Path::new("")).with("ssl.truststore.type", "");

@@ -29,7 +29,7 @@ fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-fn trust(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
+fn write_trust_store(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
     std::fs::write(
         &path,
         String::from_iter(authorities.iter().map(|it| &*it.files().certificate)),
@@ -61,7 +61,7 @@ fn unusable_key_store_is_rejected() -> Result<()> {
     let key_store = issue(&path("node"), &trusted_ca, "localhost")?;
     let node = Node::start(
         NodeKind::target(),
-        inter_broker_tls_options(&key_store, &trust(path("trust"), &[&trusted_ca])?),
+        inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&trusted_ca])?),
     )?;
     let mut admin = admin(&node)?;
     for (key, store) in [
@@ -69,12 +69,14 @@ fn unusable_key_store_is_rejected() -> Result<()> {
         (KEY_STORE, issue(&path("another-host"), &trusted_ca, "elsewhere.example")?),
         (KEY_STORE, issue(&path("untrusted"), &other_ca, "localhost")?),
         (TRUST_STORE, path("missing").display().to_string()),
-        (TRUST_STORE, trust(path("without-own"), &[&other_ca])?),
+        (TRUST_STORE, write_trust_store(path("without-own"), &[&other_ca])?),
     ] {
         ensure!(alter_broker_configs(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
     }
-    let (keys, trusted) =
-        (issue(&path("other"), &other_ca, "localhost")?, trust(path("other-ca"), &[&other_ca])?);
+    let (keys, trusted) = (
+        issue(&path("other"), &other_ca, "localhost")?,
+        write_trust_store(path("other-ca"), &[&other_ca])?,
+    );
     let both = [(KEY_STORE, &*keys), (TRUST_STORE, &*trusted)];
     ensure!(alter_broker_configs(&mut admin, 1, &both)?.is_some(), "a new CA in one step");
     ensure!(alter_broker_configs(&mut admin, 1, &[(TRUST_STORE, "")])?.is_some(), "an empty path");
@@ -90,7 +92,7 @@ fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Re
         (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
     let options = inter_broker_tls_options(
         &issue(&path("node"), &trusted_ca, "localhost")?,
-        &trust(path("trust"), &[&trusted_ca])?,
+        &write_trust_store(path("trust"), &[&trusted_ca])?,
     )
     .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
     .with("ssl.endpoint.identification.algorithm", " ");
@@ -108,11 +110,11 @@ fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Re
 
 /// The static key store is for a different host than the dynamic one, and the dynamic one is missing at startup.
 #[test]
-fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Result<()> {
+fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<()> {
     let folder = TempDir::new("stores")?;
     let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
     let (fixed, trust) =
-        (issue(&path("static"), &own, "localhost")?, trust(path("trust"), &[&own])?);
+        (issue(&path("static"), &own, "localhost")?, write_trust_store(path("trust"), &[&own])?);
     let options = inter_broker_tls_options(&fixed, &trust);
     let first = Node::start(NodeKind::Ottla, options.clone())?;
     let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
@@ -153,7 +155,7 @@ fn ottla_does_not_reload_an_inter_broker_certificate_that_brokers_would_reject()
     let dir = TempDir::new("stores")?;
     let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
     let key_store = issue(&path("node"), &own, "localhost")?;
-    let options = inter_broker_tls_options(&key_store, &trust(path("trust"), &[&own])?);
+    let options = inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&own])?);
     let node = Node::start(NodeKind::Ottla, options)?;
     issue(&path("node"), &Authority::new("other", validity()?)?, "localhost")?;
     ensure!(
@@ -171,7 +173,7 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     let dir = TempDir::new("stores")?;
     let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
     let key_store = issue(&path("node"), &own, "localhost")?;
-    let options = inter_broker_tls_options(&key_store, &trust(path("trust"), &[&own])?);
+    let options = inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&own])?);
     let node = Node::start(NodeKind::Ottla, settings::with_file_provider(options))?;
     std::fs::write(path("secrets"), format!("word={PASSWORD}"))?;
     let reference = format!("${{file:{}:word}}", path("secrets").display());
@@ -211,7 +213,7 @@ fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -
     let (own, removed) =
         (Authority::new("own", validity()?)?, Authority::new("removed", validity()?)?);
     let (key_store, own_trust) =
-        (issue(&path("node"), &own, "localhost")?, trust(path("trust"), &[&own])?);
+        (issue(&path("node"), &own, "localhost")?, write_trust_store(path("trust"), &[&own])?);
     let options = |key_store: &str, trust_store: &str| {
         inter_broker_tls_options(key_store, &own_trust)
             .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
@@ -219,8 +221,10 @@ fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -
             .with(TRUST_STORE, trust_store)
     };
     let first = Node::start(NodeKind::Ottla, options(&key_store, &own_trust))?;
-    let (static_keys, static_trust) =
-        (issue(&path("static"), &own, "localhost")?, trust(path("static-trust"), &[&own])?);
+    let (static_keys, static_trust) = (
+        issue(&path("static"), &own, "localhost")?,
+        write_trust_store(path("static-trust"), &[&own])?,
+    );
     let options = options(&key_store, &static_trust).with(KEY_STORE, &static_keys);
     let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
     let missing = issue(&path("missing"), &own, "localhost")?;
@@ -233,7 +237,7 @@ fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -
     node.stop()?;
     std::fs::remove_file(&missing)?;
     issue(&path("static"), &removed, "localhost")?;
-    trust(path("static-trust"), &[&removed])?;
+    write_trust_store(path("static-trust"), &[&removed])?;
     node.restart()?;
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2, "configs": [{"name": "min.insync.replicas", "value": "2"}]}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
@@ -271,7 +275,7 @@ fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
     let write = |issuer, trusted: &[&Authority]| {
         let trusted = Vec::from_iter(others.iter().chain(trusted.iter().copied()));
         let key_store = issue(&dir.path().join("node"), issuer, "localhost")?;
-        anyhow::Ok((key_store, trust(dir.path().join("trust"), &trusted)?))
+        anyhow::Ok((key_store, write_trust_store(dir.path().join("trust"), &trusted)?))
     };
     let (key_store, trust_store) = write(&old, &[&old])?;
     let unchanged = dir.path().join("static").display().to_string();

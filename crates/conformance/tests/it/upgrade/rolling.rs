@@ -11,27 +11,27 @@ use super::workload::Workload;
 
 const MAX_GAP_MS: u64 = 3_000;
 
-fn previous(kind: NodeKind) -> Program {
+fn previous_program(kind: NodeKind) -> Program {
     Program(kind, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))
 }
 
 #[test]
 fn ottla_combined_nodes_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(0, &options())?, &previous(NodeKind::Ottla))
+    check(Nodes::prepare(0, &options())?, &previous_program(NodeKind::Ottla))
 }
 
 #[test]
 fn ottla_brokers_and_controllers_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(3, &options())?, &previous(NodeKind::Ottla))
+    check(Nodes::prepare(3, &options())?, &previous_program(NodeKind::Ottla))
 }
 
 /// Kafka's controller is not rolled, because Kafka and Ottla controllers cannot share a quorum.
 #[test]
 fn kafka_brokers_roll_to_ottla_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(1, &options())?, &previous(NodeKind::Kafka))
+    check(Nodes::prepare(1, &options())?, &previous_program(NodeKind::Kafka))
 }
 
 fn check(mut nodes: Nodes, previous: &Program) -> Result<()> {

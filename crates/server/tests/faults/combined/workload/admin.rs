@@ -120,7 +120,7 @@ impl Operator {
         let mut hosted = client.assignments().await?;
         hosted.retain(|it| it.replicas.contains(&broker));
         let mut moves = Vec::new();
-        for assignment in self.choose_some(hosted) {
+        for assignment in self.choose_assignments(hosted) {
             let target = self.random.choose(&self.context.log_dirs[&broker]);
             moves.push((by_name(&assignment), target.display().to_string()));
         }
@@ -133,7 +133,7 @@ impl Operator {
     /// The replication factor stays the same, so every committed record keeps enough copies.
     async fn reassign(&mut self, client: &mut BrokerClient) -> Result<()> {
         let mut targets = Vec::new();
-        for assignment in self.choose_some(client.assignments().await?) {
+        for assignment in self.choose_assignments(client.assignments().await?) {
             let topic = self
                 .context
                 .plan
@@ -173,7 +173,7 @@ impl Operator {
         let mut led = client.assignments().await?;
         led.retain(|it| it.partition.topic == topic && it.leader == Some(client.node));
         let (mut requested, mut partitions) = (Vec::new(), Vec::new());
-        for Assignment { partition, .. } in self.choose_some(led) {
+        for Assignment { partition, .. } in self.choose_assignments(led) {
             let mut checker = self.context.checker();
             let end = checker.committed_end(partition);
             let before = Offset(end.0.saturating_sub(*self.random.choose(&[0, 1, 20, 200])));
@@ -244,7 +244,7 @@ impl Operator {
     }
 
     /// One, a few or half of the partitions.
-    fn choose_some(&mut self, mut partitions: Vec<Assignment>) -> Vec<Assignment> {
+    fn choose_assignments(&mut self, mut partitions: Vec<Assignment>) -> Vec<Assignment> {
         self.random.shuffle(&mut partitions);
         partitions.truncate(*self.random.choose(&[1, 4, partitions.len().div_ceil(2)]));
         partitions

@@ -23,7 +23,7 @@ pub(super) async fn run(context: Arc<Context>, mut random: Random) {
     loop {
         pace.tick().await;
         if context.load().is_concurrent() && producer.stats().buffered_bytes < MAX_BUFFERED_BYTES {
-            let _ = send_some(&context, &mut producer, None, &mut random).await;
+            let _ = send_random_records(&context, &mut producer, None, &mut random).await;
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) fn new_producer(context: &Arc<Context>, mut options: ProducerOptions)
 }
 
 /// Queues a few records for random partitions of one topic.
-pub(super) async fn send_some(
+pub(super) async fn send_random_records(
     context: &Context,
     producer: &mut Producer,
     transaction: Option<TransactionId>,

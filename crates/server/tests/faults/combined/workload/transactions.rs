@@ -8,7 +8,7 @@ use ottla_client::{Producer, ProducerOptions};
 use ottla_testkit::Random;
 
 use super::pace;
-use super::producer::{new_producer, send_some};
+use super::producer::{new_producer, send_random_records};
 use crate::combined::context::Context;
 
 /// Two producers, so that transactions interleave in a partition.
@@ -68,7 +68,7 @@ async fn transact(
 ) -> Result<()> {
     let transaction = context.checker().begin_transaction();
     for _ in 0..=random.below(3) {
-        send_some(context, producer, Some(transaction), random).await?;
+        send_random_records(context, producer, Some(transaction), random).await?;
         producer.flush().await;
     }
     match ending {
