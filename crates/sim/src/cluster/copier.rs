@@ -42,18 +42,11 @@ enum Stage {
     /// Fetching the committed input position.
     FetchPosition,
     /// Producing one batch per number and partition; `None` marks an acknowledged batch.
-    Produce {
-        next: u64,
-        batches: Vec<Option<(Partition, Sequence, Bytes)>>,
-    },
+    Produce { next: u64, batches: Vec<Option<(Partition, Sequence, Bytes)>> },
     /// Committing the input position within the transaction.
-    CommitPosition {
-        next: u64,
-    },
-    EndTxn {
-        outcome: Outcome,
-        next: u64,
-    },
+    CommitPosition { next: u64 },
+    /// Committing or aborting the transaction.
+    EndTxn { outcome: Outcome, next: u64 },
 }
 
 #[derive(Debug)]

@@ -42,23 +42,12 @@ pub(crate) enum ShareMessage {
     Fetch(Box<FetchRequest>),
     /// The connection with this id is closed.
     Disconnected(u64),
-    StateRequest {
-        from: usize,
-        request_id: u64,
-        key: ShareKey,
-        state_request: StateRequest,
-    },
-    StateResponse {
-        request_id: u64,
-        result: Result<Stored, ShareError>,
-    },
+    /// A request to the share coordinator.
+    StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: StateRequest },
+    /// The share coordinator's response.
+    StateResponse { request_id: u64, result: Result<Stored, ShareError> },
     /// A produce request to the dead-letter topic, with acks=all.
-    DeadLetters {
-        from: usize,
-        request_id: u64,
-        partition: Partition,
-        records: Bytes,
-    },
+    DeadLetters { from: usize, request_id: u64, partition: Partition, records: Bytes },
 }
 
 /// The response to a ShareFetch, with its request id.
