@@ -27,7 +27,7 @@ impl Record {
     }
 }
 
-/// The origin of a batch.
+/// Who writes a batch, which determines the batch's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// The coordinator itself.
@@ -112,7 +112,7 @@ pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
     })
 }
 
-/// Replays batches read from the log at `next`; returns the next offset to read.
+/// Replays batches that were read from the log starting at offset `next`; returns the next offset to read.
 ///
 /// # Errors
 /// Fails if a batch is corrupt.

@@ -61,8 +61,8 @@ pub enum Output<M: Machine, C> {
 #[derive(Debug)]
 pub struct Driver<M: Machine, C> {
     machine: M,
-    /// A state machine that has replayed the log up to this offset. It becomes active once the offset is committed,
-    /// because after a crash the last records may still be lost.
+    /// A state machine that has replayed the log up to this offset. It becomes active only once that offset is
+    /// committed, because uncommitted records may still be lost after a crash.
     replayed: Option<(M, Offset)>,
     epoch: LeaderEpoch,
     callers: BTreeMap<Token, C>,
@@ -72,8 +72,8 @@ pub struct Driver<M: Machine, C> {
 }
 
 impl<M: Machine, C> Driver<M, C> {
-    /// Starts with a new state machine, which rejects requests until [`Self::replayed`] supplies a loaded one. This
-    /// broker leads the partition in `epoch`.
+    /// Creates a driver for a partition that this broker leads in `epoch`. The unloaded `machine` rejects requests
+    /// until [`Self::replayed`] supplies a loaded state machine.
     pub fn new(machine: M, epoch: LeaderEpoch) -> Self {
         Self {
             machine,
@@ -188,7 +188,7 @@ impl<M: Machine, C> Driver<M, C> {
         }
     }
 
-    /// Reports the high watermark to the state machine. Returns false if it has not reached any awaited offset.
+    /// Reports the high watermark to the state machine. Returns false if it has not reached [`Self::next_uncommitted`].
     fn advance(&mut self, now: Now, log: &impl Log) -> bool {
         let Some(next) = self.next_uncommitted() else { return false };
         let high_watermark = log.high_watermark();

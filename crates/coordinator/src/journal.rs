@@ -63,7 +63,7 @@ pub struct Journal<C, W> {
 /// An item of a committed append.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Committed<C, W> {
-    /// A change. All changes of an append come first.
+    /// A change. An append's changes are returned before its waiting requests.
     Change(C),
     /// A request that was waiting for the append.
     Waiting(W),

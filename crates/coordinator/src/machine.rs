@@ -36,8 +36,8 @@ pub trait Machine: Sized + Send + 'static {
     /// Fails if the batch cannot be decoded.
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError>;
 
-    /// Becomes active: everything up to `end` is replayed and committed. `before` is the state machine that rejected
-    /// requests during the load; it holds any other events received in the meantime.
+    /// Activates the state machine once the log is replayed and committed up to `end`. `before` is the placeholder that
+    /// rejected requests during the load; it holds the non-request events received in the meantime.
     fn begin(&mut self, before: Self, now: Now, end: Offset);
 
     /// Handles a request; [`Machine::poll`] returns the response, immediately or later.

@@ -400,7 +400,7 @@ pub struct OffsetCommit {
     pub instance: Option<InstanceId>,
     /// How long to retain the offsets, overriding the broker's setting (versions 2 to 4).
     pub retention: Option<Duration>,
-    /// Whether the client understands `GROUP_ID_NOT_FOUND_VERSION` in the response (version 9 and up).
+    /// Whether the client understands `GROUP_ID_NOT_FOUND` in the response (version 9 and up).
     pub knows_group_id_not_found: bool,
     /// The offsets to commit.
     pub topics: Vec<OffsetCommitTopic>,
@@ -531,8 +531,8 @@ pub struct OffsetDeleteTopicResult {
 pub struct DescribedGroup {
     /// The group.
     pub group: GroupId,
-    /// The error, if the group could not be described. Versions before 6 report only the state `Dead`, not
-    /// `GroupIdNotFound`.
+    /// The error, if the group could not be described. Versions before 6 report a missing group as state `Dead` instead
+    /// of `GroupIdNotFound`.
     pub error: Option<GroupError>,
     /// The error message if the group was not found (version 6).
     pub error_message: Option<String>,

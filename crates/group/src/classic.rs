@@ -24,7 +24,6 @@ use crate::names::{GroupId, InstanceId, MemberId, Now, ProtocolName, ProtocolTyp
 use crate::state::State;
 use crate::subscription;
 
-/// A member of a classic group.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) id: MemberId,
@@ -36,7 +35,7 @@ pub(crate) struct Member {
     /// The supported protocols in order of preference, without duplicates.
     pub(crate) protocols: Vec<(ProtocolName, Bytes)>,
     pub(crate) assignment: Bytes,
-    /// Whether the member has yet to receive its member id, and so cannot send heartbeats.
+    /// Whether the member is still waiting for its first JoinGroup to complete, and so cannot send heartbeats.
     pub(crate) is_new: bool,
     awaiting_join: Option<Token>,
     pub(crate) awaiting_sync: Option<Token>,
@@ -49,7 +48,6 @@ impl Member {
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    /// Creates a member from the fields of a record.
     pub(crate) fn from_record(
         id: MemberId,
         instance: Option<InstanceId>,
@@ -73,14 +71,13 @@ impl Member {
         }
     }
 
-    /// Whether the member survives a session timeout. It does while it has a parked request, unless it is new: the long
-    /// initial session timeout is the only way to detect that a new member is dead.
+    /// Whether the member survives a session timeout: true while it has a parked request. New members never survive,
+    /// because the long initial session timeout is the only way to detect that they are dead.
     fn survives_session_timeout(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
 
-/// A classic group.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: GroupId,
@@ -108,7 +105,6 @@ pub(crate) struct ClassicGroup {
 }
 
 impl ClassicGroup {
-    /// Creates an empty group.
     pub(crate) fn new(id: GroupId, now: WallTime) -> Self {
         Self::from_record(id, Some(now))
     }
@@ -165,7 +161,6 @@ impl ClassicGroup {
         self.members.values()
     }
 
-    /// Looks up a member by id.
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
@@ -187,7 +182,6 @@ impl ClassicGroup {
         !self.pending_join.is_empty()
     }
 
-    /// Whether a member has this instance id.
     pub(crate) fn has_instance(&self, instance: &InstanceId) -> bool {
         self.static_members.contains_key(instance)
     }
@@ -352,7 +346,7 @@ impl ClassicGroup {
         assert!(self.awaiting_join == 0, "no join may remain parked");
     }
 
-    /// The member that parked this join, if any.
+    /// The member whose parked JoinGroup request has this token, if any.
     pub(crate) fn member_awaiting_join(&self, token: Token) -> Option<MemberId> {
         let mut members = self.members.values();
         members.find(|member| member.awaiting_join == Some(token)).map(|member| member.id.clone())
@@ -435,13 +429,11 @@ impl ClassicGroup {
         self.members.values().map(member).collect()
     }
 
-    /// Assignments of all members.
     pub(crate) fn assignments(&self) -> BTreeMap<MemberId, Bytes> {
         let member = |member: &Member| (member.id.clone(), member.assignment.clone());
         self.members.values().map(member).collect()
     }
 
-    /// Asserts the group's invariants.
     fn check_invariants(&self) {
         assert!(
             self.awaiting_join <= self.members.len(),

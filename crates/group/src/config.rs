@@ -19,8 +19,8 @@ pub struct GroupConfig {
     pub initial_rebalance_delay: Duration,
     /// `group.max.size`: the maximum number of members in a classic group.
     pub group_size_max: usize,
-    /// How long a new member that has not received its id may wait in a rebalance. Kafka fixes this at five minutes and
-    /// has no config key for it.
+    /// How long a new member may wait for its first JoinGroup to complete. Kafka fixes this at five minutes and has no
+    /// config key for it.
     pub new_member_join_timeout: Duration,
     /// `group.consumer.max.size`: the maximum number of members in a consumer group.
     pub consumer_group_size_max: usize,

@@ -52,13 +52,11 @@ pub(crate) enum Change {
     Subscription(MemberId, Option<Subscription>),
     /// Epoch of the target assignment and when it was computed; `None` when the group is removed.
     TargetEpoch(Option<(Epoch, i64)>),
-    /// The target assignment of a member.
     Target(MemberId, Option<Partitions>),
-    /// The current assignment of a member.
     Current(MemberId, Option<CurrentAssignment>),
     /// Topics that match a regular expression.
     Regex(Arc<str>, Option<ResolvedRegex>),
-    /// Topic metadata as written by Kafka before 4.1; Ottla only writes its tombstone.
+    /// Whether the topic metadata record of Kafka before 4.1 is present. Ottla writes only its tombstone.
     LegacyMetadata(bool),
     /// Removes the group.
     GroupTombstone,
@@ -83,7 +81,6 @@ struct SubscriptionCount {
     by_regex: usize,
 }
 
-/// A consumer group.
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     pub(crate) id: GroupId,
@@ -101,10 +98,10 @@ pub(crate) struct ConsumerGroup {
     resolved: BTreeMap<Arc<str>, ResolvedRegex>,
     /// How many members prefer each assignor.
     assignors: BTreeMap<String, usize>,
-    /// Member epoch of the current owner of each partition, also while the owner is revoking it.
+    /// The member epoch of each partition's current owner. A partition has an owner until its revocation completes.
     partition_epochs: HashMap<TopicId, PartitionMap<Epoch>>,
     has_legacy_metadata: bool,
-    /// The deadline and group epoch up to which the topic metadata needs no refresh.
+    /// The topic metadata must be refreshed at this deadline, or once the group epoch exceeds this epoch.
     metadata_refresh_deadline: Option<(MonoTime, Epoch)>,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
@@ -197,7 +194,7 @@ impl EditableGroup for ConsumerGroup {
             Change::LegacyMetadata(present) => {
                 Undo::LegacyMetadata(std::mem::replace(&mut self.has_legacy_metadata, present))
             }
-            // Removing the group is up to the shard, so the state is unchanged.
+            // The shard removes the group; the group's own state does not change.
             Change::GroupTombstone => Undo::Epoch(self.epoch, self.metadata_hash),
         }
     }
@@ -349,23 +346,19 @@ impl ConsumerGroup {
         self.members.iter()
     }
 
-    /// Looks up a member by id.
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
 
-    /// Looks up a static member by instance id.
     pub(crate) fn static_member(&self, instance: &InstanceId) -> Option<(&MemberId, &Member)> {
         let id = self.static_members.get(instance)?;
         self.members.get_key_value(id)
     }
 
-    /// Whether the group has no members.
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.subscribed_topics.contains_key(topic)
     }

@@ -1,4 +1,4 @@
-//! The change mechanism of consumer, share and streams groups.
+//! Applies, records and undoes changes to consumer, share and streams groups.
 //!
 //! The state of these groups is derived from their records, and each change is one record. A request makes changes
 //! through a [`GroupEditor`], which applies them immediately and journals their undo steps in case the append fails.
@@ -19,7 +19,6 @@ pub(crate) trait EditableGroup: Sized + 'static {
     /// The previous state that a change has replaced.
     type Undo;
 
-    /// Creates an empty group.
     fn new(id: GroupId) -> Self;
 
     /// Wraps the group for the registry.
@@ -40,7 +39,7 @@ pub(crate) trait EditableGroup: Sized + 'static {
     /// Undoes the newest change after a failed append, and restarts the timers of a member that it restores.
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Self::Undo);
 
-    /// Completes the state after log replay and starts the timers of all members.
+    /// Rebuilds any derived state after log replay and starts the timers of all members.
     fn finish_loading(&mut self, fx: &mut Effects, now: Now);
 }
 
@@ -63,8 +62,8 @@ impl<G: EditableGroup> GroupEditor<'_, G> {
         self.ops.push(self.group.undo_op(undo));
     }
 
-    /// Appends the records and sends `reply` once they are committed. If there are none, `reply` waits for earlier
-    /// records, because a response must reflect only committed state.
+    /// Appends the records and sends `reply` once they are committed. If the edit produced no records, `reply` waits
+    /// for earlier uncommitted records, because a response must reflect only committed state.
     pub(crate) fn finish(self, reply: Option<(Token, Response)>) {
         if !self.records.is_empty() {
             let done = reply.map(|(token, response)| Completion::Reply { token, response });

@@ -45,7 +45,7 @@ impl Effects {
         self.replies.push_back((token, response));
     }
 
-    /// Responds when all uncommitted records are committed.
+    /// Sends a response once all records written so far are committed.
     pub(crate) fn reply_when_committed(&mut self, token: Token, response: Response) {
         if let Some(Completion::Reply { token, response }) =
             self.journal.after_all(Completion::Reply { token, response })
@@ -54,14 +54,12 @@ impl Effects {
         }
     }
 
-    /// Rejects a join.
     pub(crate) fn reject_join(&mut self, token: Token, member: &MemberId, error: GroupError) {
         let member = member.clone();
         let response = JoinGroupResponse { error: Some(error), member, ..Default::default() };
         self.reply(token, Response::JoinGroup(response));
     }
 
-    /// Rejects a sync.
     pub(crate) fn reject_sync(&mut self, token: Token, error: GroupError) {
         let response = SyncGroupResponse { error: Some(error), ..Default::default() };
         self.reply(token, Response::SyncGroup(response));

@@ -10,10 +10,8 @@ use crate::names::Topic;
 /// The newest version with fields that the coordinator uses; later versions only append fields.
 const VERSION_MAX: i16 = 3;
 
-/// Partitions of one topic.
 pub(crate) type TopicPartitions = (Topic, Vec<PartitionIndex>);
 
-/// Subscription of a consumer.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConsumerSubscription {
     pub(crate) topics: Vec<Topic>,
@@ -22,7 +20,6 @@ pub(crate) struct ConsumerSubscription {
     pub(crate) rack: Option<String>,
 }
 
-/// Assignment of a consumer.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConsumerAssignment {
     pub(crate) partitions: Vec<TopicPartitions>,

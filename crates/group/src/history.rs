@@ -117,7 +117,6 @@ impl History {
         self.rebalance_starts.contains_key(group)
     }
 
-    /// Records the completion of a rebalance.
     pub(crate) fn record_rebalance_end(
         &mut self,
         now: Now,

@@ -1,7 +1,7 @@
 //! The contents of the group journal: changes that are applied but not committed, and the completions waiting for them.
 //!
-//! Appends are written in order, so a failed append is only ever followed by newer ones, and a rollback undoes the
-//! newest operations in reverse order. [`crate::shard`] commits and undoes operations.
+//! Appends are written in order, so rolling back a failed append only has to undo the newest operations, in reverse
+//! order. [`crate::shard`] commits and undoes operations.
 
 use std::collections::BTreeMap;
 

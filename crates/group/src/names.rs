@@ -34,7 +34,6 @@ impl Epoch {
     /// Epoch of a static member that has left temporarily.
     pub const AWAY: Self = Self(-2);
 
-    /// The next epoch.
     pub(crate) const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

@@ -14,15 +14,13 @@ use crate::names::{GroupId, Topic};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) value: OffsetValue,
-    /// The record's position in write order. With transactions the newest record wins, not the newest marker. After
-    /// loading, positions continue from the log's last offset.
+    /// The record's position in write order. Between transactions, the order of the records decides which offset wins,
+    /// not the order of the markers. After loading, positions continue from the log's last offset.
     pub(crate) position: Offset,
 }
 
-/// Offsets of one group.
 pub(crate) type GroupOffsets = BTreeMap<Topic, BTreeMap<PartitionIndex, OffsetEntry>>;
 
-/// Which view to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum View {
     /// All writes, committed or not.
@@ -39,7 +37,6 @@ struct Versions {
     uncommitted: VecDeque<(Offset, Option<OffsetEntry>)>,
 }
 
-/// Identifies an offset.
 pub(crate) type OffsetKey = (GroupId, Topic, PartitionIndex);
 
 /// The pending offsets of an open transaction.
@@ -75,7 +72,6 @@ impl Offsets {
         })
     }
 
-    /// Looks up an offset in the given view.
     pub(crate) fn get(
         &self,
         view: View,
@@ -120,7 +116,6 @@ impl Offsets {
         all
     }
 
-    /// The newest offsets of a group.
     pub(crate) fn newest_group_offsets(&self, group: &str) -> Option<&GroupOffsets> {
         self.newest.get(group)
     }
@@ -226,7 +221,7 @@ impl Offsets {
     }
 }
 
-/// Loading.
+/// Log replay.
 impl Offsets {
     /// Applies an offset from the log; `producer` is set if it belongs to a transaction.
     pub(crate) fn replay(
@@ -258,7 +253,7 @@ impl Offsets {
     }
 }
 
-/// Transactions.
+/// Transactional offset commits.
 impl Offsets {
     /// Writes a pending offset, which takes effect when the transaction commits. Returns the transaction's previous
     /// pending value, for [`Self::undo_pending`].

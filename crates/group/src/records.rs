@@ -72,12 +72,10 @@ pub(crate) fn new_group(group: &ClassicGroup) -> Record {
     Record { key: group_key(&group.id), value }
 }
 
-/// The tombstone of a group.
 pub(crate) fn group_tombstone(group: &GroupId) -> Record {
     Record { key: group_key(group), value: None }
 }
 
-/// An offset commit record.
 pub(crate) fn offset_commit(
     group: &GroupId,
     topic: &Topic,
@@ -100,7 +98,6 @@ pub(crate) fn offset_commit(
     Record { key, value: Some(versioned(version, &message)) }
 }
 
-/// The tombstone of an offset.
 pub(crate) fn offset_tombstone(
     group: &GroupId,
     topic: &Topic,
@@ -164,7 +161,6 @@ fn millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// A record read from the log.
 #[derive(Debug)]
 pub(crate) enum ReplayedRecord {
     /// An offset or its tombstone.

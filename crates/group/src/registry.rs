@@ -14,13 +14,9 @@ use crate::streams::StreamsGroup;
 /// A group of any type.
 #[derive(Debug)]
 pub(crate) enum Group {
-    /// A classic group.
     Classic(Box<ClassicGroup>),
-    /// A consumer group (KIP-848).
     Consumer(Box<ConsumerGroup>),
-    /// A share group (KIP-932).
     Share(Box<ShareGroup>),
-    /// A streams group (KIP-1071).
     Streams(Box<StreamsGroup>),
 }
 
@@ -54,15 +50,14 @@ struct GroupSlot {
 }
 
 impl GroupSlot {
-    /// Whether the group is visible to clients: it is committed, or a member has received a response. That member must
-    /// not be told afterwards that its group does not exist.
+    /// Whether the group is visible to clients: it is committed, or a member has already received a response and so
+    /// must not get an error that the group does not exist.
     fn is_visible(&self) -> bool {
         self.committed
             || matches!(&self.group, Group::Classic(group) if group.is_known_to_clients())
     }
 }
 
-/// All groups of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct GroupRegistry {
     newest: HashMap<GroupId, GroupSlot>,
@@ -148,7 +143,7 @@ impl GroupRegistry {
 
     /// Commits the oldest uncommitted creation of this id.
     pub(crate) fn commit_create(&mut self, id: &GroupId) {
-        // All earlier changes are committed, so the oldest slot is the created group.
+        // All earlier changes are committed, so the oldest slot for this id holds the group being committed.
         let removed = self.removed.get_mut(id).and_then(VecDeque::front_mut);
         let slot =
             removed.or_else(|| self.newest.get_mut(id)).expect("the created group must exist");
@@ -190,7 +185,6 @@ impl GroupRegistry {
         self.newest.insert(id, GroupSlot { group, committed: true });
     }
 
-    /// Removes a group during replay.
     pub(crate) fn replay_remove(&mut self, id: &str) {
         self.newest.remove(id);
     }

@@ -32,7 +32,6 @@ use crate::topics::Topics;
 
 pub(crate) use heartbeat::check_heartbeat;
 
-/// A share group.
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroup {
     pub(crate) id: GroupId,
@@ -44,7 +43,7 @@ pub(crate) struct ShareGroup {
     current_assignments: BTreeMap<MemberId, Current>,
     /// The topic metadata version for which a heartbeat last found nothing to update.
     up_to_date_version: Option<u64>,
-    /// No new share coordinator work is issued until this time, because earlier work may still be in flight.
+    /// No new `StateWork` is issued until this time, because earlier work may still be in flight.
     work_retry_deadline: Option<MonoTime>,
     /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,
@@ -114,7 +113,7 @@ impl EditableGroup for ShareGroup {
             self.start_session(fx, now, member);
         }
         self.apply(undo);
-        // The request that would have issued the work has failed, so the next heartbeat may retry.
+        // The failed request never delivered its `StateWork`, so the next heartbeat may issue it again.
         self.work_retry_deadline = None;
     }
 

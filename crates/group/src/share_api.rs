@@ -26,7 +26,7 @@ pub enum ShareRequest {
     /// Starts resetting the start offsets of these partitions. The group must be empty, and is created if it does not
     /// exist.
     Reset(PartitionSet),
-    /// Completes the work from a heartbeat or reset, assuming that no later work overlaps it.
+    /// Completes the [`StateWork`] from a heartbeat or reset, assuming that no later work covers the same partitions.
     /// [`Self::CompleteInitialization`] is safe without that assumption.
     Initialized {
         /// All partitions that the work covered.
@@ -38,7 +38,7 @@ pub enum ShareRequest {
     Delete(Option<Vec<TopicId>>),
     /// Completes a deletion: the state of these topics has been deleted.
     Deleted(Vec<TopicId>),
-    /// Completes the work from a heartbeat or reset. The response lists the partitions in `done` that remain
+    /// Completes the [`StateWork`] from a heartbeat or reset. The response lists the partitions in `done` that remain
     /// uninitialized, because work with a later epoch may still replace their state.
     CompleteInitialization {
         /// The work being completed.

@@ -28,7 +28,7 @@ pub(crate) enum State {
 /// The kind of join phase, which determines when it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JoinPhase {
-    /// The group was empty: wait for a fixed time, which new members extend.
+    /// The group was empty: wait for the initial rebalance delay, which is extended when new members join.
     First {
         /// Whether a member has joined since the wait was last extended.
         new_member: bool,

@@ -34,7 +34,6 @@ pub(crate) use heartbeat::{Rejection, check_heartbeat};
 use reconcile::CurrentAssignment;
 use topology::ResolvedTopology;
 
-/// A streams group.
 #[derive(Debug, Default)]
 pub(crate) struct StreamsGroup {
     pub(crate) id: GroupId,

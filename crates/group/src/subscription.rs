@@ -1,14 +1,13 @@
 //! Parses the subscribed topics from a consumer's metadata.
 //!
-//! The metadata format is defined by the clients. Newer versions only append to version 0, so only the prefix is read:
-//! a version and a list of names. Metadata that does not parse is treated as unknown, not as an error.
+//! The metadata format is defined by the clients. Newer versions only append fields to version 0, so only the prefix is
+//! read: a version and a list of topic names. Metadata that does not parse is treated as unknown, not as an error.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
 
 use crate::names::Topic;
 
-/// Protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The topics, or `None` if the metadata is not a subscription.

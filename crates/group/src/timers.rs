@@ -1,5 +1,4 @@
-//! All timers of a shard. There is at most one for each key, so their number is bounded by the
-//! number of groups and members.
+//! All timers of a shard. There is at most one per key, so their number is bounded by the number of groups and members.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -8,7 +7,6 @@ use ottla_types::{Generation, MonoTime};
 
 use crate::names::{Epoch, GroupId, MemberId};
 
-/// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TimerKey {
     /// The deadline of the join phase.
@@ -42,7 +40,7 @@ pub(crate) enum Timer {
     PendingSync(GroupId, Generation),
     /// Remove a member that sent no heartbeat.
     Session(GroupId, MemberId),
-    /// Remove a member if it is still in this epoch.
+    /// Remove a member that is still in this epoch, because it has not completed its revocation in time.
     Rebalance(GroupId, MemberId, Epoch),
     /// Remove a classic member that has not rejoined.
     MemberJoin(GroupId, MemberId),
@@ -98,7 +96,6 @@ impl Timers {
         );
     }
 
-    /// Cancels a timer, if it is set.
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
         if let Some(sort_key) = self.by_key.remove(key) {
             let timer = self.by_time.remove(&sort_key);
@@ -106,12 +103,10 @@ impl Timers {
         }
     }
 
-    /// Whether a timer is set.
     pub(crate) fn is_set(&self, key: &TimerKey) -> bool {
         self.by_key.contains_key(key)
     }
 
-    /// When the next timer fires.
     pub(crate) fn next_at(&self) -> Option<MonoTime> {
         self.by_time.keys().next().map(|(at, _)| *at)
     }
@@ -128,13 +123,11 @@ impl Timers {
         Some(timer)
     }
 
-    /// Cancels all timers.
     pub(crate) fn clear(&mut self) {
         self.by_key.clear();
         self.by_time.clear();
     }
 
-    /// Number of timers.
     pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }

@@ -84,7 +84,7 @@ pub enum ShareError {
     /// A member acknowledged a record that it has not acquired.
     #[error("the record is not acquired by this member; its acquisition lock may have expired")]
     NotHeld,
-    /// An administrator specified a record that is neither available nor acquired.
+    /// An admin request names a record that is neither available nor acquired.
     #[error("the record is not in flight: its delivery is complete, or it was never delivered")]
     NotInFlight,
     /// A member acknowledged a record that was never delivered.

@@ -11,9 +11,9 @@
 //! If the group has a dead-letter queue, an acquired record passes through the archiving state first: it holds back the
 //! start offset until its dead letter is written.
 //!
-//! Changes take effect immediately and are never rolled back: the caller resends [`SharePartition::unsaved`] until the
-//! coordinator has stored it, or drops the share-partition. Locks are not persisted, so a new leader redelivers
-//! acquired records.
+//! Changes take effect immediately and are never rolled back: the caller either resends [`SharePartition::unsaved`]
+//! until the coordinator has stored it, or drops the share-partition. Locks are not persisted, so a new leader
+//! redelivers acquired records.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,8 +32,8 @@ pub struct SharePartitionConfig {
     pub lock: Duration,
     /// The delivery count limit. A record that is released after this many deliveries is archived.
     pub deliveries_max: u16,
-    /// The size of the in-flight window: no new record is delivered this many offsets or more past the oldest
-    /// incomplete record.
+    /// The size of the in-flight window, in offsets from the oldest incomplete record. No new record beyond the window
+    /// is delivered.
     pub in_flight_max: u32,
     /// Whether members may renew their locks.
     pub renews: bool,
@@ -187,8 +187,8 @@ impl SharePartition {
         all.filter(|(_, it)| it.is_acquirable() && it.revision <= self.saved)
     }
 
-    /// Acquires records for a member. The caller has read the [wanted](Self::wanted) offset range, in complete batches
-    /// that end at `read_to`.
+    /// Acquires records for a member. The caller has read the offset range from [`Self::wanted`] in complete batches,
+    /// the last of which ends at `read_to`.
     pub fn acquire(
         &mut self,
         now: MonoTime,

@@ -1,6 +1,6 @@
 //! The share coordinator for one partition of `__share_group_state`.
 //!
-//! A request sees the effects of all earlier requests, and its response is sent once their records and its own are
+//! A request sees the effects of all earlier requests, so its response is sent once all records up to its own are
 //! committed. The topic is not compacted: each share-partition is snapshotted periodically, and the records before the
 //! oldest snapshot still in use are deleted.
 
@@ -58,7 +58,7 @@ struct StateEntry {
 struct PendingChange {
     key: ShareKey,
     before: Option<StateEntry>,
-    /// Set if the record is a snapshot (`true`) or a tombstone (`false`), with a lower bound on its offset.
+    /// A lower bound on the record's offset, and `true` for a snapshot, `false` for a tombstone. `None` for an update.
     replaces: Option<(Offset, bool)>,
 }
 
@@ -124,7 +124,7 @@ impl ShareShard {
             StateRequest::Initialize(epoch, start) => {
                 check_state_epoch(epoch)?;
                 let state_epoch = epoch.or_else(|| Some(current?.state_epoch)).unwrap_or_default();
-                // A retried request may arrive after the first deliveries.
+                // A retried Initialize may arrive after deliveries have begun, and must not reset their state.
                 let is_retry =
                     start.is_none() && current.is_some_and(|it| it.state_epoch == state_epoch);
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
@@ -148,7 +148,7 @@ impl ShareShard {
                 let entry = check_leader_epoch(entry, leader)?;
                 check_state_epoch(epoch)?;
                 let stored = &entry.snapshot.stored;
-                // An update that its sender has abandoned may arrive after a newer update.
+                // An abandoned update may arrive after a newer one, and must not move the start offset backwards.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
                     (update.start, update.complete) =
                         (stored.records.start, stored.records.complete);
@@ -244,7 +244,7 @@ impl ShareShard {
     }
 }
 
-/// Returns the entry, unless it is uninitialized or a newer leader has fenced this one.
+/// Returns the entry, unless it is uninitialized or the request's leader epoch is fenced.
 fn check_leader_epoch(
     entry: Option<&StateEntry>,
     leader: Option<LeaderEpoch>,

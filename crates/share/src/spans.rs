@@ -21,7 +21,7 @@ pub(crate) struct Span {
     /// The member that has acquired these records, and the lock's expiry. `state` remains `Available` meanwhile.
     pub(crate) lock: Option<(Member, MonoTime)>,
     pub(crate) deliveries: u16,
-    /// The size of the range in which these records were first delivered.
+    /// The number of offsets in the range that these records were first delivered with.
     pub(crate) first_delivery_size: u64,
     /// Whether a member rejected the records. Not persisted.
     pub(crate) is_rejected: bool,
@@ -34,7 +34,6 @@ impl Span {
         matches!(self.state, DeliveryState::Acknowledged | DeliveryState::Archived)
     }
 
-    /// Whether the records are available and not acquired.
     pub(crate) fn is_acquirable(&self) -> bool {
         self.state == DeliveryState::Available && self.lock.is_none()
     }

@@ -7,7 +7,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::api::StateEpoch;
 
-/// A record's persisted delivery state. If two states have the same delivery count, the later variant wins.
+/// A record's persisted delivery state. When updates with the same delivery count are merged, the later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeliveryState {
     /// The record may be delivered.

@@ -136,7 +136,7 @@ impl Request {
         }
     }
 
-    /// The error response for this request; also useful to callers without a shard.
+    /// Builds the error response for this request. It needs no shard.
     pub fn refuse(&self, error: TxnError) -> Response {
         match self {
             Self::InitProducerId(_) => Response::InitProducerId(Err(error)),
@@ -230,7 +230,7 @@ pub struct Described {
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Send a response. Every token receives exactly one.
+    /// Send a response. Every token gets exactly one response.
     Reply {
         /// Identifies the request.
         token: Token,
@@ -251,7 +251,7 @@ pub enum Output {
     WantProducerId,
 }
 
-/// An action other than a response or an append that a [`crate::TxnShard`] requests when a driver runs it.
+/// An action, other than a response or an append, that a [`crate::TxnShard`] requests from its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// As [`Output::Mark`].

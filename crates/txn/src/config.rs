@@ -23,9 +23,9 @@ pub struct TxnConfig {
     pub version: TransactionVersion,
     /// How long a response waits for its record to be committed (the broker's `request.timeout.ms`).
     pub commit_timeout: Duration,
-    /// How long a record or a transaction's markers may be pending before this coordinator is considered partitioned
-    /// from the cluster. Other requests then fail with `CoordinatorNotAvailable`, so that clients rediscover the
-    /// coordinator: another broker may have taken over.
+    /// How long a record or a transaction's markers may be pending before this coordinator assumes a network partition.
+    /// Other requests then fail with `CoordinatorNotAvailable`, so that clients rediscover the coordinator in case
+    /// another broker has taken over.
     pub commit_patience: Duration,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a partition leader's request waits for the producer's
     /// previous transaction to complete before the leader must retry.

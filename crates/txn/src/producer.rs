@@ -20,7 +20,7 @@ pub struct Producer {
     /// The previous epoch, for a client that missed the response with the new epoch (KIP-360). It is not persisted, so
     /// it is lost when another coordinator takes over.
     pub last_epoch: Option<ProducerEpoch>,
-    /// The id before the last change of any kind; usually the same as `id`.
+    /// The producer id before the last state transition; usually the same as `id`.
     pub previous_id: Option<ProducerId>,
     /// The id that the producer gets when its current transaction has ended.
     pub next_id: Option<ProducerId>,
@@ -43,18 +43,17 @@ impl Producer {
         is_exhausted(self.epoch)
     }
 
-    /// Whether a client with this id and epoch is this producer, under its current id or its exhausted previous id
-    /// (KIP-360).
+    /// Whether `id` is the current producer id, or is the previous id and `epoch` is exhausted (KIP-360).
     pub(crate) fn matches_current_or_previous(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.id || (Some(id) == self.previous_id && is_exhausted(epoch))
     }
 
-    /// Keeps the id and epoch, for a change that affects neither.
+    /// The producer after a state transition that changes neither its id nor its epoch.
     pub(crate) fn with_same_epoch(self) -> Self {
         Self { previous_id: Some(self.id), ..self }
     }
 
-    /// Bumps the epoch. `keep_last_epoch` keeps the current epoch as `last_epoch`, for a client that may still retry with it.
+    /// Bumps the epoch. With `keep_last_epoch`, a client may still retry with the old epoch.
     pub(crate) fn bumped(self, keep_last_epoch: bool) -> Self {
         let last_epoch = keep_last_epoch.then_some(self.epoch);
         let epoch = ProducerEpoch(self.epoch.0 + 1).min(MAX_EPOCH);
@@ -67,7 +66,7 @@ impl Producer {
         Self { id, epoch: ProducerEpoch::ZERO, last_epoch, ..self.with_same_epoch() }
     }
 
-    /// The producer after the end of a transaction: with the id that was reserved for it, if any.
+    /// The producer after its transaction has completed. It switches to `next_id` if that is set.
     pub(crate) fn after_completion(self) -> Self {
         let completed = Self { next_id: None, ..self.with_same_epoch() };
         match self.next_id {

@@ -27,12 +27,10 @@ use crate::stats::Stats;
 use crate::transaction::Stage;
 use waiting::WaitingRequests;
 
-/// The state of one transactional id.
 #[derive(Debug, Default)]
 struct TxnEntry {
     /// The committed state; `None` until the first record is committed.
     stage: Option<Stage>,
-    /// Whether a change is pending.
     has_pending_change: bool,
 }
 
@@ -48,7 +46,6 @@ impl TxnEntry {
     }
 }
 
-/// The result of handling a request.
 enum RequestOutcome {
     /// A response that is sent immediately.
     Respond(Response),
@@ -221,7 +218,6 @@ impl TxnShard {
     fn busy_error(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {
         let timeout = self.config.commit_patience;
         let stage = id.and_then(|id| self.ids.get(id)).and_then(|entry| entry.stage.as_ref());
-        // Whether the transaction's markers have been pending for too long.
         let markers_overdue = stage.is_some_and(|stage| {
             matches!(stage, Stage::Ending(ending) if ending.updated.plus(timeout) <= now.wall)
         });

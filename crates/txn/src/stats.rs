@@ -9,7 +9,7 @@ pub struct Stats {
     pub open: usize,
     /// Ids whose transaction is being ended.
     pub ending: usize,
-    /// Ending ids whose markers are written, but whose completion record has not been appended yet because of an error.
+    /// Ids whose markers are written, but whose completion record failed to append and awaits a retry.
     pub unfinished: usize,
     /// Pending changes.
     pub uncommitted: usize,

@@ -38,8 +38,7 @@ pub const NEVER: Duration = Duration::from_millis(2_147_483_647);
 /// No transaction is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Idle {
-    /// Outcome and start time of the last transaction; `None` if there was none since the producer
-    /// was initialised.
+    /// Outcome and start time of the last transaction; `None` if there was none since the producer was initialised.
     pub last: Option<(Outcome, WallTime)>,
 }
 
@@ -64,7 +63,7 @@ pub struct Ending {
 }
 
 impl Transaction<()> {
-    /// The same transactional id in another state, as read from a record.
+    /// Attaches the state-specific data that was decoded from a record.
     pub(crate) fn with<S>(&self, state: S) -> Transaction<S> {
         self.transition(self.producer, self.updated, state)
     }
@@ -86,7 +85,7 @@ impl Transaction<Idle> {
         Self { producer, timeout, version, updated: now, state: Idle { last: None } }
     }
 
-    /// Whether the producer needs a new id to be initialised by a client with the epoch `expected`.
+    /// Whether InitProducerId from a client with the epoch `expected` requires a new producer id.
     pub fn needs_id(&self, expected: Option<ProducerEpoch>) -> bool {
         self.producer.is_exhausted() && expected.is_none_or(|epoch| epoch == self.producer.epoch)
     }
@@ -134,8 +133,8 @@ impl Transaction<Idle> {
         Transaction { version, ..open }
     }
 
-    /// Aborts although no transaction is open: the client does not know whether one had begun, and gets a new epoch
-    /// (KIP-890).
+    /// Aborts without an open transaction and bumps the epoch, for a client that does not know whether its transaction
+    /// had begun (KIP-890).
     pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
         let state = Ending { outcome: Outcome::Abort, partitions: BTreeSet::new(), started: now };
         let producer = Producer { next_id, ..self.producer.bumped(true) };
@@ -162,7 +161,7 @@ impl Transaction<Open> {
     }
 
     /// Commits or aborts at the client's request. In version 2 the marker already carries the next epoch, so that late
-    /// records of the transaction are rejected; `next_id` is for a producer whose epochs are exhausted.
+    /// records of the transaction are rejected. `next_id` is the new id for a producer whose epochs are exhausted.
     pub fn end(
         &self,
         outcome: Outcome,
@@ -178,8 +177,7 @@ impl Transaction<Open> {
         self.to_ending(outcome, version, producer, now)
     }
 
-    /// Aborts the transaction and fences its client, because a new process has taken over or the
-    /// timeout has passed.
+    /// Aborts the transaction and fences its client, because a new process has taken over or the timeout has passed.
     pub fn fence(
         &self,
         version: TransactionVersion,

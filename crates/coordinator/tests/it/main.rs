@@ -14,13 +14,11 @@ use ottla_types::{
     AppendFailure, AppendId, LeaderEpoch, MonoTime, Now, Offset, Timestamp, Token, WallTime,
 };
 
-/// How long a request waits for its commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sets a key to a number; the response is the previous value.
 type SetRequest = (&'static str, u8);
 
-/// Why a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rejection {
     Loading,

@@ -126,7 +126,6 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Adds a new member and rebalances.
     fn add_member_and_rebalance(
         &mut self,
         fx: &mut Effects,
@@ -192,7 +191,6 @@ impl ClassicGroup {
         self.park_join(fx, id, token);
     }
 
-    /// Builds the JoinGroup response for a member.
     pub(super) fn join_response(&self, id: &MemberId) -> JoinGroupResponse {
         let is_leader = self.leader.as_ref() == Some(id);
         JoinGroupResponse {

@@ -82,7 +82,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles expiry of the rebalance timeout in the join phase.
     pub(crate) fn on_join_timeout(&mut self, fx: &mut Effects, now: Now) {
         if matches!(self.state, State::PreparingRebalance(_)) {
             self.complete_join(fx, now);
@@ -174,7 +173,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and rebalances the remaining members.
     pub(crate) fn remove_and_rebalance(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
         self.evict(fx, id, GroupError::UnknownMemberId);
         match self.state {

@@ -171,7 +171,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Restarts a member's session timer.
     pub(crate) fn restart_session(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         if let Some(member) = self.members.get(id) {
             fx.start_session(now, &self.id, id, member.session_timeout);

@@ -162,8 +162,8 @@ impl ConsumerGroup {
             self.classic_member(id, request.instance.as_ref(), request.generation)?;
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let current = &member.current;
-        // Kafka compares only with the assignment epoch. But if all members are classic, none of them would trigger a
-        // new target assignment, and a departed member's partitions would stay unassigned.
+        // Kafka compares the member epoch only with the assignment epoch. But in a group of only classic members,
+        // nothing would then trigger a new target assignment, and a departed member's partitions would stay unassigned.
         let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
             || current.epoch < self.epoch && all_are_classic()
@@ -243,7 +243,7 @@ impl ConsumerGroup {
 }
 
 impl GroupEditor<'_, ConsumerGroup> {
-    /// Applies a validated join and returns the member epoch.
+    /// Applies a validated JoinGroup request and returns the member epoch.
     pub(crate) fn join_classic(&mut self, join: ClassicJoin) -> Epoch {
         let id = &join.member;
         if let Some(instance) =
@@ -420,7 +420,6 @@ pub(crate) fn convert(
     })
 }
 
-/// The session timeout of a member.
 pub(super) fn member_session_timeout(
     fx: &Effects,
     group: &ConsumerGroup,

@@ -298,7 +298,7 @@ impl GroupEditor<'_, ConsumerGroup> {
                 None => old.is_some(),
             };
         }
-        // A classic member's request carries no topic permissions, so resolution waits for another member's heartbeat.
+        // A classic member's request has no topic authorization, so regex resolution waits for another heartbeat.
         if let Some(view) = view {
             self.schedule_resolve(regex_changed && new_to_group, view);
         }
@@ -420,7 +420,6 @@ impl GroupEditor<'_, ConsumerGroup> {
 }
 
 impl ConsumerGroup {
-    /// Restarts the timers of all members.
     pub(crate) fn restart_all_timers(&self, fx: &mut Effects, now: Now) {
         for id in self.members.keys() {
             self.restart_member_timers(fx, now, id);
@@ -450,7 +449,6 @@ impl ConsumerGroup {
     }
 }
 
-/// Cancels all timers of a member.
 pub(crate) fn cancel_member_timers(fx: &mut Effects, group: &ConsumerGroup, member: &MemberId) {
     fx.end_session(&group.id, member);
     fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), member.clone()));

@@ -94,7 +94,6 @@ impl Subscription {
     }
 }
 
-/// The current assignment of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CurrentAssignment {
     pub(crate) epoch: Epoch,
@@ -117,7 +116,7 @@ impl Default for CurrentAssignment {
 }
 
 impl CurrentAssignment {
-    /// The state of a member whose current assignment record is deleted but whose subscription record is not yet.
+    /// The state of a member between the tombstones of its current assignment record and its subscription record.
     pub(crate) fn left() -> Self {
         Self { epoch: Epoch::LEFT, previous_epoch: Epoch::LEFT, ..Self::default() }
     }
@@ -148,7 +147,6 @@ impl CurrentAssignment {
     }
 }
 
-/// A consumer group member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Member {
     pub(crate) subscription: Arc<Subscription>,

@@ -5,7 +5,6 @@
 
 use ottla_types::PartitionIndex;
 
-/// Maps partitions to values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionMap<V>(Vec<(PartitionIndex, V)>);
 
@@ -29,7 +28,6 @@ impl<V: Copy> PartitionMap<V> {
         }
     }
 
-    /// Returns the value for a partition.
     pub(crate) fn get(&self, index: PartitionIndex) -> Option<V> {
         let position = self.search(index).ok()?;
         self.0.get(position).map(|(_, value)| *value)
@@ -39,7 +37,6 @@ impl<V: Copy> PartitionMap<V> {
         self.search(index).is_ok()
     }
 
-    /// Inserts or replaces the value of a partition.
     pub(crate) fn insert(&mut self, index: PartitionIndex, value: V) {
         match self.search(index) {
             Ok(position) => {
@@ -78,12 +75,10 @@ impl<V: Copy> PartitionMap<V> {
         });
     }
 
-    /// Retains the entries for which `predicate` returns true.
     pub(crate) fn retain(&mut self, mut predicate: impl FnMut(PartitionIndex, V) -> bool) {
         self.0.retain(|(index, value)| predicate(*index, *value));
     }
 
-    /// Sets every value to `value`.
     pub(crate) fn fill(&mut self, value: V) {
         self.0.iter_mut().for_each(|(_, entry_value)| *entry_value = value);
     }
@@ -138,7 +133,6 @@ impl<'a, V> PartitionCursor<'a, V> {
     }
 }
 
-/// A set of partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PartitionSet(PartitionMap<()>);
 
@@ -147,17 +141,14 @@ impl PartitionSet {
         self.0.is_empty()
     }
 
-    /// The set as a map.
     pub(crate) fn as_map(&self) -> &PartitionMap<()> {
         &self.0
     }
 
-    /// Inserts a partition.
     pub(crate) fn insert(&mut self, index: PartitionIndex) {
         self.0.insert(index, ());
     }
 
-    /// Inserts the partitions of another set.
     pub(crate) fn extend(&mut self, other: impl IntoIterator<Item = PartitionIndex>) {
         self.0.merge(other.into_iter().map(|index| (index, ())), |(), ()| ());
     }

@@ -27,7 +27,6 @@ pub(super) struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    /// Computes the member's next assignment state.
     pub(super) fn next(&self) -> CurrentAssignment {
         let current = self.current;
         match current.state {
@@ -40,7 +39,7 @@ impl Reconciliation<'_> {
                 if self.subscription_changed { self.revoke_unsubscribed() } else { current.clone() }
             }
             MemberState::Unrevoked | MemberState::Unreleased => self.advance(current.epoch),
-            // `check_heartbeat` fences a member that reports partitions in this state, so this member owns none.
+            // In this state, `check_heartbeat` accepts only a member that reports owning no partitions.
             MemberState::Unknown => self.advance(self.target_epoch),
         }
     }
@@ -54,8 +53,7 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Revokes partitions of topics that the member no longer subscribes to, without waiting for a
-    /// new target.
+    /// Revokes the partitions of unsubscribed topics without waiting for a new target assignment.
     fn revoke_unsubscribed(&self) -> CurrentAssignment {
         let mut next = self.current.clone();
         for (topic, partitions) in &self.current.assigned {

@@ -37,12 +37,10 @@ const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
-/// Whether the id is that of a consumer group record.
 pub(crate) fn is_consumer_record(id: i16) -> bool {
     matches!(id, METADATA..=CURRENT | REGEX)
 }
 
-/// Encodes a change as a record.
 pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
     let group_id = text(group);
     let (key, value) = match change {

@@ -80,8 +80,7 @@ fn resolve_patterns(
 ) -> BTreeMap<Arc<str>, BTreeSet<Topic>> {
     let names = topics.image.names();
     let resolve_pattern = |pattern: &Arc<str>| {
-        // An expression in the log was valid when it was written; if it no longer compiles, it
-        // matches nothing.
+        // An expression in the log was valid when it was written; if it no longer compiles, it matches nothing.
         let Ok(regex) = regex::compile(pattern) else { return BTreeSet::new() };
         let found = names.iter().filter(|name| regex.is_match(name) && view.sees(name));
         found.cloned().collect()

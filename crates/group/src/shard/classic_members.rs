@@ -176,7 +176,7 @@ impl GroupShard {
         }
     }
 
-    /// Resumes a group whose removal failed to be written to the log.
+    /// Resumes a group that was restored because its removal failed to be written to the log.
     pub(super) fn resume(&mut self, now: Now, id: &GroupId) {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {

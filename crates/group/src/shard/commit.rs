@@ -143,8 +143,8 @@ impl GroupShard {
                 }
             }
             Completion::GroupCreated { group, token } => {
-                // This handles commit timeouts. If the append failed, the group is already gone and its members'
-                // requests were rejected.
+                // Only a commit timeout needs handling here: after a failed append, the group is already gone and its
+                // members' requests have been rejected.
                 if let Err(error) = result
                     && let Some(group) = groups.classic_mut(&group)
                     && let Some(member) = group.member_awaiting_join(token)

@@ -156,7 +156,7 @@ impl GroupShard {
         self.record_rebalance_progress(now, group, epoch);
     }
 
-    /// Records in the history that a rebalance has started since epoch `before`, or has completed.
+    /// Records a rebalance start if the group epoch differs from `before`, and its end if the group is stable or empty.
     pub(super) fn record_rebalance_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
         let (epoch, members, group) = match self.groups.get(id) {
             Some(any_group @ Group::Consumer(group)) => {

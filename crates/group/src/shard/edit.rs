@@ -37,7 +37,7 @@ impl GroupShard {
 
     /// Undoes a change that failed to be written to the log.
     pub(super) fn undo_change<G: EditableGroup>(&mut self, now: Now, id: &GroupId, undo: G::Undo) {
-        // If the group's creation is undone too, that happens after this change.
+        // Changes are undone in reverse order, so the group's creation has not been undone yet.
         let group = self.groups.get_as::<G>(id).expect("the changed group must exist");
         group.undo(&mut self.fx, now, undo);
     }
@@ -77,7 +77,6 @@ impl GroupShard {
         self.fx.counters.skipped_records += u64::from(counts_as_skipped);
     }
 
-    /// Finishes loading all groups of type `G`.
     pub(super) fn finish_loading<G: EditableGroup>(&mut self, now: Now) {
         for group in self.groups.all_of::<G>() {
             group.finish_loading(&mut self.fx, now);

@@ -56,7 +56,7 @@ impl GroupShard {
     }
 
     /// Creates a group and writes it to the log immediately, so that it survives a restart and a pending first member
-    /// can still join it. As in Kafka, the group remains, empty, if it rejects the first member.
+    /// can still join it. As in Kafka, the empty group remains even if the first member is rejected.
     fn join_new_group(
         &mut self,
         now: Now,
@@ -68,7 +68,7 @@ impl GroupShard {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
         let (mut records, mut ops) = (Vec::new(), Vec::new());
-        // Remove an empty group of another type first, because its timers have the same keys.
+        // First remove any empty group of another type with this id, because both groups use the same timer keys.
         self.remove_group(&id, &mut records, &mut ops);
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);
@@ -118,7 +118,6 @@ impl GroupShard {
         ops.push(Op::GroupRemoved(id.clone()));
     }
 
-    /// Cancels all timers of a group.
     pub(super) fn cancel_group_timers(&mut self, id: &GroupId, members: Vec<MemberId>) {
         self.fx.history.remove_group(id);
         self.fx.timers.cancel(&TimerKey::Join(id.clone()));

@@ -20,7 +20,6 @@ enum RetentionStart {
 }
 
 impl GroupShard {
-    /// Schedules the next check for expired offsets.
     pub(super) fn schedule_retention(&mut self, now: Now) {
         let at = now.mono.after(self.fx.config.offsets_retention_check_interval);
         self.fx.timers.schedule(at, Timer::Retention);

@@ -69,7 +69,7 @@ impl GroupShard {
         edit.finish(Some((token, Response::Share(Ok(response)))));
     }
 
-    /// Validates a request, including that it may create the group if there is none.
+    /// Validates a request. If the group does not exist, the request must be one that creates it.
     fn admit_share(&self, id: &GroupId, request: &ShareRequest) -> Result<(), Refused> {
         let not_found = |text: String| Err(Refused::new(GroupError::GroupIdNotFound, text));
         let creates = match request {

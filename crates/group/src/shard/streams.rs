@@ -46,7 +46,7 @@ impl GroupShard {
         let (new, is_join) = (StreamsGroup::new(id.clone()), heartbeat.epoch == Epoch(0));
         let existing = match self.groups.get(id) {
             Some(Group::Streams(group)) => Some(&**group),
-            // A stopped application that used the classic protocol keeps its offsets.
+            // Replace the empty classic group, so that an application that switches protocols keeps its offsets.
             Some(Group::Classic(group)) if is_join && group.is_replaceable() => None,
             None if is_join && self.is_within_group_limit(id) => None,
             None if is_join => return Err(Err(GroupError::CoordinatorNotAvailable.into())),

@@ -23,7 +23,6 @@ use crate::names::{Epoch, MemberId, Topic};
 use crate::records::text;
 use crate::topics::TopicMetadata;
 
-/// Validates a heartbeat against the group.
 pub(crate) fn check_heartbeat(
     group: &ShareGroup,
     config: &GroupConfig,

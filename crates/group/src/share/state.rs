@@ -4,8 +4,8 @@
 //! may exist. Only initialized partitions are assigned.
 //!
 //! Initializations of a partition can overlap after a failed append, a timeout or a coordinator change. An
-//! initialization with a higher state epoch discards the existing state whenever it arrives, so only the latest one
-//! makes the partition assignable.
+//! initialization with a higher state epoch discards the existing state whenever it arrives, so a partition becomes
+//! assignable only when its latest initialization completes.
 
 use std::collections::BTreeSet;
 

@@ -241,8 +241,8 @@ impl GroupEditor<'_, StreamsGroup> {
             .current_assignments
             .get(id)
             .expect("reconciliation always gives a new member a current assignment");
-        // The client waits two heartbeat intervals for missing source topics, so the interval is not shortened in that
-        // case.
+        // The client waits only two heartbeat intervals for missing source topics, so the interval is shortened only if
+        // the topology is ready.
         let is_waiting = resolved.not_ready_status.is_none()
             && (delay.is_some() || current.state == MemberState::Unreleased);
         StreamsAssignment {
@@ -328,7 +328,7 @@ impl GroupEditor<'_, StreamsGroup> {
         }
     }
 
-    /// Recomputes the target assignment if it is stale. If a setting delays the computation, returns its name.
+    /// Recomputes a stale target assignment. If a configured delay postpones this, returns the name of that delay.
     fn assign(
         &mut self,
         resolved: &ResolvedTopology,

@@ -1,8 +1,8 @@
 //! A member's current task assignment, and its reconciliation towards the target assignment.
 //!
 //! A member first revokes the tasks that are not in its target and acknowledges the revocation; only then does it
-//! advance to the assignment epoch. It is assigned a task once no other member has that task as active, and no other
-//! thread in its process has it in any role, because those threads share a state directory.
+//! advance to the assignment epoch. A member gets a task once no other member runs it as an active task, and no other
+//! thread of the same process has it in any role, because those threads share a state directory.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ impl StreamsGroup {
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
             old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
         if may_own(&revoking) {
-            // A revocation that follows another gets a new epoch, so that the first one's timeout does not apply to it.
+            // A second revocation in a row gets a new epoch, so that the timeout of the first does not apply to it.
             let epoch = if old.revoking.is_empty() {
                 old.epoch
             } else {

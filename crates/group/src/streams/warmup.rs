@@ -46,7 +46,7 @@ impl StreamsGroup {
         self.offsets.get(id).and_then(lag).is_some_and(|lag| lag <= settings.recovery_lag)
     }
 
-    /// Whether the member is ready to take over a task, and no new target assignment is pending.
+    /// Whether one of the member's warm-up tasks has caught up, and no new target assignment is pending.
     pub(super) fn has_caught_up(&self, id: &MemberId, settings: &StreamsSettings) -> bool {
         let mut warming =
             self.targets.get(id).into_iter().flatten().filter(|it| it.0 == TaskRole::Warmup);

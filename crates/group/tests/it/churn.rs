@@ -1,6 +1,6 @@
-//! Members join, leave, crash and change their subscriptions, against one shard that restarts from its log, with or
-//! without compaction. Two members never own the same partition at once (a member owns a partition from receiving its
-//! assignment until revoking it), and once the changes stop, each partition has exactly one owner.
+//! Members join, leave, crash and change their subscriptions while their shard restarts from its log, with or without
+//! compaction. Checks that two members never own the same partition at once (a member owns a partition from receiving
+//! its assignment until revoking it), and that each partition has exactly one owner once the changes stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,6 @@ struct Client {
     owned: Owned,
     assigned: Owned,
     last_response_at: u64,
-    /// Whether the last response was lost.
     response_lost: bool,
 }
 

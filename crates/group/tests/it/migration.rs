@@ -1,6 +1,7 @@
-//! Members of both protocols join, leave, crash and restart with the other protocol, under each migration policy,
-//! against one shard that restarts from its log. Two members never own the same partition at once, no member that the
-//! policy allows is rejected, and after a session timeout without changes each partition has exactly one owner.
+//! Members of both protocols join, leave, crash and restart with the other protocol, under each migration policy, while
+//! their shard restarts from its log. Checks that two members never own the same partition at once, that members
+//! allowed by the policy are accepted, and that each partition has exactly one owner after a session timeout without
+//! changes.
 
 mod client;
 mod wire;
@@ -20,8 +21,8 @@ use crate::consumer::{Cluster, id};
 const TOPIC: &str = "t";
 const SESSION_MILLIS: u64 = 45_000;
 const HEARTBEAT_MILLIS: u64 = 3_000;
-/// The time for the group to settle: one session timeout to remove a dead member, a second in case it died while its
-/// join was parked, and time for the other members to notice.
+/// The time for the group to settle: one session timeout to remove a dead member, another in case it died while its
+/// join was parked, and ten heartbeats for the other members to notice.
 const SETTLE_MILLIS: u64 = 2 * SESSION_MILLIS + 10 * HEARTBEAT_MILLIS;
 
 type Owned = BTreeSet<u32>;
@@ -44,7 +45,6 @@ struct Client {
     instance: Option<String>,
     /// The generation or member epoch; `None` until the client has joined.
     epoch: Option<i32>,
-    /// The client's in-flight request.
     in_flight: Option<Token>,
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
@@ -53,7 +53,6 @@ struct Client {
     last_response_at: u64,
     /// The step at which the client last received an assignment.
     assigned_at_step: u64,
-    /// Whether the last response was lost.
     response_lost: bool,
     /// Whether the client must rejoin because the group leader may not know all partitions yet.
     needs_rejoin: bool,
@@ -267,7 +266,7 @@ impl World {
     fn assert_no_double_ownership(&self) {
         let mut owners: BTreeMap<u32, &Client> = BTreeMap::new();
         // As in Kafka, a migrating group assumes that its classic members own their target assignments. A member that
-        // owns more finds out with its next request, so it is ignored until then.
+        // owns more partitions learns of the change with its next request, so this check skips it until then.
         let has_current_assignment = |client: &&Client| {
             client.protocol == Protocol::Consumer || self.changed_at < client.assigned_at_step
         };

@@ -65,7 +65,6 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// State of a client.
 #[derive(Clone, Debug, Default)]
 struct Client {
     member: MemberId,
@@ -500,7 +499,7 @@ fn invariants_hold_under_random_clients() {
 
 #[test]
 fn random_clients_complete_rebalances() {
-    // The test above would also pass if no rebalance ever completed.
+    // `invariants_hold_under_random_clients` would also pass if no rebalance ever completed.
     let mut runner = runner();
     let actions = prop::collection::vec(action(), 120);
     let mut completed = 0;

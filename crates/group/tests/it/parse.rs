@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ottla_types::{Generation, PartitionIndex};
 
-/// A parsed script line.
 pub(crate) struct Line {
     pub(crate) command: String,
     words: Vec<String>,

@@ -70,9 +70,7 @@ struct World {
     log: Vec<LoggedRecord>,
     tokens: u64,
     random: u64,
-    /// Do not advance the high watermark.
     hold_high_watermark: bool,
-    /// Do not poll outputs.
     pause_polling: bool,
     fail_next: Option<AppendFailure>,
     topics: Option<std::sync::Arc<crate::consumer::Cluster>>,

@@ -14,7 +14,7 @@ use ottla_testkit::{Random, ReplayHint, cases, seed};
 
 use crate::harness::Harness;
 
-/// A count by a different key: reads `t`, repartitions, and aggregates into a store with a changelog.
+/// A `groupBy().count()` topology: reads `t`, repartitions, and aggregates into a store with a changelog.
 fn topology() -> Topology {
     let topic = |name: &str| vec![TopicInfo { name: Str::from(name), ..Default::default() }];
     let first = Subtopology {

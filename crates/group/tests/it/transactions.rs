@@ -62,7 +62,6 @@ impl Harness {
         self.responses.remove(&token).expect("the response should be immediate")
     }
 
-    /// Advances the high watermark.
     fn commit_to(&mut self, end: usize) {
         self.shard.high_watermark(NOW, Offset(end as u64));
         self.drain();

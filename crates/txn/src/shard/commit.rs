@@ -22,7 +22,7 @@ impl TxnShard {
         self.write_change_via(id, None, next, reply);
     }
 
-    /// As [`Self::write_change`], but first writes a record for the intermediate state `intermediate`, which never takes effect.
+    /// Like [`Self::write_change`], but first writes a record for `intermediate`, a state that never takes effect.
     fn write_change_via(
         &mut self,
         id: &TransactionalId,

@@ -103,7 +103,7 @@ fn end_with_next_id(
     }
 }
 
-/// The client may continue as soon as the decision is committed, before the markers are written.
+/// Prepares the commit or abort. The response is sent once that record is committed, before the markers are written.
 fn prepare_end(ending: Transaction<Ending>) -> RequestOutcome {
     let completed = Stage::Idle(ending.complete(ending.updated));
     let credentials = producer_id_and_epoch(&completed);

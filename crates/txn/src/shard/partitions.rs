@@ -25,7 +25,7 @@ impl TxnShard {
         Ok(RequestOutcome::Change(Stage::Open(next), Response::AddPartitions(Ok(()))))
     }
 
-    /// Ignores a pending change: only the committed partitions are in the transaction.
+    /// Checks the partitions against the committed state; a pending change is ignored.
     pub(super) fn verify_partitions(
         &self,
         request: &Partitions,

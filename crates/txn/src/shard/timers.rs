@@ -38,7 +38,7 @@ impl TxnShard {
         timers.into_iter().flatten().chain(deadlines).min()
     }
 
-    /// Arms the timers of those periodic checks that have something to check.
+    /// Schedules each periodic check that has something to check.
     pub(super) fn arm_timers(&mut self, now: Now) {
         let config = &self.config;
         if !self.open.is_empty() {

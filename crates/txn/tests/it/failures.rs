@@ -68,7 +68,7 @@ fn completion_record_is_retried_until_the_append_succeeds() {
     harness.call(end(producer, Outcome::Commit, V2));
     let markers = harness.markers.remove(0);
     harness.append_failure = Some(AppendFailure::Unavailable);
-    // First a completion for a different producer epoch, then one for each partition.
+    // A marker report with another producer epoch is ignored. Then each partition reports its marker.
     let other = (markers.producer.0, ProducerEpoch(99));
     harness.shard.marked(harness.now, &markers.id, other, &markers.partitions);
     for partition in &markers.partitions {
@@ -212,7 +212,7 @@ fn stalled_coordinator_returns_coordinator_not_available() {
     assert_error(&mut harness, TxnError::ConcurrentTransactions);
     harness.advance_ms(2_000);
     assert_error(&mut harness, TxnError::CoordinatorNotAvailable);
-    // The same if the decision is committed, but the markers cannot be written.
+    // The same error is returned if PrepareCommit is committed but the markers cannot be written.
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
     harness.writes_markers = false;
@@ -311,8 +311,7 @@ fn producer_with_exhausted_epochs_gets_a_new_id() {
     while producer.1 < exhausted {
         producer = harness.init_producer();
     }
-    // With an open transaction: its marker has the highest epoch, and then the producer gets a new
-    // id.
+    // With an open transaction: its marker has the highest epoch, and then the producer gets a new id.
     harness.call(add(producer, &["a-0"], V2));
     harness.writes_markers = false;
     let next = (ProducerId(first.0.0 + 1), ProducerEpoch(0));

@@ -23,7 +23,6 @@ pub(crate) struct Harness {
     pub(crate) commits_appends: bool,
     /// If set, appends fail with this error.
     pub(crate) append_failure: Option<AppendFailure>,
-    /// The next producer id.
     pub(crate) next_id: u64,
     token: u64,
 }
@@ -64,7 +63,6 @@ impl Harness {
         Offset(self.records.len() as u64)
     }
 
-    /// Advances the clock.
     pub(crate) fn advance_ms(&mut self, millis: u64) {
         let wait = std::time::Duration::from_millis(millis);
         self.now = Now { mono: self.now.mono.after(wait), wall: self.now.wall.plus(wait) };
@@ -72,7 +70,6 @@ impl Harness {
         self.drain_outputs();
     }
 
-    /// Handles all outputs of the shard.
     pub(crate) fn drain_outputs(&mut self) {
         while let Some(output) = self.shard.poll_output() {
             match output {

@@ -1,5 +1,4 @@
-//! Tests of the shard through its public interface: all entries of Kafka's decision tables, and
-//! failures.
+//! Tests of the shard through its public API: all entries of Kafka's decision tables, and failure handling.
 
 mod failures;
 mod formats;

@@ -48,8 +48,8 @@ type EndTxnResult = Result<i32, TxnError>;
 
 #[test]
 fn end_txn_follows_kafkas_decision_table() {
-    // Kafka marks a transaction that is being ended as pending at once, so the entries for
-    // PrepareCommit and PrepareAbort are never used: the client is always told to retry.
+    // Kafka immediately marks an ending transaction as pending, so its table entries for PrepareCommit and PrepareAbort
+    // are never used: the client always gets a retriable error.
     let wait: EndTxnResult = Err(E::ConcurrentTransactions);
     #[rustfmt::skip]
     let table: [(Status, [EndTxnResult; 4]); 6] = [
@@ -103,8 +103,7 @@ fn end_txn_from_older_clients_keeps_the_epoch() {
 
 #[test]
 fn init_producer_id_fences_retries_or_bumps_by_state() {
-    // Differences from the current epoch: of the epoch that the client sends, and of the returned
-    // one.
+    // The epoch that the client sends and the epoch that is returned, both relative to the current epoch.
     type InitCase = (Option<i32>, Result<i32, TxnError>);
     let wait = Err(E::ConcurrentTransactions);
     let idle: &[InitCase] = &[
@@ -133,15 +132,13 @@ fn init_producer_id_fences_retries_or_bumps_by_state() {
             let expected = expected.map(|delta| shift_epoch(current, delta));
             assert_eq!(response, Response::InitProducerId(expected), "{state:?} {sent_delta:?}");
             if state == Ongoing {
-                // The open transaction is aborted, and the next try gets the epoch after that of
-                // the markers.
+                // The open transaction is aborted, and the retry gets the epoch after the markers' epoch.
                 assert_eq!(harness.markers[0].producer, shift_epoch(current, 1));
                 assert_eq!(harness.init_producer(), shift_epoch(current, 2));
             }
         }
     }
-    // The client missed the response and repeats the request with its old epoch: no second epoch is
-    // used.
+    // The client missed the response and retries with its old epoch: the epoch is not bumped again.
     let mut harness = Harness::new(TxnConfig::default());
     let first = harness.init_producer();
     let second = shift_epoch(first, 1);

@@ -68,8 +68,8 @@ impl<'a> AssignmentBuilder<'a> {
         Self { group, members, subscribers, owners, sizes }
     }
 
-    /// Sorts topics by partitions per subscriber (most first), then by fewer subscribers, then by
-    /// id as Java compares it.
+    /// Sorts topics by partitions per subscriber (descending), then by subscriber count (ascending), then by topic id
+    /// in Java's order.
     fn sort_topics(&self, topics: impl Iterator<Item = TopicId>) -> Vec<TopicId> {
         let shape = |topic: &TopicId| {
             let partitions = self.owners.get(topic).map_or(0, Vec::len);
@@ -204,8 +204,8 @@ fn java_order(id: TopicId) -> (i64, i64) {
     (half(bits >> 64), half(bits))
 }
 
-/// A topic's subscribers, sorted by partition count, with one range that grows from the least loaded end and one from
-/// the most loaded end.
+/// A topic's subscribers, sorted by partition count. The `low` range grows from the least loaded end, and the `high`
+/// range from the most loaded end.
 struct LoadBalancer {
     sorted: Vec<usize>,
     low: LoadRange,

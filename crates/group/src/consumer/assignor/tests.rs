@@ -35,7 +35,6 @@ fn spec(topics: &[u32], subscriptions: &[Vec<bool>]) -> GroupSpec {
     GroupSpec { members, partitions, homogeneous }
 }
 
-/// Stores `assigned` as the members' previous assignment.
 fn set_previous_assignment(spec: &mut GroupSpec, assigned: &BTreeMap<MemberId, Partitions>) {
     for (id, member) in &mut spec.members {
         member.previous_target = assigned.get(id).cloned().unwrap_or_default();

@@ -44,7 +44,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
             }
         }
         let mut takes_extra = may_have_extra;
-        // Prefer members that already own an extra partition, as long as enough members remain to take the extras.
+        // Leave the extra partition to a later member, which may already own one, if enough members remain for that.
         if 0 < quota && may_have_extra && extra < count - position {
             quota -= 1;
             takes_extra = false;

@@ -48,7 +48,6 @@ pub(super) fn decode_owned_partitions(metadata: &Bytes) -> Owned {
     read_partitions(&mut reader)
 }
 
-/// The partitions of an assignment.
 pub(super) fn decode_assignment(assignment: &Bytes) -> Owned {
     if assignment.is_empty() {
         return Owned::new();
