@@ -375,7 +375,7 @@ impl ClassicGroup {
     }
 
     /// Whether a member with these protocols can join the group.
-    fn supports(&self, protocol_type: &str, protocols: &[(ProtocolName, Bytes)]) -> bool {
+    fn supports_protocols(&self, protocol_type: &str, protocols: &[(ProtocolName, Bytes)]) -> bool {
         if matches!(self.state, State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }

@@ -29,7 +29,7 @@ use crate::registry::Group;
 use member::{CurrentAssignment, Member, Partitions, Subscription};
 use partitions::PartitionMap;
 
-pub(crate) use classic::{ConvertedGroup, convert};
+pub(crate) use classic::{ConvertedGroup, convert_classic_group};
 pub use heartbeat::Refused;
 pub(crate) use heartbeat::check_heartbeat;
 
@@ -274,10 +274,10 @@ impl ConsumerGroup {
             self.count_topic_subscription(topic, increment, |counts| &mut counts.by_name);
         }
         if let Some(regex) = subscription.regex() {
-            count(&mut self.regexes, regex, increment);
+            adjust_count(&mut self.regexes, regex, increment);
         }
         if let Some(assignor) = &subscription.assignor {
-            count(&mut self.assignors, assignor, increment);
+            adjust_count(&mut self.assignors, assignor, increment);
         }
     }
 
@@ -395,7 +395,7 @@ impl ConsumerGroup {
     }
 }
 
-fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, increment: bool) {
+fn adjust_count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, increment: bool) {
     if increment {
         *counts.entry(key.clone()).or_default() += 1;
     } else {

@@ -135,7 +135,7 @@ impl Offsets {
     ) {
         let at = self.next_position();
         let entry = value.map(|value| OffsetEntry { value, position: at });
-        let old = self.put(group, topic, partition, entry.clone());
+        let old = self.set_newest(group, topic, partition, entry.clone());
         let versions = self.versions.entry(group.clone()).or_default();
         let versions = versions
             .entry((topic.clone(), partition))
@@ -146,7 +146,7 @@ impl Offsets {
     /// Commits the oldest uncommitted write of this offset.
     pub(crate) fn commit(&mut self, group: &GroupId, topic: &Topic, partition: PartitionIndex) {
         let mut removed = None;
-        self.versions(group, topic, partition, |versions| {
+        self.update_versions(group, topic, partition, |versions| {
             let oldest = versions.uncommitted.pop_front();
             let (at, entry) = oldest.expect("there must be an uncommitted write to commit");
             removed = entry.is_none().then_some(at);
@@ -160,16 +160,16 @@ impl Offsets {
     /// Undoes the newest write of this offset.
     pub(crate) fn undo(&mut self, group: &GroupId, topic: &Topic, partition: PartitionIndex) {
         let mut before = None;
-        self.versions(group, topic, partition, |versions| {
+        self.update_versions(group, topic, partition, |versions| {
             let newest = versions.uncommitted.pop_back();
             assert!(newest.is_some(), "there must be an uncommitted write to undo");
             let newest = versions.uncommitted.back().map(|(_, entry)| entry);
             before = newest.unwrap_or(&versions.committed).clone();
         });
-        self.put(group, topic, partition, before);
+        self.set_newest(group, topic, partition, before);
     }
 
-    fn versions(
+    fn update_versions(
         &mut self,
         group: &GroupId,
         topic: &Topic,
@@ -190,7 +190,7 @@ impl Offsets {
         }
     }
 
-    fn put(
+    fn set_newest(
         &mut self,
         group: &GroupId,
         topic: &Topic,
@@ -236,7 +236,7 @@ impl Offsets {
         assert!(self.versions.is_empty(), "replay must finish before any write");
         self.last_position = at;
         let Some(value) = value else {
-            self.put(group, topic, partition, None);
+            self.set_newest(group, topic, partition, None);
             // A tombstone also removes the offset from open transactions.
             self.drop_pending_before((group.clone(), topic.clone(), partition), at);
             return;
@@ -244,7 +244,7 @@ impl Offsets {
         let entry = OffsetEntry { value, position: at };
         match producer {
             None => {
-                self.put(group, topic, partition, Some(entry));
+                self.set_newest(group, topic, partition, Some(entry));
             }
             Some(producer) => {
                 self.set_pending(producer, (group.clone(), topic.clone(), partition), Some(entry));
@@ -372,7 +372,7 @@ impl Offsets {
         // A later non-transactional commit wins over an earlier transactional commit, even if the marker comes last.
         let is_newer = stored.is_none_or(|stored| stored.position < entry.position);
         if is_newer {
-            self.put(group, topic, *partition, Some(entry));
+            self.set_newest(group, topic, *partition, Some(entry));
         }
         is_newer
     }

@@ -42,8 +42,8 @@ pub(crate) fn group_metadata(
         group_instance_id: member.instance.as_ref().map(|id| text(id)),
         client_id: text(&member.client_id),
         client_host: text(&member.client_host),
-        rebalance_timeout: millis(member.rebalance_timeout),
-        session_timeout: millis(member.session_timeout),
+        rebalance_timeout: to_wire_millis(member.rebalance_timeout),
+        session_timeout: to_wire_millis(member.session_timeout),
         subscription: member.metadata(group.protocol_name.as_ref()),
         assignment: assignments.get(&member.id).cloned().unwrap_or_default(),
     };
@@ -55,12 +55,12 @@ pub(crate) fn group_metadata(
         current_state_timestamp: group.state_since.map_or(-1, WallTime::as_millis),
         members: group.members().map(member).collect(),
     };
-    let value = Some(versioned(GROUP_METADATA_VERSION, &value));
+    let value = Some(encode_versioned(GROUP_METADATA_VERSION, &value));
     Record { key: group_key(&group.id), value }
 }
 
 /// The group metadata record of a new group. It always describes an empty group, even if members are already joining.
-pub(crate) fn new_group(group: &ClassicGroup) -> Record {
+pub(crate) fn empty_group_metadata(group: &ClassicGroup) -> Record {
     let since = group.state_since.map_or(-1, WallTime::as_millis);
     let value = GroupMetadataValue {
         current_state_timestamp: since,
@@ -68,7 +68,7 @@ pub(crate) fn new_group(group: &ClassicGroup) -> Record {
         leader: None,
         ..GroupMetadataValue::default()
     };
-    let value = Some(versioned(GROUP_METADATA_VERSION, &value));
+    let value = Some(encode_versioned(GROUP_METADATA_VERSION, &value));
     Record { key: group_key(&group.id), value }
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn offset_commit(
         None => OFFSET_COMMIT_VERSION,
     };
     let key = offset_key(group, topic, partition);
-    Record { key, value: Some(versioned(version, &message)) }
+    Record { key, value: Some(encode_versioned(version, &message)) }
 }
 
 pub(crate) fn offset_tombstone(
@@ -107,17 +107,17 @@ pub(crate) fn offset_tombstone(
 }
 
 fn group_key(group: &GroupId) -> Bytes {
-    versioned(GROUP_METADATA, &GroupMetadataKey { group: text(group) })
+    encode_versioned(GROUP_METADATA, &GroupMetadataKey { group: text(group) })
 }
 
 fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Bytes {
     let (group, topic, partition) = (text(group), text(topic), partition.to_wire());
-    versioned(OFFSET_COMMIT, &OffsetCommitKey { group, topic, partition })
+    encode_versioned(OFFSET_COMMIT, &OffsetCommitKey { group, topic, partition })
 }
 
 /// Encodes a message with a two-byte prefix. For a key, the prefix is the record id and the version is always 0; for a
 /// value, the prefix is the version.
-pub(crate) fn versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
+pub(crate) fn encode_versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
     let version = if M::NAME.ends_with("Key") { 0 } else { prefix };
     encode_with_prefix(prefix, message, version).expect("strings must fit their length fields")
 }
@@ -126,14 +126,16 @@ pub(crate) fn versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
 pub(crate) fn encode_key(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
     let group_id = text(group);
     match member.map(|member| text(member)) {
-        Some(member_id) => versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id }),
-        None => versioned(id, &ShareGroupMetadataKey { group_id }),
+        Some(member_id) => {
+            encode_versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id })
+        }
+        None => encode_versioned(id, &ShareGroupMetadataKey { group_id }),
     }
 }
 
 /// Encodes a value whose only version is 0.
 pub(crate) fn encode_value(value: &impl Message) -> Bytes {
-    versioned(0, value)
+    encode_versioned(0, value)
 }
 
 /// Decodes a copy of the value, so that its strings do not keep the entire read buffer alive.
@@ -157,7 +159,7 @@ pub(crate) fn text(text: &str) -> Str {
     Str::from(text)
 }
 
-fn millis(timeout: Duration) -> i32 {
+fn to_wire_millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -138,7 +138,7 @@ impl ShareGroup {
         Epoch(self.target_epoch.as_ref().map_or(FIRST_EPOCH, |it| it.assignment_epoch))
     }
 
-    fn hash(&self) -> i64 {
+    fn metadata_hash(&self) -> i64 {
         self.metadata.as_ref().map_or(0, |it| it.metadata_hash)
     }
 

@@ -31,7 +31,7 @@ impl ClassicGroup {
             self.evict(fx, &request.member, GroupError::GroupMaxSizeReached);
             return Err((MemberId::default(), GroupError::GroupMaxSizeReached));
         }
-        if !self.supports(&request.protocol_type, &request.protocols) {
+        if !self.supports_protocols(&request.protocol_type, &request.protocols) {
             return Err((request.member, GroupError::InconsistentGroupProtocol));
         }
         if request.member.is_empty() {

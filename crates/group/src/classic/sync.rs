@@ -40,8 +40,10 @@ impl ClassicGroup {
 
     fn check_sync(&self, request: &SyncGroup) -> Result<(), GroupError> {
         self.check_generation(&request.member, request.instance.as_ref(), request.generation)?;
-        let type_mismatch = differ(request.protocol_type.as_ref(), self.protocol_type.as_ref());
-        if type_mismatch || differ(request.protocol_name.as_ref(), self.protocol_name.as_ref()) {
+        let type_mismatch =
+            is_mismatch(request.protocol_type.as_ref(), self.protocol_type.as_ref());
+        if type_mismatch || is_mismatch(request.protocol_name.as_ref(), self.protocol_name.as_ref())
+        {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         Ok(())
@@ -179,6 +181,6 @@ impl ClassicGroup {
 }
 
 /// Whether both values are present and differ.
-fn differ<T: PartialEq>(one: Option<&T>, other: Option<&T>) -> bool {
+fn is_mismatch<T: PartialEq>(one: Option<&T>, other: Option<&T>) -> bool {
     one.is_some() && other.is_some() && one != other
 }

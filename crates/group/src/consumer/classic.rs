@@ -347,7 +347,7 @@ impl ConvertedMember {
 ///
 /// # Errors
 /// Fails if the group cannot be upgraded to a consumer group.
-pub(crate) fn convert(
+pub(crate) fn convert_classic_group(
     classic: &ClassicGroup,
     config: &GroupConfig,
     topics: &dyn Topics,

@@ -399,7 +399,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             partition_epochs: &group.partition_epochs,
             owned,
         };
-        let next = step.next();
+        let next = step.next_assignment();
         if next == *current {
             return current;
         }

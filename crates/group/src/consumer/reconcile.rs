@@ -27,7 +27,7 @@ pub(super) struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    pub(super) fn next(&self) -> CurrentAssignment {
+    pub(super) fn next_assignment(&self) -> CurrentAssignment {
         let current = self.current;
         match current.state {
             MemberState::Stable if current.epoch != self.target_epoch => {

@@ -27,7 +27,7 @@ use crate::generated::{
     ConsumerGroupTargetAssignmentMetadataValue,
 };
 use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
-use crate::records::{read_versioned, text, versioned};
+use crate::records::{encode_versioned, read_versioned, text};
 
 const METADATA: i16 = 3;
 const PARTITION_METADATA: i16 = 4;
@@ -47,20 +47,22 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
         Change::Epoch(epoch, hash) => {
             let value = ConsumerGroupMetadataValue { epoch: epoch.0, metadata_hash: *hash };
             (
-                versioned(METADATA, &ConsumerGroupMetadataKey { group_id }),
-                Some(versioned(0, &value)),
+                encode_versioned(METADATA, &ConsumerGroupMetadataKey { group_id }),
+                Some(encode_versioned(0, &value)),
             )
         }
         Change::GroupTombstone => {
-            (versioned(METADATA, &ConsumerGroupMetadataKey { group_id }), None)
+            (encode_versioned(METADATA, &ConsumerGroupMetadataKey { group_id }), None)
         }
-        Change::LegacyMetadata(_) => {
-            (versioned(PARTITION_METADATA, &ConsumerGroupPartitionMetadataKey { group_id }), None)
-        }
+        Change::LegacyMetadata(_) => (
+            encode_versioned(PARTITION_METADATA, &ConsumerGroupPartitionMetadataKey { group_id }),
+            None,
+        ),
         Change::Subscription(member, subscription) => {
             let key = ConsumerGroupMemberMetadataKey { group_id, member_id: text(member) };
-            let value = subscription.as_ref().map(|value| versioned(0, &write_member(value)));
-            (versioned(MEMBER, &key), value)
+            let value =
+                subscription.as_ref().map(|value| encode_versioned(0, &write_member(value)));
+            (encode_versioned(MEMBER, &key), value)
         }
         Change::TargetEpoch(epoch_and_timestamp) => {
             let key = ConsumerGroupTargetAssignmentMetadataKey { group_id };
@@ -69,19 +71,19 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
                     assignment_epoch: epoch.0,
                     assignment_timestamp: at,
                 });
-            (versioned(TARGET_EPOCH, &key), value.map(|value| versioned(0, &value)))
+            (encode_versioned(TARGET_EPOCH, &key), value.map(|value| encode_versioned(0, &value)))
         }
         Change::Target(member, target) => {
             let key = ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: text(member) };
             let value = target.as_ref().map(|target| ConsumerGroupTargetAssignmentMemberValue {
                 topic_partitions: target.iter().map(write_target).collect(),
             });
-            (versioned(TARGET, &key), value.map(|value| versioned(0, &value)))
+            (encode_versioned(TARGET, &key), value.map(|value| encode_versioned(0, &value)))
         }
         Change::Current(member, current) => {
             let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id: text(member) };
-            let value = current.as_ref().map(|value| versioned(0, &write_current(value)));
-            (versioned(CURRENT, &key), value)
+            let value = current.as_ref().map(|value| encode_versioned(0, &write_current(value)));
+            (encode_versioned(CURRENT, &key), value)
         }
         Change::Regex(regex, resolved) => {
             let regular_expression = Str::from(&**regex);
@@ -91,7 +93,7 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
                 version: resolved.version,
                 timestamp: resolved.timestamp,
             });
-            (versioned(REGEX, &key), value.map(|value| versioned(0, &value)))
+            (encode_versioned(REGEX, &key), value.map(|value| encode_versioned(0, &value)))
         }
     };
     Record { key, value }

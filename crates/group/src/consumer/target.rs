@@ -57,7 +57,7 @@ impl ConsumerGroup {
         best.map(|(name, _)| name.as_str())
     }
 
-    fn spec(&self, topics: &TopicMetadata) -> GroupSpec {
+    fn assignor_spec(&self, topics: &TopicMetadata) -> GroupSpec {
         let mut partitions = BTreeMap::new();
         for name in self.subscribed_topics.keys() {
             if let Some(info) = topics.image.find(name) {
@@ -109,7 +109,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         }
         let preferred = group.preferred_assignor().and_then(Assignor::named);
         let assignor = preferred.unwrap_or(self.fx.config.consumer_assignor);
-        let mut assigned = assignor.assign(&group.spec(self.topics));
+        let mut assigned = assignor.assign(&group.assignor_spec(self.topics));
         let mut changes: Vec<(MemberId, Partitions)> = Vec::new();
         for id in group.members.keys() {
             let target = assigned.remove(id).unwrap_or_default();

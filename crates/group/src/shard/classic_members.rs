@@ -177,7 +177,7 @@ impl GroupShard {
     }
 
     /// Resumes a group that was restored because its removal failed to be written to the log.
-    pub(super) fn resume(&mut self, now: Now, id: &GroupId) {
+    pub(super) fn resume_restored_group(&mut self, now: Now, id: &GroupId) {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {
             Some(Group::Classic(group)) => group.resume(fx, now),

@@ -119,7 +119,7 @@ impl GroupShard {
             }
             Op::GroupRemoved(group) => {
                 self.groups.undo_remove(&group);
-                self.resume(now, &group);
+                self.resume_restored_group(now, &group);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::api::{
     ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, HeartbeatKind, Refused, Response,
     TopicView,
 };
-use crate::consumer::{ConsumerGroup, ConvertedGroup, check_heartbeat, convert};
+use crate::consumer::{ConsumerGroup, ConvertedGroup, check_heartbeat, convert_classic_group};
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
 use crate::names::{Epoch, GroupId, MemberId, Now, Token, Topic};
@@ -85,7 +85,7 @@ impl GroupShard {
                 (ConsumerGroup::new(id.clone()), None)
             }
             Some(Group::Classic(group)) if joining => {
-                let converted = convert(group, &self.fx.config, &*self.topics.image)?;
+                let converted = convert_classic_group(group, &self.fx.config, &*self.topics.image)?;
                 (converted.preview(id), Some(converted))
             }
             Some(Group::Classic(_) | Group::Share(_) | Group::Streams(_)) => {

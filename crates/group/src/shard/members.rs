@@ -72,7 +72,7 @@ impl GroupShard {
         self.remove_group(&id, &mut records, &mut ops);
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);
-        records.push(records::new_group(&group));
+        records.push(records::empty_group_metadata(&group));
         ops.push(Op::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(group)));
         self.fx.append(records, ops, vec![Completion::GroupCreated { group: id, token }]);

@@ -82,7 +82,7 @@ impl GroupEditor<'_, ShareGroup> {
             let names = self.group.subscribed_topics();
             let hash = self.topics.group_hash(names.iter());
             if subscription_changed
-                || hash != self.group.hash()
+                || hash != self.group.metadata_hash()
                 || self.group.has_unassigned(self.topics, &names)
             {
                 self.fx.share_rebalances += 1;

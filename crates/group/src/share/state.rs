@@ -50,7 +50,7 @@ impl ShareGroup {
     }
 
     /// The partitions for which an initialization with a state epoch above `epoch` may still be in flight.
-    fn superseded(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
+    fn superseded_partitions(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
         let mut superseded = PartitionSet::new();
         for key in flatten(partitions) {
             if epoch < self.pending_state_epochs.get(&key).copied().unwrap_or(self.epoch_at_load) {
@@ -118,7 +118,7 @@ impl GroupEditor<'_, ShareGroup> {
 
     /// Starts reinitializing `partitions` in a new group epoch, which fences leaders that still have the old state.
     pub(crate) fn reset(&mut self, partitions: PartitionSet) -> StateWork {
-        self.bump_epoch(self.group.hash());
+        self.bump_epoch(self.group.metadata_hash());
         self.begin_initializing(partitions)
     }
 
@@ -129,8 +129,8 @@ impl GroupEditor<'_, ShareGroup> {
         mut done: PartitionSet,
     ) -> PartitionSet {
         let (mut requested, superseded) =
-            (work.partitions, self.group.superseded(work.epoch, &done));
-        let replaced = self.group.superseded(work.epoch, &requested);
+            (work.partitions, self.group.superseded_partitions(work.epoch, &done));
+        let replaced = self.group.superseded_partitions(work.epoch, &requested);
         subtract(&mut requested, &replaced);
         subtract(&mut done, &superseded);
         self.mark_initialized(&requested, &done);

@@ -188,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    fn run(tasks: &[(i32, bool)], threads: &[(u8, Tasks)], standbys: usize) -> Vec<Tasks> {
+    fn run_assignor(tasks: &[(i32, bool)], threads: &[(u8, Tasks)], standbys: usize) -> Vec<Tasks> {
         let parts = tasks.iter().enumerate().map(|(id, it)| (Str::from(id.to_string()), *it));
         let names = Vec::from_iter(threads.iter().map(|it| Str::from(it.0.to_string())));
         let all = names
@@ -204,11 +204,11 @@ mod tests {
 
     #[test]
     fn tasks_of_dead_process_move_to_their_standbys() {
-        let before = run(&[(6, true)], &[0, 1, 2].map(|it| (it, Tasks::new())), 2);
+        let before = run_assignor(&[(6, true)], &[0, 1, 2].map(|it| (it, Tasks::new())), 2);
         let mut survivors = vec![(0, before[0].clone()), (1, before[1].clone())];
         survivors[0].1.retain(|it| it.0 == TaskRole::Active || it.1.partition == 5);
         survivors[1].1.retain(|it| it.0 == TaskRole::Active || it.1.partition == 2);
-        let after = run(&[(6, true)], &survivors, 0);
+        let after = run_assignor(&[(6, true)], &survivors, 0);
         assert_eq!(TaskRole::Active.among(&after[0])[&Str::from("0")], [0, 3, 5]);
         assert_eq!(TaskRole::Active.among(&after[1])[&Str::from("0")], [1, 2, 4]);
     }
@@ -222,10 +222,10 @@ mod tests {
             standbys in 0..3_usize,
         ) {
             let mut threads = Vec::from_iter(first.iter().map(|it| (*it, Tasks::new())));
-            let before = run(&tasks, &threads, standbys);
+            let before = run_assignor(&tasks, &threads, standbys);
             threads = first.iter().copied().zip(before).skip(usize::from(1 < joining.len())).collect();
             threads.extend(joining.iter().map(|it| (*it, Tasks::new())));
-            let after = run(&tasks, &threads, standbys);
+            let after = run_assignor(&tasks, &threads, standbys);
 
             let loads = || after.iter().map(|it| active(it).len());
             let total: usize = tasks.iter().map(|it| usize::try_from(it.0).unwrap()).sum();
@@ -246,7 +246,7 @@ mod tests {
                 prop_assert_eq!(task_processes.len(), if has_state { processes.min(1 + standbys) } else { 1 });
             }
             let again = Vec::from_iter(threads.iter().map(|it| it.0).zip(after.clone()));
-            for (one, other) in run(&tasks, &again, standbys).iter().zip(&after) {
+            for (one, other) in run_assignor(&tasks, &again, standbys).iter().zip(&after) {
                 prop_assert_eq!(active(one), active(other));
             }
         }

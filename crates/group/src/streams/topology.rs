@@ -158,7 +158,7 @@ impl ResolvedTopology {
                 .iter()
                 .filter_map(|group| copartitioned_topics(subtopology, group))
             {
-                copartition(&group, topics, &mut counts)?;
+                enforce_copartitioning(&group, topics, &mut counts)?;
             }
         }
         let mut missing = BTreeMap::new();
@@ -237,7 +237,7 @@ fn repartition_counts(
 }
 
 /// Sets the partition count of a copartition group's repartition topics to that of its other topics.
-fn copartition(
+fn enforce_copartitioning(
     (sources, repartitions): &(Vec<&Str>, Vec<&TopicInfo>),
     topics: &dyn Topics,
     counts: &mut PartitionCounts,

@@ -47,7 +47,7 @@ pub(crate) fn id(number: u64) -> TopicId {
     TopicId(Uuid::from_parts(0, number))
 }
 
-fn number(id: TopicId) -> u128 {
+fn topic_number(id: TopicId) -> u128 {
     u128::from_be_bytes(id.0.0)
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn format_heartbeat(result: &Result<ConsumerGroupHeartbeatResponse, R
 
 fn format_partitions(id: TopicId, all: &[PartitionIndex]) -> String {
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
-    format!("{}[{}]", number(id), all.join(","))
+    format!("{}[{}]", topic_number(id), all.join(","))
 }
 
 pub(crate) fn format_group(
@@ -184,7 +184,7 @@ pub(crate) fn format_group(
 pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> String {
     let text = |body: Option<String>| body.unwrap_or_else(|| "gone".to_owned());
     let topics = |topics: &[(Uuid, Vec<i32>)]| -> String {
-        let topic = |(id, all): &(Uuid, Vec<i32>)| format!("{}{all:?}", number(TopicId(*id)));
+        let topic = |(id, all): &(Uuid, Vec<i32>)| format!("{}{all:?}", topic_number(TopicId(*id)));
         topics.iter().map(topic).collect()
     };
     match id {
@@ -211,7 +211,7 @@ pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> Strin
                 let format_topics = |all: &[_]| -> String {
                     let topic = |topic: &ottla_group::generated::consumer_group_current_member_assignment_value::TopicPartitions| {
                         let epochs = topic.assignment_epochs.as_ref();
-                        format!("{}{:?}@{:?}", number(TopicId(topic.topic_id)), topic.partitions, epochs.unwrap())
+                        format!("{}{:?}@{:?}", topic_number(TopicId(topic.topic_id)), topic.partitions, epochs.unwrap())
                     };
                     all.iter().map(topic).collect()
                 };

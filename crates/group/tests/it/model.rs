@@ -187,7 +187,7 @@ impl World {
             }
             Action::Wait(millis) => self.wait(u64::from(millis)),
             Action::Hold => self.hold = true,
-            Action::Release => self.release(),
+            Action::Release => self.release_high_watermark(),
             Action::FailNext => self.fail_next = true,
         }
         self.drive();
@@ -277,7 +277,7 @@ impl World {
         self.now = to;
     }
 
-    fn release(&mut self) {
+    fn release_high_watermark(&mut self) {
         self.hold = false;
         self.shard.high_watermark(self.now(), self.end());
     }
@@ -314,7 +314,7 @@ impl World {
                     }
                     self.shard.appended(self.now(), id, self.end());
                     if !self.hold {
-                        self.release();
+                        self.release_high_watermark();
                     }
                 }
             }
@@ -399,7 +399,7 @@ impl World {
     /// Waits until every request has received a response.
     fn settle(&mut self) {
         self.fail_next = false;
-        self.release();
+        self.release_high_watermark();
         self.drive();
         self.wait(700_000);
         self.drive();
@@ -484,7 +484,7 @@ fn invariants_hold_under_random_clients() {
                     world.act(*action);
                 }
                 world.fail_next = false;
-                world.release();
+                world.release_high_watermark();
                 world.drive();
                 check_replay(world);
                 world.settle();

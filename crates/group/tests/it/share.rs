@@ -10,7 +10,7 @@ use ottla_types::PartitionIndex;
 
 use crate::harness::{Harness, topic_id};
 
-fn coordinator() -> Harness {
+fn share_harness() -> Harness {
     let mut config = GroupConfig::default();
     (config.share.assignment_interval, config.share_group_size_max) = (Duration::ZERO, 2);
     Harness::new(config)
@@ -88,7 +88,7 @@ impl Harness {
 
 #[test]
 fn members_are_assigned_only_initialized_partitions() {
-    let mut it = coordinator();
+    let mut it = share_harness();
     assert_eq!(it.heartbeat_and_complete("a", 1), Err(GroupError::GroupIdNotFound));
     assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
     assert_eq!(it.heartbeat_and_complete("a", 2), Ok((3, vec![0, 1])));
@@ -110,7 +110,7 @@ fn members_are_assigned_only_initialized_partitions() {
 
 #[test]
 fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscription() {
-    let mut it = coordinator();
+    let mut it = share_harness();
     assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
     assert_eq!(
         it.heartbeat_and_complete("a", 2),
@@ -142,7 +142,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
         },
     ];
     for trigger_retry in causes {
-        let mut it = coordinator();
+        let mut it = share_harness();
         let (_, first) = it.heartbeat("a", 0).unwrap();
         trigger_retry(&mut it);
         let (_, second) = it.heartbeat("b", 0).unwrap();
@@ -166,7 +166,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
 
 #[test]
 fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_superseded() {
-    let mut it = coordinator();
+    let mut it = share_harness();
     let (_, first) = it.heartbeat("a", 0).unwrap();
     it.advance_time(30_000);
     let (_, second) = it.heartbeat("b", 0).unwrap();
@@ -179,7 +179,7 @@ fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_supersed
 
 #[test]
 fn concurrent_resets_of_different_partitions_both_complete() {
-    let mut it = coordinator();
+    let mut it = share_harness();
     let resets = [0, 1].map(|index| {
         let partitions = [(topic_id("t"), [PartitionIndex(index)].into())].into();
         it.request_work(ShareRequest::Reset(partitions)).unwrap()
@@ -196,7 +196,7 @@ fn concurrent_resets_of_different_partitions_both_complete() {
 
 #[test]
 fn group_state_matches_log_until_deletion() {
-    let mut it = coordinator();
+    let mut it = share_harness();
     for (member, epoch) in [("a", 0), ("a", 2), ("b", 0), ("b", -1), ("b", 0)] {
         let before = it.send_share_request(ShareRequest::Describe);
         it.fail_appends = true;

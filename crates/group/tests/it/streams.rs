@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    fn round(&mut self) {
+    fn heartbeat_all(&mut self) {
         self.harness.advance_time(1000);
         for id in Vec::from_iter(self.members.keys().copied()) {
             self.members.entry(id).and_modify(Member::catch_up);
@@ -178,7 +178,7 @@ impl World {
     /// Runs until the group is stable with exactly the current members, and returns the number of active tasks.
     fn settle(&mut self) -> usize {
         let is_stable = (0..100).any(|_| {
-            self.round();
+            self.heartbeat_all();
             self.describe().is_some_and(|it| {
                 it.state == "Stable"
                     && it.members.len() == self.members.len()

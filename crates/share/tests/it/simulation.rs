@@ -266,7 +266,7 @@ impl World {
         }
     }
 
-    fn send(&mut self) {
+    fn send_state_request(&mut self) {
         match &self.leader {
             None => self.network.push(((self.epoch, None), StateRequest::Read(Some(self.epoch)))),
             Some(leader) => self.network.extend(leader.unsaved().map(|(revision, update)| {
@@ -296,7 +296,7 @@ impl World {
         match self.random.below(if has_faults { 100 } else { 94 }) {
             0..20 => self.fetch(number),
             20..45 => self.acknowledge(number),
-            45..57 => self.send(),
+            45..57 => self.send_state_request(),
             57..60 => self.write_dead_letters(),
             60..76 if !self.network.is_empty() => {
                 let (caller, request) =

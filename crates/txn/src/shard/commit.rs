@@ -127,7 +127,7 @@ impl TxnShard {
                     partitions: ending.state.partitions.clone(),
                 });
             }
-            Some(Stage::Ending(_)) => self.complete(now, id),
+            Some(Stage::Ending(_)) => self.write_completion(now, id),
             Some(Stage::Idle(_)) | None => {}
         }
         self.arm_timers(now);
@@ -153,13 +153,13 @@ impl TxnShard {
             ending.state.partitions.remove(partition);
         }
         if ending.state.partitions.is_empty() && !self.completion_retries.contains(id) {
-            self.complete(now, id);
+            self.write_completion(now, id);
         }
     }
 
     /// Writes a transaction's completion record once all partitions have their marker. If the next transaction is
     /// already waiting, its first record shares the append, and therefore the fsync.
-    pub(super) fn complete(&mut self, now: Now, id: &TransactionalId) {
+    pub(super) fn write_completion(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
         let Some(Stage::Ending(ending)) = stage else { return };
         let completed = ending.complete(now.wall);

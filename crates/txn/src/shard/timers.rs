@@ -20,7 +20,7 @@ impl TxnShard {
         }
         if due(&mut self.timers.retry) {
             for id in std::mem::take(&mut self.completion_retries) {
-                self.complete(now, &id);
+                self.write_completion(now, &id);
             }
         }
         for (token, response) in self.journal.give_up(now.mono) {
