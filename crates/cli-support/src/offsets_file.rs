@@ -31,7 +31,7 @@ pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 /// Fails at the first invalid line, or if the file contains no offsets.
 pub(crate) fn rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
     let lines: Vec<(usize, &str)> =
-        (1..).zip(text.lines()).filter(|(_, line)| !is_empty(line)).collect();
+        (1..).zip(text.lines()).filter(|(_, line)| !is_blank_line(line)).collect();
     let mut headers = lines.iter().filter(|(_, line)| Columns::from_header(line).is_some());
     let first_header = headers.next().map_or(0, |(number, _)| *number);
     let mut columns: Option<Columns> = None;
@@ -78,7 +78,7 @@ pub(crate) fn rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
 }
 
 /// Whether a line has no content. Spreadsheets write empty rows as bare separators, and may begin the file with `sep=`.
-fn is_empty(line: &str) -> bool {
+fn is_blank_line(line: &str) -> bool {
     let is_sep_directive =
         line.trim().strip_prefix("sep=").is_some_and(|separator| separator.chars().count() < 2);
     is_sep_directive || line.chars().all(|ch| ch.is_whitespace() || ",;\"".contains(ch))

@@ -93,7 +93,7 @@ fn long_about(command: &Command) -> String {
 fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
     let mut rows = String::new();
     for arg in all {
-        writeln!(rows, "| {} | {} |", spelling(arg), cell(&description(arg))).unwrap();
+        writeln!(rows, "| {} | {} |", argument_syntax(arg), cell(&description(arg))).unwrap();
     }
     match rows.as_str() {
         "" => rows,
@@ -102,7 +102,7 @@ fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
 }
 
 /// An argument's names and value, such as `-b`, `--brokers HOST:PORT`.
-fn spelling(arg: &Arg) -> String {
+fn argument_syntax(arg: &Arg) -> String {
     let takes_value = arg.is_positional() || arg.get_action().takes_values();
     let names = arg.get_value_names().unwrap_or_default();
     let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();

@@ -84,7 +84,7 @@ pub(crate) struct AclArgs {
     #[arg(value_name = "USER")]
     user: String,
     /// Operations: read, write, create, delete, alter, describe, all, ...
-    #[arg(value_name = "OPERATION", required = true, value_parser = operation)]
+    #[arg(value_name = "OPERATION", required = true, value_parser = parse_operation)]
     operations: Vec<Operation>,
     #[command(flatten)]
     resource: ResourceArgs,
@@ -99,14 +99,14 @@ pub(crate) struct AclArgs {
     deny: bool,
 }
 
-fn operation(text: &str) -> Result<Operation, String> {
+fn parse_operation(text: &str) -> Result<Operation, String> {
     let names = || Operation::ALL.iter().map(|op| op.title()).collect::<Vec<_>>().join(", ");
     let text = text.replace('-', "_");
     text.parse().map_err(|error| format!("{error}; valid operations: {}", names()))
 }
 
 /// Parses a principal; `alice` is short for `User:alice`.
-fn principal(user: &str) -> Principal {
+fn parse_principal(user: &str) -> Principal {
     user.parse().unwrap_or_else(|_| Principal::user(user))
 }
 
@@ -114,7 +114,7 @@ impl AclArgs {
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         let example = "grant alice read describe --topic orders";
         let (resource_type, name) = self.resource.required(example)?;
-        let principal = principal(&self.user);
+        let principal = parse_principal(&self.user);
         let acl = |operation: &Operation| Acl {
             resource_type,
             resource_name: name.to_owned(),

@@ -138,14 +138,14 @@ pub(crate) async fn run(
         ConfigCommand::Alter(args) => alter(&admin(connection)?, &args, terminal).await,
         ConfigCommand::List { kind } => list(&admin(connection)?, kind, terminal).await,
         ConfigCommand::Explain { key, config } => explain(&key, config.as_deref(), terminal),
-        ConfigCommand::Keys { pattern } => keys(pattern.as_deref(), terminal),
+        ConfigCommand::Keys { pattern } => list_keys(pattern.as_deref(), terminal),
         ConfigCommand::Check { file, overrides, strict, .. } => {
             check(&file, &overrides, strict, terminal)
         }
     }
 }
 
-async fn resource(
+async fn resolve_resource(
     admin: &Admin,
     kind: ResourceKind,
     name: Option<&str>,
@@ -224,7 +224,7 @@ impl ConfigRow {
 }
 
 async fn describe(admin: &Admin, args: &DescribeArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let resource = resource(admin, args.kind, args.name.as_deref()).await?;
+    let resource = resolve_resource(admin, args.kind, args.name.as_deref()).await?;
     let entries = admin.describe_configs(&resource, None, args.docs).await?;
     let is_shown = |entry: &ConfigEntry| {
         args.all
@@ -262,7 +262,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             "nothing to alter: specify --set, --delete, --append or --subtract",
         ));
     }
-    let resource = resource(admin, args.kind, args.name.as_deref()).await?;
+    let resource = resolve_resource(admin, args.kind, args.name.as_deref()).await?;
     admin.alter_configs(&resource, &changes, args.dry_run).await.map_err(|error| {
         let failure = Failure::from(error);
         suggest_key(args.kind, &changes, failure)
@@ -378,7 +378,7 @@ impl TableRow for KeyRow {
     }
 }
 
-fn keys(pattern: Option<&str>, terminal: Terminal) -> Result<Exit, Failure> {
+fn list_keys(pattern: Option<&str>, terminal: Terminal) -> Result<Exit, Failure> {
     use ottla_config::table;
     let key_row = |resource, key: &'static ottla_config::Key| KeyRow {
         key: key.name,

@@ -201,7 +201,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             .members
             .iter()
             .enumerate()
-            .map(|(at, it)| member(it, threads.get(at)))
+            .map(|(at, it)| member_row(it, threads.get(at)))
             .collect(),
         in_flight,
         total_lag: offsets.iter().filter_map(|row| row.lag).sum(),
@@ -232,7 +232,7 @@ fn owners(group: &GroupDescription) -> Owners {
     owners
 }
 
-fn member(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>) -> MemberRow {
+fn member_row(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>) -> MemberRow {
     let names = |tasks: &BTreeMap<String, Vec<PartitionIndex>>| {
         tasks
             .iter()

@@ -187,10 +187,14 @@ async fn run_scenarios(
         _ = second_signal => return Ok(Exit::LoadInterrupted),
     };
     drop(display);
-    report(&summary.map_err(to_failure)?, is_stdout_taken, terminal)
+    print_summary(&summary.map_err(to_failure)?, is_stdout_taken, terminal)
 }
 
-fn report(summary: &Summary, is_stdout_taken: bool, terminal: Terminal) -> Result<Exit, Failure> {
+fn print_summary(
+    summary: &Summary,
+    is_stdout_taken: bool,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     let results =
         LoadResults { text: summary.text(terminal.colors_stdout()), json: summary.json() };
     let printed = if is_stdout_taken { Ok(()) } else { terminal.print(&results) };

@@ -100,7 +100,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
             DumpedFile { file: path.display().to_string(), records: Vec::new(), damage: None };
         let walked = walk_segment(path, |_, batch, valid| {
             if valid {
-                rows(batch, &mut dumped.records);
+                append_record_rows(batch, &mut dumped.records);
             }
         });
         match walked {
@@ -122,7 +122,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     Ok(report_failures(terminal, files.len(), failures))
 }
 
-fn rows(batch: &Batch, rows: &mut Vec<RecordRow>) {
+fn append_record_rows(batch: &Batch, rows: &mut Vec<RecordRow>) {
     let epoch = batch.header().leader_epoch.map(|epoch| epoch.0);
     let unreadable = |offset: u64, error: String| RecordRow {
         offset,

@@ -87,11 +87,11 @@ impl Render for Vec<Series> {
 pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
         MetricsCommand::List(chosen) => {
-            let families = families(&chosen.read().await?, &chosen.parts);
+            let families = matching_families(&chosen.read().await?, &chosen.parts);
             terminal.print(&require_matches(families, &chosen.parts)?)?;
         }
         MetricsCommand::Get(chosen) => {
-            let values = values(&chosen.read().await?, &chosen.parts);
+            let values = matching_series(&chosen.read().await?, &chosen.parts);
             terminal.print(&require_matches(values, &chosen.parts)?)?;
         }
         MetricsCommand::Watch { chosen, interval, count } => {
@@ -99,8 +99,10 @@ pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<E
             let mut ticker = tokio::time::interval(Duration::from_secs(interval));
             for iteration in 0..count.unwrap_or(u64::MAX) {
                 ticker.tick().await;
-                let mut now =
-                    require_matches(values(&chosen.read().await?, &chosen.parts), &chosen.parts)?;
+                let mut now = require_matches(
+                    matching_series(&chosen.read().await?, &chosen.parts),
+                    &chosen.parts,
+                )?;
                 for sample in &mut now {
                     let old = previous.insert(sample.series.clone(), sample.value);
                     let seconds = Duration::from_secs(interval).as_secs_f64();
@@ -135,7 +137,7 @@ fn contains_all(text: &str, parts: &[String]) -> bool {
     parts.iter().all(|part| text.contains(part.as_str()))
 }
 
-fn families(text: &str, parts: &[String]) -> Vec<MetricFamily> {
+fn matching_families(text: &str, parts: &[String]) -> Vec<MetricFamily> {
     let mut descriptions = BTreeMap::new();
     let mut families = Vec::new();
     for line in text.lines() {
@@ -153,7 +155,7 @@ fn families(text: &str, parts: &[String]) -> Vec<MetricFamily> {
     families
 }
 
-fn values(text: &str, parts: &[String]) -> Vec<Series> {
+fn matching_series(text: &str, parts: &[String]) -> Vec<Series> {
     let lines = text.lines().filter(|line| !line.starts_with('#') && contains_all(line, parts));
     let series = |line: &str| {
         let (series, value) = line.rsplit_once(' ')?;
@@ -173,7 +175,7 @@ mod tests {
     fn series_are_filtered_by_substrings() {
         let check = |parts: &[&str], expected: &[(&str, f64)]| {
             let parts: Vec<_> = parts.iter().map(|part| (*part).to_owned()).collect();
-            let all = values(TEXT, &parts);
+            let all = matching_series(TEXT, &parts);
             let all: Vec<_> =
                 all.iter().map(|sample| (sample.series.as_str(), sample.value)).collect();
             assert_eq!(all, expected, "{parts:?}");
@@ -181,12 +183,12 @@ mod tests {
         check(&["a b"], &[("lag{group=\"a b\"}", 3.0)]);
         check(&["seen"], &[("seen", 1.5)]);
         check(&["lag", "seen"], &[]);
-        assert_eq!(values(TEXT, &[]).len(), 3);
+        assert_eq!(matching_series(TEXT, &[]).len(), 3);
     }
 
     #[test]
     fn families_include_help_text() {
-        let all = families(TEXT, &[]);
+        let all = matching_families(TEXT, &[]);
         let all: Vec<_> =
             all.iter().map(|sample| (&*sample.name, &*sample.kind, &*sample.meaning)).collect();
         assert_eq!(all, [("lag", "gauge", "Records behind."), ("seen", "counter", "")]);

@@ -192,7 +192,7 @@ impl LineProducer {
                 Failure::new(Exit::Failed, format!("failed to read {name}: {error}"))
             })?;
             let bytes = line.len() as u64;
-            let record = record(args, line)?;
+            let record = parse_record(args, line)?;
             let delivery = self.producer.send(&args.topic, record).await?;
             self.pending.push_back((self.line_number, delivery));
             self.summary.bytes += bytes;
@@ -398,12 +398,12 @@ fn strip_line_ending(mut line: Vec<u8>) -> Vec<u8> {
     line
 }
 
-fn record(args: &ProduceArgs, line: Vec<u8>) -> Result<OutgoingRecord, Failure> {
+fn parse_record(args: &ProduceArgs, line: Vec<u8>) -> Result<OutgoingRecord, Failure> {
     let line = Bytes::from(line);
     let (key, value) = match &args.key_separator {
         None => (args.key.clone().map(Bytes::from), line),
         Some(separator) => {
-            let Some(at) = find(&line, separator.as_bytes()) else {
+            let Some(at) = find_separator(&line, separator.as_bytes()) else {
                 let text = String::from_utf8_lossy(&line).into_owned();
                 let message = format!("key separator {separator:?} not found in line {text:?}");
                 return Err(Failure::usage(message));
@@ -423,7 +423,7 @@ fn record(args: &ProduceArgs, line: Vec<u8>) -> Result<OutgoingRecord, Failure> 
     })
 }
 
-fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
+fn find_separator(line: &[u8], separator: &[u8]) -> Option<usize> {
     if separator.is_empty() {
         return Some(0);
     }
@@ -452,7 +452,7 @@ mod tests {
         let text = |bytes: Option<Bytes>| {
             bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8(b.to_vec()).unwrap())
         };
-        match record(&args(arguments), strip_line_ending(line.as_bytes().to_vec())) {
+        match parse_record(&args(arguments), strip_line_ending(line.as_bytes().to_vec())) {
             Ok(record) => format!("{} {}", text(record.key), text(record.value)),
             Err(failure) => failure.message,
         }
@@ -492,7 +492,7 @@ mod tests {
 
     #[test]
     fn header_and_partition_options_apply_to_record() {
-        let record = record(&args("x t -H a=1 -H b= -p 3"), b"v".to_vec()).unwrap();
+        let record = parse_record(&args("x t -H a=1 -H b= -p 3"), b"v".to_vec()).unwrap();
         assert_eq!(record.partition, Some(PartitionIndex(3)));
         assert_eq!(record.headers.len(), 2);
         assert_eq!(record.headers[1], (Bytes::from("b"), Some(Bytes::new())));

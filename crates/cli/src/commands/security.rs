@@ -103,7 +103,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
              issue new node certificates in an existing one.";
         return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
     }
-    let hosts = hosts(args.nodes, &args.hosts)?;
+    let hosts = node_hosts(args.nodes, &args.hosts)?;
     let cluster_id = random_uuid()?.to_string();
     let authority = Authority::new(
         &format!("CA of cluster {cluster_id}"),
@@ -111,7 +111,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     );
     let authority = authority.map_err(tls_failure)?;
     let mut plan = SecurityPlan {
-        directory: text(&directory)?,
+        directory: path_for_properties(&directory)?,
         cluster_id,
         authority: authority.files().clone(),
         node_password: random_password(),
@@ -126,7 +126,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         );
         plan.nodes.push(Node { id, host, port, identity: issued.map_err(tls_failure)? });
     }
-    for name in users(&args.users)? {
+    for name in validate_users(&args.users)? {
         let store_password = random_password();
         let salt: [u8; 20] = ottla_sys::random_bytes();
         let store = trust_store(&plan.authority.certificate, &store_password, &salt)
@@ -157,7 +157,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
 }
 
 /// The host of each node.
-fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
+fn node_hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
     let count = nodes.map_or_else(|| hosts.len().max(1), usize::from);
     // An IPv6 address needs brackets when a port follows.
     let bracketed = |host: &String| match host.parse::<Ipv6Addr>() {
@@ -181,7 +181,7 @@ fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
 }
 
 /// Validates the user names, and returns admin followed by the others, without duplicates.
-fn users(others: &[String]) -> Result<Vec<String>, Failure> {
+fn validate_users(others: &[String]) -> Result<Vec<String>, Failure> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
     let mut all = vec![ADMIN.to_owned()];
     for user in others {
@@ -222,7 +222,7 @@ fn tls_failure(error: TlsError) -> Failure {
     Failure::usage(with_causes(&error))
 }
 
-fn text(path: &Path) -> Result<String, Failure> {
+fn path_for_properties(path: &Path) -> Result<String, Failure> {
     let text = path.to_str().filter(|text| !text.contains(['\n', '\\', '\'']));
     text.map(str::to_owned).ok_or_else(|| {
         Failure::usage(format!("{}: this path cannot be used in a properties file", path.display()))

@@ -99,13 +99,13 @@ pub(crate) async fn run(args: TopArgs, terminal: Terminal) -> Result<Exit, Failu
     let before = sample_counters(&args.http).await?;
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
     let after = sample_counters(&args.http).await?;
-    terminal.print(&top(&before, &after, args.seconds, args.limit))?;
+    terminal.print(&build_report(&before, &after, args.seconds, args.limit))?;
     Ok(Exit::Ok)
 }
 
 async fn sample_counters(http: &HttpArgs) -> Result<Counts, Failure> {
     let text = http.send("/metrics", None).await?;
-    let mut counts = counts(&String::from_utf8_lossy(&text));
+    let mut counts = parse_counters(&String::from_utf8_lossy(&text));
     for connection in connections(http).await? {
         let name = match connection.client_id.as_str() {
             "" => connection.address,
@@ -122,7 +122,7 @@ async fn sample_counters(http: &HttpArgs) -> Result<Counts, Failure> {
     Ok(counts)
 }
 
-fn counts(text: &str) -> Counts {
+fn parse_counters(text: &str) -> Counts {
     let kinds = [
         ("kafka_server_brokertopicmetrics_messagesin_total{", CounterKind::TopicRecords),
         ("kafka_server_brokertopicmetrics_bytesin_total{", CounterKind::TopicIn),
@@ -140,7 +140,7 @@ fn counts(text: &str) -> Counts {
     text.lines().filter_map(read).collect()
 }
 
-fn top(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> TopReport {
+fn build_report(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> TopReport {
     let rate = |kind: CounterKind, name: &str| {
         let key = (kind, name.to_owned());
         let value = |counts: &Counts| counts.get(&key).copied().unwrap_or_default();
@@ -201,7 +201,12 @@ mod tests {
                  kafka_topic_partition_current_offset{{topic=\"a\",partition=\"1\"}} {a}\n"
             )
         };
-        let top = top(&counts(&text(100, 100)), &counts(&text(300, 1100)), 2, 10);
+        let top = build_report(
+            &parse_counters(&text(100, 100)),
+            &parse_counters(&text(300, 1100)),
+            2,
+            10,
+        );
         let names = |all: &[Traffic]| all.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
         assert_eq!(names(&top.topics), ["b", "a"]);
         assert_eq!(top.topics[0].bytes_in, Some(500));

@@ -165,7 +165,7 @@ async fn set_password(
     user: &str,
     targets: &[(ScramMechanism, u32)],
 ) -> Result<(), Failure> {
-    let password = password(user)?;
+    let password = read_password(user)?;
     for &(mechanism, iterations) in targets {
         let salt: [u8; 32] = ottla_sys::random_bytes();
         let password = password.expose().as_bytes();
@@ -177,7 +177,7 @@ async fn set_password(
 
 /// Reads the password from redirected stdin, because a terminal would echo it and a command-line argument would appear
 /// in the process list.
-fn password(user: &str) -> Result<Secret, Failure> {
+fn read_password(user: &str) -> Result<Secret, Failure> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
         let hint = format!("For example: ottla user add {user} < FILE");

@@ -129,9 +129,9 @@ async fn create(client: &Client, options: &Options) -> ToolResult<()> {
             token.token_requester_principal_type, token.token_requester_principal_name
         ),
         renewer_list,
-        format_minute(token.issue_timestamp_ms),
-        format_minute(token.expiry_timestamp_ms),
-        format_minute(token.max_timestamp_ms),
+        format_timestamp(token.issue_timestamp_ms),
+        format_timestamp(token.expiry_timestamp_ms),
+        format_timestamp(token.max_timestamp_ms),
     ]]);
     Ok(())
 }
@@ -168,9 +168,9 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
             format_list(token.renewers.iter().map(|principal| {
                 format!("{}:{}", principal.principal_type, principal.principal_name)
             })),
-            format_minute(token.issue_timestamp),
-            format_minute(token.expiry_timestamp),
-            format_minute(token.max_timestamp),
+            format_timestamp(token.issue_timestamp),
+            format_timestamp(token.expiry_timestamp),
+            format_timestamp(token.max_timestamp),
         ]
     }));
     Ok(())
@@ -197,7 +197,7 @@ async fn renew_or_expire(client: &Client, options: &Options, action: &str) -> To
     check_token_error(code)?;
     print_line(&format!(
         "Completed {action} operation. New expiry date : {}",
-        format_minute(expiry_ms)
+        format_timestamp(expiry_ms)
     ));
     Ok(())
 }
@@ -215,7 +215,7 @@ fn principals(options: &Options, name: &str) -> ToolResult<Vec<Principal>> {
     options.values(name).into_iter().map(parse).collect()
 }
 
-fn format_minute(millis: i64) -> String {
+fn format_timestamp(millis: i64) -> String {
     format_local(millis, "%Y-%m-%dT%H:%M")
 }
 

@@ -102,7 +102,7 @@ type OffsetsByTopic = BTreeMap<String, BTreeMap<PartitionIndex, Option<Offset>>>
 /// Parses the file's offsets by partition; -1 means all records.
 fn requested_offsets(document: &JsonFile) -> ToolResult<OffsetsByTopic> {
     let value = &document.value;
-    match value.get("version").map(|version| number(version, "Integer")).transpose()? {
+    match value.get("version").map(|version| parse_number(version, "Integer")).transpose()? {
         None | Some(1) => {}
         Some(other) => return Err(exception(format!("Not supported version field value {other}"))),
     }
@@ -139,13 +139,13 @@ fn parse_entry(entry: &Value) -> ToolResult<(String, PartitionIndex, Option<Offs
     let topic = topic
         .as_str()
         .ok_or_else(|| exception(format!("Expected `String` value, received {topic}")))?;
-    let index = number(field("partition")?, "Integer")?;
+    let index = parse_number(field("partition")?, "Integer")?;
     let index = i32::try_from(index).ok().and_then(PartitionIndex::from_wire);
     let index = index.ok_or_else(|| exception("a partition must be a non-negative number"))?;
-    let offset = number(field("offset")?, "Long")?;
+    let offset = parse_number(field("offset")?, "Long")?;
     Ok((topic.to_owned(), index, Offset::from_wire(offset)))
 }
 
-fn number(value: &Value, kind: &str) -> ToolResult<i64> {
+fn parse_number(value: &Value, kind: &str) -> ToolResult<i64> {
     value.as_i64().ok_or_else(|| exception(format!("Expected `{kind}` value, received {value}")))
 }

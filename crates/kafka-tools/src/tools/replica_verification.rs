@@ -76,7 +76,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let size = options.number("fetch-size")?.unwrap_or(1 << 20);
     let pause = Duration::from_millis(options.number("max-wait-ms")?.unwrap_or(1_000));
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
-    let mut partitions = starting_points(&admin, &options).await?;
+    let mut partitions = initial_progress(&admin, &options).await?;
     let mut brokers: BTreeMap<NodeId, bool> =
         partitions.values().flat_map(|state| state.replicas.keys().map(|id| (*id, true))).collect();
     print_timestamped("verification process is started");
@@ -125,7 +125,7 @@ fn report_max_lag(partitions: &ProgressByPartition) {
     }
 }
 
-async fn starting_points(admin: &Admin, options: &Options) -> ToolResult<ProgressByPartition> {
+async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<ProgressByPartition> {
     let include = IncludeList::new(options.value("topics-include")?.unwrap_or(".*"))?;
     let spec = match options.number("time")? {
         None | Some(-1) => OffsetSpec::Latest,

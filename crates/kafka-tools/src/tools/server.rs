@@ -71,7 +71,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     };
     let mut nodes = ottla_sys::running_programs()?;
     nodes.retain(|process| {
-        is_node(&process.arguments)
+        is_server_command(&process.arguments)
             && filter.is_none_or(|(key, value)| {
                 node_configs(process).get(key).map(str::trim) == Some(value)
             })
@@ -88,7 +88,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     if failures.is_empty() { Ok(()) } else { Err(EarlyExit::stderr(failures.join("\n"))) }
 }
 
-fn is_node(arguments: &[String]) -> bool {
+fn is_server_command(arguments: &[String]) -> bool {
     matches!(arguments, [program, command, ..] if Path::new(program).ends_with("ottla") && command == "server")
 }
 

@@ -14,7 +14,7 @@ use ottla_client::{Admin, ClientError, ConfigResource, ResourceType as ConfigTyp
 use ottla_types::{ErrorCode, Uuid};
 use serde::Serialize;
 
-use super::{AclRow, ResourceArgs, operation, principal};
+use super::{AclRow, ResourceArgs, parse_operation, parse_principal};
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::Failure;
@@ -29,7 +29,7 @@ pub(crate) struct ExplainArgs {
     #[arg(value_name = "USER")]
     user: String,
     /// Operation to check: read, write, create, delete, alter, describe, ...
-    #[arg(value_name = "OPERATION", value_parser = operation)]
+    #[arg(value_name = "OPERATION", value_parser = parse_operation)]
     operation: Operation,
     #[command(flatten)]
     resource: ResourceArgs,
@@ -88,7 +88,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (resource_type, name) = args.resource.required("explain alice read --topic orders")?;
     let query = AccessQuery {
-        principal: principal(&args.user),
+        principal: parse_principal(&args.user),
         operation: args.operation,
         resource_type,
         name: name.to_owned(),
@@ -214,8 +214,9 @@ impl AccessQuery {
         if !decision.is_allowed() {
             let obstacles = authorizer.obstacles(self.client(), self.action());
             explanation.acls.extend(obstacles.denials.iter().map(|acl| AclRow::new(acl)));
-            let revoked = obstacles.denials.into_iter().map(|acl| command("revoke", acl));
-            let granted = obstacles.missing.iter().map(|acl| command("grant", acl));
+            let revoked =
+                obstacles.denials.into_iter().map(|acl| format_acl_command("revoke", acl));
+            let granted = obstacles.missing.iter().map(|acl| format_acl_command("grant", acl));
             explanation.commands = revoked.chain(granted).collect();
             explanation.notes.extend(hidden_configs_note(&hidden));
         }
@@ -267,7 +268,7 @@ fn operation_name(operation: Operation) -> String {
 }
 
 /// The command line that grants or revokes an ACL.
-fn command(verb: &str, acl: &Acl) -> String {
+fn format_acl_command(verb: &str, acl: &Acl) -> String {
     let (kind, name) = (acl.principal.kind(), acl.principal.name());
     let is_plain = kind == Principal::USER_TYPE && !name.contains(':') && !name.starts_with('-');
     let user = shell_quote(if is_plain { name } else { acl.principal.as_str() });
@@ -357,7 +358,7 @@ mod tests {
     fn explain(query: [&str; 4], acls: &[&str], configs_visible: bool) -> Explanation {
         let [user, operation, kind, name] = query;
         let query = AccessQuery {
-            principal: principal(user),
+            principal: parse_principal(user),
             operation: operation.parse().unwrap(),
             resource_type: kind.parse().unwrap(),
             name: name.to_owned(),

@@ -161,14 +161,14 @@ pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientE
 fn findings(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(state.quorum.as_ref().and_then(check_active_controller));
-    findings.extend(offline(state));
-    findings.extend(under_min_isr(state));
-    findings.extend(under_replicated(state));
-    findings.extend(fenced(state));
-    findings.extend(stuck(state));
+    findings.extend(check_offline_partitions(state));
+    findings.extend(check_under_min_isr(state));
+    findings.extend(check_under_replicated(state));
+    findings.extend(check_fenced_brokers(state));
+    findings.extend(check_stuck_reassignments(state));
     if let Some(Ok(quorum)) = &state.quorum {
         let live = state.brokers.iter().filter(|node| !node.fenced);
-        findings.extend(lagging(quorum, &live.map(|node| node.id).collect()));
+        findings.extend(check_metadata_lag(quorum, &live.map(|node| node.id).collect()));
     }
     findings
 }
@@ -213,7 +213,7 @@ fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option
     })
 }
 
-fn offline(state: &ClusterState) -> Option<Finding> {
+fn check_offline_partitions(state: &ClusterState) -> Option<Finding> {
     let offline: Vec<_> = partitions(state, |_, partition| partition.leader.is_none()).collect();
     let mut candidates = BTreeSet::new();
     let mut has_no_candidate = false;
@@ -255,7 +255,7 @@ fn offline(state: &ClusterState) -> Option<Finding> {
     })
 }
 
-fn under_min_isr(state: &ClusterState) -> Option<Finding> {
+fn check_under_min_isr(state: &ClusterState) -> Option<Finding> {
     let predicate = |topic_partition: &TopicPartition, partition: &PartitionMetadata| {
         let min = state.min_isr.get(&topic_partition.topic).copied().unwrap_or(1);
         partition.leader.is_some() && partition.isr.len() < min
@@ -275,7 +275,7 @@ fn under_min_isr(state: &ClusterState) -> Option<Finding> {
     })
 }
 
-fn under_replicated(state: &ClusterState) -> Option<Finding> {
+fn check_under_replicated(state: &ClusterState) -> Option<Finding> {
     let predicate = |topic_partition: &TopicPartition, partition: &PartitionMetadata| {
         partition.leader.is_some()
             && !is_healthy(partition, state.reassignments.get(topic_partition))
@@ -299,7 +299,7 @@ fn under_replicated(state: &ClusterState) -> Option<Finding> {
     })
 }
 
-fn fenced(state: &ClusterState) -> Option<Finding> {
+fn check_fenced_brokers(state: &ClusterState) -> Option<Finding> {
     let fenced: Vec<&Node> = state.brokers.iter().filter(|node| node.fenced).collect();
     (!fenced.is_empty()).then(|| Finding {
         problem: "fenced_brokers",
@@ -313,7 +313,7 @@ fn fenced(state: &ClusterState) -> Option<Finding> {
 }
 
 /// Finds reassignments that cannot complete because a target broker is down.
-fn stuck(state: &ClusterState) -> Option<Finding> {
+fn check_stuck_reassignments(state: &ClusterState) -> Option<Finding> {
     let live = |id: &NodeId| state.metadata.broker(*id).is_some();
     let stuck: Vec<&Reassignment> = state
         .reassignments
@@ -339,7 +339,7 @@ fn stuck(state: &ClusterState) -> Option<Finding> {
 
 /// Finds controllers that are lagging or down, and brokers that are lagging. Brokers that are down have a separate
 /// finding. Unregistered brokers are ignored: the leader keeps listing them for a few minutes.
-fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Finding> {
+fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Finding> {
     let all = || quorum.voters.iter().chain(&quorum.observers);
     // Use the leader's clock: it reports the current time as its own last fetch time.
     let now = all().filter_map(|replica| replica.last_fetch).max()?;

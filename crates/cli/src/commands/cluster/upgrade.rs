@@ -167,7 +167,7 @@ pub(super) async fn run(
     for member in list_nodes(admin).await? {
         nodes.push(query_node(admin, &member).await);
     }
-    let mut changes = changes(&levels, &nodes, to.unwrap_or(MetadataVersion::LATEST));
+    let mut changes = plan_level_changes(&levels, &nodes, to.unwrap_or(MetadataVersion::LATEST));
     changes.retain(|change| (change.from < change.to) == (direction == FeatureUpgrade::Upgrade));
     let status = UpgradeStatus { nodes, levels, changes };
     terminal.print(&status)?;
@@ -177,7 +177,7 @@ pub(super) async fn run(
     status.changes.iter().try_for_each(LevelChange::check)?;
     if status.changes.iter().any(|change| change.feature == Feature::Group.name() && change.to == 0)
     {
-        check_groups(admin).await?;
+        check_consumer_protocol_unused(admin).await?;
     }
     let updates: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
     admin.update_features(&updates, direction, true).await?;
@@ -201,7 +201,7 @@ async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
                     (feature.name.to_string(), (feature.min_version, feature.max_version))
                 })
                 .collect();
-            status.software = software(&connection, member).await;
+            status.software = fetch_software_version(&connection, member).await;
         }
         Err(error) => status.error = Some(error),
     }
@@ -210,7 +210,7 @@ async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
 
 /// The node's software name and version, read from its configs because no other Kafka API exposes a broker's version.
 /// `None` if the client is not allowed to read them.
-async fn software(connection: &Connection, member: &ClusterNode) -> Option<String> {
+async fn fetch_software_version(connection: &Connection, member: &ClusterNode) -> Option<String> {
     let resources = vec![DescribeConfigsResource {
         resource_type: ResourceType::Broker.code(),
         resource_name: member.id.to_string().into(),
@@ -228,7 +228,11 @@ async fn software(connection: &Connection, member: &ClusterNode) -> Option<Strin
 }
 
 /// The changes needed to reach the default feature levels of `release`.
-fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> Vec<LevelChange> {
+fn plan_level_changes(
+    levels: &Levels,
+    nodes: &[NodeStatus],
+    release: MetadataVersion,
+) -> Vec<LevelChange> {
     let change = |feature, to, effect: String, irreversible| {
         let lacks_support = |node: &&NodeStatus| {
             let (min, max) = node.supports.get(feature).copied().unwrap_or_default();
@@ -320,7 +324,7 @@ impl LevelChange {
 }
 
 /// Fails if a non-empty group uses the consumer protocol. The controller would disable the protocol without checking.
-async fn check_groups(admin: &Admin) -> Result<(), Failure> {
+async fn check_consumer_protocol_unused(admin: &Admin) -> Result<(), Failure> {
     let groups = admin.list_groups().await?.into_iter();
     let active_groups = groups
         .filter(|group| group.kind.eq_ignore_ascii_case("consumer") && group.state != "Empty");
@@ -347,7 +351,8 @@ mod tests {
         };
         let levels = [(METADATA_VERSION.to_owned(), 25)].into();
         let first = |to| {
-            changes(&levels, &[node(1, 30), node(2, 27)], parse_release(to).unwrap()).remove(0)
+            plan_level_changes(&levels, &[node(1, 30), node(2, 27)], parse_release(to).unwrap())
+                .remove(0)
         };
         assert!(first("4.1").check().is_ok() && !first("4.1").irreversible);
         assert!(first("4.3").irreversible);

@@ -55,7 +55,7 @@ pub(super) async fn check(admin: &Admin, local: Option<&LocalNode>, report: &mut
         leaders::check(admin, node, &metadata, report).await;
     }
     check_internal_topics(admin, &metadata, report).await;
-    quorum(admin, report).await;
+    check_quorum(admin, report).await;
     for node in &metadata.brokers {
         check_log_dirs(admin, node, report).await;
     }
@@ -198,7 +198,7 @@ async fn check_internal_topics(admin: &Admin, metadata: &ClusterMetadata, report
     );
 }
 
-async fn quorum(admin: &Admin, report: &mut Report) {
+async fn check_quorum(admin: &Admin, report: &mut Report) {
     let sent_at = SystemTime::now();
     let quorum = match admin.describe_quorum().await {
         Ok(quorum) => quorum,
@@ -237,7 +237,7 @@ fn check_clock(
         return report.add("clock", Verdict::Skipped, "the leader does not report its time");
     };
     let Timestamp(remote_time) = remote_time;
-    let (verdict, ahead_ms) = rate_clock_skew(millis(sent_at), remote_time, millis(received_at));
+    let (verdict, ahead_ms) = clock_skew_verdict(millis(sent_at), remote_time, millis(received_at));
     if verdict == Verdict::Ok {
         let detail = format!("this machine is in sync with node {id}");
         return report.add("clock", Verdict::Ok, detail);
@@ -256,7 +256,7 @@ fn check_clock(
 
 /// Returns the verdict on a remote clock, and how many milliseconds it is ahead of the local clock. The remote node
 /// read `remote_time` between the local times `sent_at` and `received_at`.
-fn rate_clock_skew(sent_at: i64, remote_time: i64, received_at: i64) -> (Verdict, i64) {
+fn clock_skew_verdict(sent_at: i64, remote_time: i64, received_at: i64) -> (Verdict, i64) {
     let ahead = remote_time.saturating_sub(remote_time.clamp(sent_at, received_at.max(sent_at)));
     let verdict = match ahead.unsigned_abs() {
         skew if CLOCK_SKEW_FAIL_MS < skew => Verdict::Failed,
@@ -321,7 +321,7 @@ async fn check_open_files(node: &Node, report: &mut Report) {
     let open = files.open.map_or_else(|| "unknown".to_owned(), |open| open.to_string());
     let max = files.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
     let detail = format!("broker {}, process {pid} ({name}): {open} of {max}", node.id);
-    match rate_open_files(files.open.unwrap_or(0), files.max) {
+    match open_files_verdict(files.open.unwrap_or(0), files.max) {
         Verdict::Ok => report.add(CHECK, Verdict::Ok, detail),
         verdict => report.add_with_advice(
             CHECK,
@@ -333,7 +333,7 @@ async fn check_open_files(node: &Node, report: &mut Report) {
     }
 }
 
-fn rate_open_files(open: u64, max: Option<u64>) -> Verdict {
+fn open_files_verdict(open: u64, max: Option<u64>) -> Verdict {
     match max {
         Some(max) if max < FILE_LIMIT_FAIL || max - max / 10 < open => Verdict::Failed,
         Some(max) if max < FILE_LIMIT_WARN || max / 2 < open => Verdict::Warning,
@@ -361,7 +361,7 @@ mod tests {
             (10_000, 9_000, 5_000, (Verdict::Ok, -1_000)),
         ] {
             assert_eq!(
-                rate_clock_skew(sent_at, remote_time, received_at),
+                clock_skew_verdict(sent_at, remote_time, received_at),
                 expected,
                 "{sent_at} {remote_time}"
             );
@@ -378,7 +378,7 @@ mod tests {
             (11_000, Some(20_000), Verdict::Warning),
             (18_001, Some(20_000), Verdict::Failed),
         ] {
-            assert_eq!(rate_open_files(open, max), verdict, "{open} of {max:?}");
+            assert_eq!(open_files_verdict(open, max), verdict, "{open} of {max:?}");
         }
     }
 }

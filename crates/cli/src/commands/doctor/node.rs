@@ -132,7 +132,7 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
             format!("failed to get the free space of {path}: {error}"),
         ),
     }
-    future_mtimes(dir, SystemTime::now(), report);
+    check_future_mtimes(dir, SystemTime::now(), report);
     check_meta_properties(dir, node, report)
 }
 
@@ -183,7 +183,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
 }
 
 /// Reports files with a modification time in the future: the clock was set back, or is wrong now.
-fn future_mtimes(dir: &Path, now: SystemTime, report: &mut Report) {
+fn check_future_mtimes(dir: &Path, now: SystemTime, report: &mut Report) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let future_mtimes = entries.filter_map(|entry| {
         let modified = entry.metadata().ok()?.modified().ok()?;

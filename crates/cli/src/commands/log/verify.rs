@@ -70,7 +70,7 @@ fn recovery_point(
         checkpoints
             .insert(log_dir.to_owned(), unclean_recovery_points(&FsStorage::default(), log_dir)?);
     }
-    let partition = TopicPartition::parse(&name(&dir));
+    let partition = TopicPartition::parse(&base_name(&dir));
     let offsets = checkpoints.get(log_dir).and_then(Option::as_ref);
     Ok(offsets.map(|all| partition.and_then(|it| all.get(&it).copied()).unwrap_or_default()))
 }
@@ -168,7 +168,7 @@ impl PartitionReport {
     pub(super) fn new(dir: &Path, verified: &Verified) -> Self {
         let Verified { segments, batches, bytes, reserved, findings, .. } = verified;
         Self {
-            partition: name(dir),
+            partition: base_name(dir),
             segments: *segments,
             batches: *batches,
             bytes: *bytes,
@@ -182,7 +182,7 @@ impl PartitionReport {
 impl FindingRow {
     fn new(finding: &Finding) -> Self {
         Self {
-            file: name(&finding.path),
+            file: base_name(&finding.path),
             position: finding.position,
             problem: finding.problem.to_string(),
             remedy: match finding.problem.remedy() {
@@ -196,7 +196,7 @@ impl FindingRow {
     }
 }
 
-fn name(path: &Path) -> String {
+fn base_name(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
         return Ok(());
     }
     if options.has("state") {
-        groups.values().for_each(|group| state(group, verbose));
+        groups.values().for_each(|group| print_state(group, verbose));
         return Ok(());
     }
     let mut all = Vec::new();
@@ -295,7 +295,7 @@ fn format_target_assignment(member: &GroupMember) -> String {
     consumer.map_or_else(|| MISSING.to_owned(), |consumer| format_assignment(&consumer.target))
 }
 
-fn state(group: &GroupDescription, verbose: bool) {
+fn print_state(group: &GroupDescription, verbose: bool) {
     if !print_state_notice(group, 1) {
         return;
     }

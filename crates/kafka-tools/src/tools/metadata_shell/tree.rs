@@ -104,13 +104,13 @@ pub(super) fn root(files: &MetadataFiles) -> Node {
     directory([("image", directory(parts)), ("local", directory(local))])
 }
 
-fn optional(value: Option<impl std::fmt::Display>) -> String {
+fn format_optional(value: Option<impl std::fmt::Display>) -> String {
     value.map_or_else(|| "Optional.empty".to_owned(), |value| format!("Optional[{value}]"))
 }
 
 fn features(image: &ClusterImage) -> Node {
     let others = image.features().iter().filter(|(name, _)| *name != METADATA_VERSION);
-    let version = ("metadataVersion".to_owned(), file(optional(image.metadata_version())));
+    let version = ("metadataVersion".to_owned(), file(format_optional(image.metadata_version())));
     directory(
         others.map(|(name, level)| (format!("finalized_{name}"), file(level))).chain([version]),
     )
@@ -184,7 +184,7 @@ fn broker(registration: &BrokerRegistration) -> Node {
     } = registration;
     let (listeners_and_features, rack) = (
         listeners_and_features(&registration.listeners, &registration.features),
-        optional(registration.rack.as_ref()),
+        format_optional(registration.rack.as_ref()),
     );
     let cordoned = registration.cordoned.as_ref().map_or_else(|| "null".to_owned(), format_list);
     file(format!(
