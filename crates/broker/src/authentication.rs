@@ -74,8 +74,8 @@ pub(crate) enum AuthState {
 const MIN_REAUTH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl AuthState {
-    /// Whether the client may start authenticating. As in Kafka, a session that never expires cannot re-authenticate,
-    /// and other sessions can once per second. `last_reauth` is when this one last did.
+    /// Whether the client may start authenticating. As in Kafka, only a session that expires may re-authenticate, at
+    /// most once per second. `last_reauth` is the start time of the previous re-authentication.
     pub(crate) fn accepts_handshake(&self, last_reauth: Option<MonoTime>, now: MonoTime) -> bool {
         match self {
             Self::AwaitingHandshake => true,
@@ -189,7 +189,7 @@ impl ListenerAuth {
         let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
         let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
         for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
-            // The message omits the class, because after a stray quote it may be part of a password.
+            // The error message omits the class name: after a stray quote, that text may be part of a password.
             if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
                 let known = LOGIN_MODULES.join(", ");
                 let problem =
@@ -255,12 +255,10 @@ impl ListenerAuth {
         Mechanism::from_name(name).filter(|mechanism| self.mechanisms.contains(mechanism))
     }
 
-    /// Login modules of a mechanism.
     fn modules(&self, mechanism: Mechanism) -> &[JaasModule] {
         self.modules.get(mechanism.name()).map_or(&[], Vec::as_slice)
     }
 
-    /// This broker's Kerberos credentials, if GSSAPI is enabled.
     pub(crate) fn kerberos(&self) -> Option<&KerberosAcceptor> {
         self.kerberos.as_ref()
     }

@@ -18,7 +18,6 @@ pub(crate) struct NodeConfigRules {
 }
 
 impl NodeConfigRules {
-    /// Creates the rules from the node's static settings.
     pub(crate) fn new(layers: Layers) -> Self {
         Self { layers }
     }

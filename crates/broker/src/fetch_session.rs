@@ -2,7 +2,7 @@
 //! partitions that changed.
 //!
 //! This module does no I/O; time and session ids are passed in. It decides which partitions a request reads and which
-//! of them the response must include; [`crate::api::fetch_request`] reads the data.
+//! of them the response must include; [`crate::api::fetch`] reads the data.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -31,9 +31,7 @@ pub(crate) struct FetchParams {
 /// One partition in a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct FetchTarget {
-    /// The partition.
     pub(crate) key: PartitionKey,
-    /// The partition's fetch parameters.
     pub(crate) params: FetchParams,
 }
 
@@ -246,7 +244,6 @@ impl FetchSessionCache {
         Self { slots, eviction, sessions: HashMap::new(), evictions: 0 }
     }
 
-    /// The number of cached sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
     }

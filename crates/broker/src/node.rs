@@ -192,7 +192,7 @@ impl Node {
             NodeSecurity::load(&config, &settings.texts())?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates)?;
-        // Kafka configurations set no metrics port, so two brokers on one machine would both use the default port.
+        // Kafka config files set no HTTP port, so two brokers on one machine would collide on the default port.
         let optional = options.http_optional || !settings.contains(certificates::HTTP_LISTENER);
         let http =
             BoundHttp::bind(&config, certificates::http_certificate(&certificates), optional)?;
@@ -365,7 +365,7 @@ impl Node {
         }
         // Members waiting for a rebalance would keep their connections busy.
         coordinators.close();
-        // So would consumers waiting for records.
+        // Consumers waiting for records would also keep their connections busy.
         self.parts.stop_waiting();
         let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {

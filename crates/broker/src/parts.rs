@@ -59,11 +59,9 @@ pub(crate) struct NodeParts {
     pub(crate) read_buffers: Arc<ReadBuffers>,
     /// Fetch reads that are waiting for the disk.
     pub(crate) disk_reads: DiskReads,
-    /// Fetch sessions.
     pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
     /// This node's metrics and telemetry.
     pub(crate) telemetry: Arc<Telemetry>,
-    /// Client quotas.
     pub(crate) quotas: Arc<Quotas>,
     /// Updates the connection limits.
     pub(crate) connections: LimitsHandle,
@@ -71,8 +69,8 @@ pub(crate) struct NodeParts {
     pub(crate) log_levels: Option<Arc<dyn LogLevels>>,
     /// Resolves config provider references in dynamic configs.
     pub(crate) lookup: Arc<dyn Lookup + Send + Sync>,
-    /// Listeners whose dynamic security configs could not be applied. Locked while such settings are read and applied, so
-    /// that older ones never replace newer ones.
+    /// Listeners whose dynamic security configs could not be applied. The lock is held while security configs are read
+    /// and applied, so that older configs never replace newer ones.
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
     /// Listeners that have started accepting connections since startup.
     pub(crate) opened_listeners: Mutex<BTreeSet<String>>,

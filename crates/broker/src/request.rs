@@ -25,13 +25,11 @@ pub(crate) enum ListenerKind {
 /// The origin, version and timing of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestContext {
-    /// The API.
     pub(crate) api: ApiKey,
     /// API version of the request and the response.
     pub(crate) version: i16,
     /// Correlation id, which the response echoes.
     pub(crate) correlation_id: i32,
-    /// Client id.
     pub(crate) client_id: Option<Str>,
     /// Name of the listener that received the request; responses contain the endpoints for this listener.
     pub(crate) listener: Arc<str>,

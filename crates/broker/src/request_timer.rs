@@ -11,7 +11,6 @@ use ottla_types::{ErrorCode, MonoTime};
 use crate::parts::NodeParts;
 use crate::request::RequestContext;
 
-/// Measures one request from the arrival of its frame to its response.
 pub(crate) struct RequestTimer {
     parts: Arc<NodeParts>,
     request: Arc<RequestTypeMetrics>,
@@ -20,7 +19,6 @@ pub(crate) struct RequestTimer {
     received: MonoTime,
     started: MonoTime,
     local: Option<Duration>,
-    /// The client's throttle time.
     throttle: Duration,
     sender: RequestSender,
     traced: Option<Box<RequestSpan>>,
@@ -58,7 +56,6 @@ impl RequestTimer {
         self.local = Some(self.parts.node.clock.now().since(self.started));
     }
 
-    /// The node's components.
     pub(crate) fn parts(&self) -> &Arc<NodeParts> {
         &self.parts
     }
@@ -68,12 +65,10 @@ impl RequestTimer {
         self.local.unwrap_or_else(|| now.since(self.started))
     }
 
-    /// The sender of the request.
     pub(crate) fn sender(&self) -> RequestSender {
         self.sender
     }
 
-    /// Sets the client's throttle time.
     pub(crate) fn set_throttle_time(&mut self, wait: Duration) {
         self.throttle = wait;
     }

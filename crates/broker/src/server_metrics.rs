@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use crate::fetch_session::FetchSessionCache;
 use crate::quotas::Quotas;
 
-/// Reads the quota and fetch session metrics.
 pub(crate) struct ServerMetricsSource {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) quotas: Arc<Quotas>,

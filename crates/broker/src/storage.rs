@@ -228,8 +228,8 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
 
 /// Formats opened directories, and returns the paths of the newly formatted ones.
 ///
-/// # Errors
-/// Fails if a directory is already formatted, whether for this cluster and node or for another, or on a disk error.
+/// Fails if a directory belongs to another cluster or node, if one is already formatted and `ignore_formatted` is not
+/// set, or on a disk error.
 pub fn format(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use crate::api::forward::send_for_client;
 use crate::request::RequestContext;
 
-/// Supported by every KRaft controller. Since version 6, a client that exceeds its mutation quota is rejected
-/// (KIP-599).
+/// The CreateTopics version to send. Every KRaft controller supports it, and since version 6 a client that exceeds its
+/// mutation quota is rejected (KIP-599).
 const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Requests missing topics from the controller, with at most one request in flight per topic.
@@ -27,7 +27,6 @@ pub(crate) struct AutoTopicCreator {
 }
 
 impl AutoTopicCreator {
-    /// Creates an instance with no requests in flight.
     pub(crate) fn new(node: Arc<NodeContext>, forwarder: Forwarder) -> Self {
         Self { node, forwarder, in_flight: Mutex::default() }
     }

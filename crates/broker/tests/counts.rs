@@ -40,7 +40,7 @@ async fn produce_and_fetch_stay_within_allocation_budget() {
         ("produce", produce_request(13, topic_id), 1.0),
         // One more for the topic name in the response.
         ("produce by name", produce_request(12, topic_id), 2.0),
-        // The response, and the holder of the records that it shares.
+        // One allocation for the response, and one for the owner of the shared record buffer.
         ("fetch", fetch_request(17, topic_id), 2.0),
         ("fetch by name", fetch_request(12, topic_id), 2.0),
     ] {

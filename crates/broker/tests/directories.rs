@@ -398,7 +398,7 @@ async fn move_resumes_after_restart_and_is_cancelled_by_topic_deletion() {
     broker.stop().await;
 }
 
-/// Otherwise a power loss soon afterwards would appear to have torn records that were already flushed.
+/// With an inherited recovery point, records torn by a power loss soon afterwards would appear to have been flushed.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_the_recovery_point() {
     let root = TempDir::new("directories").unwrap();

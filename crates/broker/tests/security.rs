@@ -185,11 +185,11 @@ async fn acls_control_topic_and_acl_changes() {
     let cluster = AclCreation { resource_type: 4, ..allow_acl(5, "other") };
     let creations = vec![cluster, allow_acl(5, "a-"), allow_acl(1, "a-")];
     assert_eq!(create_acls(&root, creations).await, [InvalidRequest, None, InvalidRequest]);
-    // She may create the topic, but not describe its configs.
+    // Ada may create the topic, but not describe its configs.
     let created = ("a-1".to_owned(), None, TopicAuthorizationFailed);
     assert_eq!(create_topics(&ada, &["b-1", "a-1"]).await, [created, denied("b-1")]);
 
-    // She cannot tell a topic that she may not describe from one that does not exist.
+    // Ada cannot distinguish a topic that she may not describe from one that does not exist.
     create_topics(&root, &["b-1"]).await;
     let name = |name: &str| DeleteTopicState { name: Some(Str::from(name)), ..Default::default() };
     let id = DeleteTopicState { name: Option::None, topic_id: Uuid::from_parts(7, 7) };

@@ -179,7 +179,7 @@ fn request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterParti
     for ((topic, partition), _, proposal) in batch {
         let member = |(node, epoch): &(NodeId, Option<BrokerEpoch>)| BrokerState {
             broker_id: node.to_wire(),
-            // The controller does not compare an epoch of -1.
+            // The controller skips the broker epoch check for an epoch of -1.
             broker_epoch: match *node == node_id {
                 true => node_epoch,
                 false => BrokerEpoch::option_to_wire(*epoch),

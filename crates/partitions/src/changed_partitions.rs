@@ -103,8 +103,8 @@ impl SubscribedSessions {
         }
     }
 
-    /// Wakes waiting fetches, because there are new records or an error. `on_last_fetch` is called with the time of each
-    /// follower's last fetch.
+    /// Wakes waiting fetches, because there are new records or an error. `on_last_fetch` is called with the time of
+    /// each follower's last fetch.
     pub(crate) fn wake(&mut self, mut on_last_fetch: impl FnMut(NodeId, MonoTime)) {
         for session in self.0.drain(..) {
             if let Some(changed) = session.changed.upgrade() {

@@ -58,7 +58,6 @@ struct CleanerThreads {
     last_passes: Vec<LastPass>,
 }
 
-/// A log to compact.
 struct LogToClean<S: Storage> {
     claimed: CompactionClaim<S>,
     delay: Duration,

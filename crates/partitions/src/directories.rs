@@ -68,7 +68,7 @@ impl HostInfo {
         let files = limit.min(MAX_OPEN_FILES);
         Self {
             boot_id: std::fs::read("/proc/sys/kernel/random/boot_id").ok(),
-            // The other half is left for connections and for files opened for reading.
+            // Half of the file descriptors are left for connections and for files opened for reading.
             open_partitions_max: usize::try_from(files / 2).unwrap_or(usize::MAX),
             open_partitions_hard_max: usize::try_from(limit / 8 * 5).unwrap_or(usize::MAX),
             journal_bytes: JOURNAL_BYTES,
@@ -318,8 +318,8 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().all(|dir| dir.previous_epoch == Some(first)).then_some(first)
     }
 
-    /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. `unclean`
-    /// is a directory in which something else failed to close.
+    /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. The
+    /// `unclean` directory gets no marker; the caller passes the metadata log directory if that log failed to close.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
         let epoch = epoch
             .filter(|_| !self.has_falsely_eligible_replicas() && !self.has_refetching_replicas());

@@ -81,7 +81,6 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.expedite();
     }
 
-    /// Sets the histogram that records sync durations.
     pub(crate) fn set_sync_histogram(&self, histogram: Arc<ottla_metrics::Histogram>) {
         self.flusher.set_sync_histogram(histogram);
     }

@@ -165,8 +165,8 @@ mod tests {
 
     use super::*;
 
-    /// J13 (KAFKA-14034): after an unrecognised error, producers start a new sequence, so a retry is no longer detected
-    /// as a duplicate. An append that may have reached the log must therefore fail with an error that they recognise.
+    /// After an unknown error, producers start a new sequence, so a retry is not detected as a duplicate. An append
+    /// that may have reached the log must fail with an error they know (KAFKA-14034; J13 in docs/testing.md).
     #[test]
     fn disk_errors_map_to_kafka_storage_error() {
         let (at, source) = (Offset::ZERO, || io::Error::other("x"));

@@ -203,7 +203,7 @@ impl<S: Storage> FetcherTask<S> {
             // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
             // offset implies that they are.
             wait_until_durable(&self.apply_changes()).await;
-            // One reading of the clock, so that no pause expires between the quota check and the plan.
+            // Read the clock once, so that no pause expires between the quota check and planning the fetch.
             let now = self.node.clock.now();
             self.pause_throttled(now);
             let (leader, partitions) = (self.leader, &self.partitions);
@@ -424,7 +424,7 @@ impl<S: Storage> FetcherTask<S> {
         }
         if let Some(end) = Offset::from_wire(data.diverging_epoch.end_offset) {
             let epoch = LeaderEpoch::from_wire(data.diverging_epoch.epoch);
-            // Without an epoch the two logs have nothing in common.
+            // No diverging epoch means that the two logs have no epoch in common.
             return FetchOutcome::Diverged(epoch.map(|epoch| EpochEnd { epoch, end }));
         }
         let records = data.records.as_ref().and_then(|records| records.as_bytes().cloned());

@@ -43,7 +43,7 @@ struct Queue<S: Storage> {
     partitions: VecDeque<Arc<dyn SyncTarget<S>>>,
     /// Whether a client or replica is waiting for a sync.
     urgent: bool,
-    /// Whether full journal files must be released even if no partition is queued.
+    /// Whether full journal files must be recycled even if no partition is queued.
     settle: bool,
     closed: bool,
 }
@@ -56,7 +56,6 @@ struct Inner<S: Storage> {
     journal: OnceLock<Arc<Journal<S>>>,
     /// The directory to which journal errors are reported.
     owner: OnceLock<Weak<DirectoryHandle<S>>>,
-    /// Histogram of sync durations.
     sync_times: OnceLock<Arc<Histogram>>,
 }
 
@@ -92,7 +91,6 @@ impl<S: Storage> Flusher<S> {
         let _ = self.inner.journal.set(Arc::new(journal));
     }
 
-    /// The directory's journal.
     pub(crate) fn journal(&self) -> Option<&Arc<Journal<S>>> {
         self.inner.journal.get()
     }
@@ -122,7 +120,7 @@ impl<S: Storage> Flusher<S> {
         }
     }
 
-    /// Suspends or resumes the journal. Suspending frees its space while the disk is full, which takes several calls.
+    /// Suspends or resumes the journal. On a full disk, repeated calls with `suspend` set free the journal's space.
     pub(crate) fn suspend_journal(&self, suspend: bool) {
         let Some(journal) = self.journal() else { return };
         if !suspend {
@@ -134,12 +132,10 @@ impl<S: Storage> Flusher<S> {
         }
     }
 
-    /// Sets the histogram that records sync durations.
     pub(crate) fn set_sync_histogram(&self, sync_times: Arc<Histogram>) {
         let _ = self.inner.sync_times.set(sync_times);
     }
 
-    /// Records the duration of a sync.
     pub(crate) fn record_sync_time(&self, time: Duration) {
         self.inner.record_sync_time(time);
     }
@@ -170,8 +166,8 @@ impl<S: Storage> Inner<S> {
         }
     }
 
-    /// Waits for work. Returns the partitions to sync and whether the journal must be settled; both are empty or false
-    /// once the flusher is closed.
+    /// Waits for work. Returns the partitions to sync, and whether full journal files must be recycled. An empty queue
+    /// and false mean that the flusher is closed.
     fn wait_for_work(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
         let mut queue = self.queue.lock();
         while queue.partitions.is_empty() && !queue.settle && !queue.closed {
@@ -286,7 +282,7 @@ impl<S: Storage> FlushWorker<S> {
             }
             Err(error) => {
                 self.inner.report(&error);
-                // A partition that has moved in the meantime does not fail with this directory.
+                // A partition may have moved out of this failed directory in the meantime, and must still be synced.
                 shares.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
             }
         }

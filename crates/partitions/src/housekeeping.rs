@@ -34,7 +34,6 @@ pub struct HousekeepingTask {
 }
 
 impl HousekeepingTask {
-    /// Starts the task.
     pub(crate) fn start<S: Storage>(housekeeping: Housekeeping<S>) -> Self {
         let (stop, mut stopped) = watch::channel(false);
         let housekeeping = Arc::new(housekeeping);

@@ -42,7 +42,7 @@ pub struct ReplicaManager<S: Storage = FsStorage> {
     pub scrub: Arc<LogScrubber<S>>,
     /// Pending ISR changes for the partitions that this broker leads.
     pub isr_changes: Arc<IsrChanges<S>>,
-    /// Fetch from the leaders of the partitions that this broker follows.
+    /// Fetchers for the partitions that this broker follows.
     pub fetchers: Arc<ReplicaFetcherManager<S>>,
     /// Replication quotas.
     pub throttles: Arc<ReplicationQuotas>,
@@ -235,7 +235,7 @@ impl<S: Storage> ReplicaManager<S> {
         if self.directories.awaits_repair(partition.id(), state) {
             self.fetchers.follow(partition, None);
         } else {
-            // A repaired replica has no fetcher, even if its leader has not changed.
+            // A replica that was awaiting repair has no fetcher, even if its leader has not changed.
             self.follow(partition, before.filter(|_| !awaited_repair), &replication);
         }
     }

@@ -48,7 +48,6 @@ pub use read::{FetchIsolation, ReadOutcome, ReadSpec, Reader};
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
 pub struct PartitionConfig {
-    /// Configuration of the log.
     pub(crate) log: Arc<LogConfig>,
     /// When records are considered durable.
     pub(crate) durability: Durability,
@@ -125,12 +124,10 @@ struct PartitionInner<S: Storage> {
 }
 
 impl<S: Storage> PartitionInner<S> {
-    /// Returns `None` once the partition is deleted.
     fn log(&self) -> Option<&PartitionLog<S>> {
         self.replica.as_ref().map(Replica::log)
     }
 
-    /// Returns `None` once the partition is deleted.
     fn log_mut(&mut self) -> Option<&mut PartitionLog<S>> {
         self.replica.as_mut().map(Replica::log_mut)
     }
@@ -304,7 +301,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn replicated_end(&self) -> Option<Offset> {
         self.with_replica(|replica| {
             let end = replica.log().end_offset();
-            // With fewer than min.insync.replicas in sync, the high watermark does not reflect this.
+            // Below min.insync.replicas the high watermark stalls, so check the followers' positions instead.
             let is_fetched =
                 replica.leader().is_some_and(|it| it.in_sync() <= 1 + it.readable(end).count());
             (replica.log().is_failed() || replica.high_watermark() == end || is_fetched)
@@ -351,7 +348,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Waits until the high watermark reaches `offset` or can no longer reach it. Only for callers that detect leader
-    /// changes themselves; others must use [`Partition::committed`].
+    /// changes themselves; others must use [`Partition::wait_until_committed`].
     pub async fn wait_until_offset_committed(&self, offset: Offset) -> Result<(), ErrorCode> {
         self.wait_for_high_watermark(offset).await;
         self.check_offset_committed(offset, None)

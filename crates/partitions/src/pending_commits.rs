@@ -19,15 +19,15 @@ impl PendingCommits {
     /// Maximum time to wait.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// Waits for the partitions whose records need only a local sync to be committed. Returns `None` if there is
-    /// nothing to wait for.
+    /// Creates a wait for the partitions whose records need only a local sync to be committed. Returns `None` if there
+    /// is nothing to wait for.
     pub fn for_unsynced(partitions: impl IntoIterator<Item = Arc<Partition>>) -> Option<Self> {
         Self::for_offsets(
             partitions.into_iter().filter_map(|it| it.unsynced_end().map(|end| (it, end))),
         )
     }
 
-    /// Waits for the offsets that are not committed yet. Returns `None` if there is nothing to wait for.
+    /// Creates a wait for the offsets that are not committed yet. Returns `None` if there is nothing to wait for.
     pub fn for_offsets(
         offsets: impl IntoIterator<Item = (Arc<Partition>, Offset)>,
     ) -> Option<Self> {

@@ -1,8 +1,8 @@
 //! Delayed requests: Produce waits for the high watermark, Fetch waits for records.
 //!
-//! A request creates one [`RequestWaiter`], registers it with every partition that it waits on, and awaits it with its own
-//! timeout. Each partition keeps its waiters in [`Purgatory`], guarded by the partition lock. An idle partition has only
-//! an empty list, with no task or timer.
+//! A request creates one [`RequestWaiter`], registers it with every partition that it waits on, and awaits it with its
+//! own timeout. Each partition keeps its waiters in a [`Purgatory`], guarded by the partition lock. An idle partition
+//! has only an empty list, with no task or timer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -47,7 +47,6 @@ impl<T: AddAssign + Copy> Samples<T> {
         }
     }
 
-    /// Drops expired samples.
     pub(crate) fn purge_expired(&mut self, window: &Window, now: MonoTime) {
         let length = window.length();
         while self.0.front().is_some_and(|(start, _)| length <= now.since(*start)) {
@@ -59,7 +58,6 @@ impl<T: AddAssign + Copy> Samples<T> {
         self.0.iter().map(|(_, sum)| *sum)
     }
 
-    /// The start time of the oldest sample.
     pub(crate) fn oldest_start(&self) -> Option<MonoTime> {
         self.0.front().map(|(start, _)| *start)
     }

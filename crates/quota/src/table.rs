@@ -43,8 +43,8 @@ impl QuotaKind {
     }
 }
 
-/// The quota that applies to a client. It is shared by all clients with the same user and client id, where an empty
-/// string matches any.
+/// The quota that applies to a client. It is shared by all clients that match its `user` and `client_id`; an empty
+/// string matches any value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quota<'a> {
     /// The user it applies to.
@@ -61,7 +61,6 @@ pub struct QuotaTable {
     kinds: HashMap<QuotaKind, KindQuotas>,
 }
 
-/// Quotas of one kind.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct KindQuotas {
     users: HashMap<String, UserQuotas>,
@@ -70,7 +69,6 @@ struct KindQuotas {
     any_user: UserQuotas,
 }
 
-/// Quotas of one user.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct UserQuotas {
     by_id: HashMap<String, f64>,

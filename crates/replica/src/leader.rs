@@ -230,7 +230,7 @@ impl Leader {
                 continue;
             }
             let mut follower = Follower::new(*node);
-            // It was in sync until now, so it gets the full `replica.lag.time.max.ms` to prove that it still is.
+            // An ISR member was in sync until now, so it gets the full `replica.lag.time.max.ms` to fetch.
             follower.last_caught_up = assignment.isr.contains(node).then_some(now);
             self.followers.reserve_exact(1);
             self.followers.push(follower);
@@ -275,8 +275,7 @@ impl Leader {
         lags.max().unwrap_or_default()
     }
 
-    /// Whether the ISR is smaller than `min.insync.replicas`, or than the number of replicas if
-    /// that is lower.
+    /// Whether the ISR is smaller than `min.insync.replicas`, or than the number of replicas if that is lower.
     pub fn is_under_min_isr(&self, rules: &Rules) -> bool {
         self.isr.len() < rules.min_isr.min(self.replicas())
     }
@@ -298,7 +297,7 @@ impl Leader {
         if log_end <= fetched.offset {
             follower.last_caught_up = Some(now);
         } else if follower.end.is_some() && last_end <= fetched.offset {
-            // It has reached what was the log end offset at the time of its previous fetch.
+            // The follower has reached the offset that was the log end at the time of its previous fetch.
             follower.last_caught_up = follower.last_caught_up.max(Some(last_time));
         }
         follower.last_fetch = (now, log_end);
@@ -343,8 +342,8 @@ impl Leader {
         }
         let mut committed = leader_end;
         for follower in &self.followers {
-            // The high watermark waits for a replica that is about to join; otherwise it could never catch up under
-            // load.
+            // The high watermark waits for a replica that is about to join the ISR; otherwise that replica could never
+            // catch up under load.
             let is_joining =
                 follower.recently_caught_up && follower.eligible && follower.end.is_some();
             if is_joining || self.is_in_maximal_isr(follower.node) {
@@ -400,8 +399,8 @@ impl Leader {
         for follower in &mut self.followers {
             if follower.is_lagging(log_end, rules, now) {
                 follower.recently_caught_up = false;
-                // It may still have all committed records while the high watermark is stalled, so only a fetch proves
-                // that it is back.
+                // While the high watermark is stalled, a dead follower may still have all committed records, so it must
+                // fetch again before it may rejoin the ISR.
                 follower.eligible = false;
             }
         }
@@ -635,7 +634,7 @@ mod tests {
     fn follower_stays_in_sync_under_steady_load() {
         let mut leader = new_leader(&[1, 2]);
         for second in 1..100 {
-            // It always reaches what was the log end offset at its previous fetch.
+            // Each fetch reaches the offset that was the log end at the follower's previous fetch.
             fetch(&mut leader, 2, 10 + (second - 1) * 5, 10 + second * 5, second);
         }
         assert!(!leader.shrink(Offset(600), &RULES, at(100)));

@@ -28,7 +28,6 @@ use crate::request::{ListenerKind, Reply, RequestContext};
 /// request contains it.
 const UNKNOWN: i8 = 0;
 
-/// Handles DescribeAcls.
 pub(crate) fn describe(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -91,7 +90,6 @@ fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsRe
     by_pattern.into_iter().map(resource).collect()
 }
 
-/// Handles CreateAcls.
 pub(crate) fn create(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -114,7 +112,6 @@ pub(crate) fn create(
     }
 }
 
-/// Handles DeleteAcls.
 pub(crate) fn delete(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

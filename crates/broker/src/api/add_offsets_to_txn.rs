@@ -12,7 +12,6 @@ use crate::coordinator_reply::IntoReply;
 use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

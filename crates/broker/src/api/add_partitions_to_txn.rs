@@ -30,7 +30,6 @@ use crate::request::{Reply, RequestContext};
 /// First version that is sent by partition leaders instead of clients.
 const FIRST_BROKER_VERSION: i16 = 4;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,

@@ -34,11 +34,9 @@ const SUBTRACT: i8 = 3;
 /// A change to one config of a resource.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConfigChange<'a> {
-    /// Name of the config.
     pub(crate) name: &'a str,
     /// Operation code: set, delete, append or subtract.
     pub(crate) op: i8,
-    /// The value, if there is one.
     pub(crate) value: Option<&'a str>,
 }
 
@@ -164,7 +162,6 @@ impl AlterRequest for AlterConfigsRequest {
     responses!(AlterConfigsResponse, alter_configs_response);
 }
 
-/// Handles either request.
 pub(crate) fn handle<Q: AlterRequest>(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -184,7 +181,7 @@ pub(crate) fn handle<Q: AlterRequest>(
         !request.validate_only() && resources.iter().zip(&local).any(is_security_change);
     let parts_to_reload = needs_reload.then(|| parts.clone());
     let assemble = move |remote: Option<Q::Response>| {
-        // As in Kafka, setting an unchanged path reloads the file, even though the metadata does not change.
+        // As in Kafka, setting a store's path to its current value reloads the file, though no metadata changes.
         parts_to_reload.iter().for_each(|parts| apply_security(parts));
         let remote = remote.map(Q::into_results).unwrap_or_default();
         Q::response(merge_results(names, local, remote))
@@ -262,7 +259,7 @@ fn preprocess(
             check_changes(&resource.changes)?;
             match ConfigKind::from_code(resource.kind) {
                 Some(ConfigKind::BrokerLogger) if mode == AlterMode::Incremental => {
-                    // The controller authorizes all other resources, but never sees loggers.
+                    // The controller authorizes all other resources, but logger changes are not forwarded to it.
                     let authorized = ctx.check_cluster();
                     authorized
                         .map_err(|code| Rejection::with_static_message(code, code.message()))?;
@@ -358,7 +355,7 @@ fn changes_security(resource: &AlteredResource<'_>) -> bool {
         && resource.changes.iter().any(|change| affects_listeners(change.name))
 }
 
-/// Rejects changes to this controller's own security configs that it could not apply. Only checks requests that a
+/// Rejects changes to this controller's security configs that it would fail to apply. Only checks requests that a
 /// client sent directly, because no broker has validated those.
 pub(crate) fn check_own_security<Q: AlterRequest>(
     parts: &NodeParts,

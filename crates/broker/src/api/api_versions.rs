@@ -173,7 +173,7 @@ pub(crate) fn unsupported_version_response(correlation_id: i32) -> Answer {
 mod tests {
     use super::*;
 
-    /// Uses the version ranges of an Apache Kafka 4.0 controller, and one API that it lacks.
+    /// Simulates an Apache Kafka 4.0 controller's version ranges, and also checks an API that the controller lacks.
     #[test]
     fn forwarded_apis_advertise_only_versions_the_controller_supports() {
         let range = |api: ApiKey, min_version, max_version| ApiVersion {

@@ -11,7 +11,6 @@ pub(crate) struct ByTopic<K, T> {
 }
 
 impl<K: Hash + Eq, T> ByTopic<K, T> {
-    /// Creates an empty collection.
     pub(crate) fn new() -> Self {
         Self { topics: Vec::new(), indexes: HashMap::new() }
     }

@@ -17,7 +17,6 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// Handles one request.
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     ctx: &RequestContext,

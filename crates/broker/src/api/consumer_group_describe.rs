@@ -23,7 +23,6 @@ use crate::request::{Reply, RequestContext};
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,

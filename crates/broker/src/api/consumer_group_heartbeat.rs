@@ -25,7 +25,6 @@ use crate::request::{Reply, RequestContext};
 /// First version in which members generate their own ids.
 const CLIENT_MEMBER_ID_VERSION: i16 = 1;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,
@@ -110,7 +109,7 @@ fn validate_request(
     let is_supported = |name: &str| assignors.iter().any(|is_supported| is_supported == name);
     match &request.server_assignor {
         Some(name) if !is_supported(name) => {
-            // Listed in the iteration order of Kafka's hash set.
+            // The error message lists the assignors in the iteration order of Kafka's hash set.
             let all: Vec<&str> =
                 ["uniform", "range"].into_iter().filter(|n| is_supported(n)).collect();
             let (name, all) = (&**name, all.join(", "));

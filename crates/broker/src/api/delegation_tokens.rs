@@ -44,7 +44,6 @@ fn check_token_requests_allowed(parts: &NodeParts, ctx: &RequestContext) -> Resu
     }
 }
 
-/// Handles CreateDelegationToken.
 pub(crate) fn create(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -134,7 +133,6 @@ fn split_principal(principal: &str) -> (Str, Str) {
     (Str::from(kind), Str::from(name))
 }
 
-/// Handles RenewDelegationToken.
 pub(crate) fn renew(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -153,7 +151,6 @@ pub(crate) fn renew(
     })
 }
 
-/// Handles ExpireDelegationToken.
 pub(crate) fn expire(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

@@ -17,7 +17,6 @@ use ottla_types::{ErrorCode, MonoTime, Offset};
 
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, replicas): (&Arc<NodeContext>, &Arc<ReplicaManager>),
     ctx: &RequestContext,
@@ -60,8 +59,8 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// `ends` holds, per partition, the end offset of the records to delete when the request arrived. `timed_out` is
-    /// set if the wait for their commit timed out.
+    /// Deletes the records on this broker. `ends` holds each partition's deletion end offset as of the request's
+    /// arrival. `timed_out` is set if the wait for those offsets to be committed timed out.
     fn start(
         node: &NodeContext,
         replicas: &ReplicaManager,
@@ -148,7 +147,7 @@ fn delete(
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, requested.partition_index)
         .map_err(|rejection| rejection.code)?;
-    // With offset -1 the request would succeed but leave records that Kafka would delete.
+    // Fail after a timeout: with offset -1 the request would otherwise succeed but leave records that Kafka deletes.
     let is_uncommitted = end > Some(leader.high_watermark());
     if timed_out && is_uncommitted && leader.unsynced_end().is_some() {
         return Err(ErrorCode::RequestTimedOut);

@@ -13,7 +13,6 @@ use ottla_types::{ErrorCode, NodeId};
 use super::metadata::any_alive_broker;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, quorum, controllers): (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
     ctx: &RequestContext,
@@ -57,7 +56,7 @@ pub(crate) fn handle(
     Reply::Now(describe(node, quorum, ctx, &request))
 }
 
-/// How long a request waits for a leader. Kafka's admin client sends it only once and then waits for a minute.
+/// How long DescribeCluster waits for a quorum leader. Kafka's admin client sends it only once, then waits a minute.
 const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 fn describe(

@@ -19,7 +19,6 @@ use super::broker_loggers;
 use crate::log_levels::LogLevels;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, log_levels): (&Arc<NodeContext>, Option<&Arc<dyn LogLevels>>),
     ctx: &RequestContext,

@@ -18,7 +18,6 @@ const OPERATIONS_VERSION: i16 = 3;
 /// First version that returns an error for an unknown group (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

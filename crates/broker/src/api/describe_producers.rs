@@ -13,7 +13,6 @@ use ottla_types::{Offset, Sequence, TopicName};
 
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,

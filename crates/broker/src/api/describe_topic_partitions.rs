@@ -19,7 +19,6 @@ use ottla_types::{ErrorCode, NodeId, PartitionIndex, TopicName};
 use super::metadata::node_ids_to_wire;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     ctx: &RequestContext,

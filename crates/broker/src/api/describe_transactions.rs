@@ -15,7 +15,6 @@ use ottla_types::{TopicName, WallTime};
 use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

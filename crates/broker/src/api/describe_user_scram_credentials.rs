@@ -18,7 +18,6 @@ use ottla_types::ErrorCode;
 use super::controller::{authorize_cluster, error_fields};
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     ctx: &RequestContext,

@@ -15,7 +15,6 @@ use crate::request::{Reply, RequestContext};
 /// First version that bumps the producer epoch for each transaction (KIP-890).
 const EPOCH_BUMP_VERSION: i16 = 5;
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -51,7 +51,6 @@ pub(crate) fn is_forwardable(api: ApiKey) -> bool {
     FORWARDABLE.contains(&api)
 }
 
-/// Handles one request.
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

@@ -39,7 +39,6 @@ const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
 /// How long a follower's fetch waits when the follower may soon add new partitions to its session.
 const NEW_PARTITION_WAIT: Duration = Duration::from_millis(10);
 
-/// Handles one request.
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -389,9 +388,9 @@ impl PendingFetch {
             .map_err(|rejection| rejection.code)
     }
 
-    /// The syncs to wait for before sending a consumer a response that it could interpret as the end of the log. A
-    /// response with records waits only on the `first` read of its request, and only for records already acknowledged
-    /// to a producer.
+    /// The pending syncs that must finish before a consumer gets a response that appears to reach the end of the log. A
+    /// response with records waits only on the `first` read of its request, and only if acknowledged records are not
+    /// committed yet.
     fn pending_commits(&self, read: &ReadResult, first: bool) -> Option<PendingCommits> {
         let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;

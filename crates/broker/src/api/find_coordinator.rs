@@ -26,7 +26,6 @@ const BATCHED_VERSION: i16 = 4;
 /// First version that supports share coordinator lookups.
 const SHARE_VERSION: i16 = 6;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators, topic_creation): (
         &Arc<NodeContext>,

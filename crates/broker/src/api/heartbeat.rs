@@ -11,7 +11,6 @@ use ottla_types::Generation;
 use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -16,7 +16,6 @@ use crate::coordinator_reply::IntoReply;
 use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
@@ -61,7 +60,7 @@ pub(crate) fn handle(
 fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
         let may_write = || ctx.permissions.allows_on_any(Operation::Write, ResourceType::Topic);
-        // The last check repeats the first so that the denial is written to the audit log.
+        // `check_cluster` tests IdempotentWrite silently; it is tested again so that a denial reaches the audit log.
         let is_allowed =
             || may_write() || ctx.permissions.allows_on_cluster(Operation::IdempotentWrite);
         return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });

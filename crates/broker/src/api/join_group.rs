@@ -20,7 +20,6 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 /// First version that can tell the leader to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

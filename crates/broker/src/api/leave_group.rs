@@ -14,7 +14,6 @@ use crate::request::{Reply, RequestContext};
 /// First version that supports multiple members (KIP-345).
 const BATCHED_VERSION: i16 = 3;
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -21,7 +21,6 @@ const ALL_TYPES: [ConfigKind; 5] = [
     ConfigKind::Group,
 ];
 
-/// Handles one request.
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     ctx: &RequestContext,

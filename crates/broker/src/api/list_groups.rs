@@ -11,7 +11,6 @@ use ottla_protocol::list_groups_response::{ListGroupsResponse, ListedGroup};
 use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -22,7 +22,6 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,

@@ -14,7 +14,6 @@ use ottla_types::{ErrorCode, ProducerId};
 use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -18,7 +18,6 @@ use ottla_types::{ErrorCode, PartitionIndex, TopicName, TopicPartition};
 
 use crate::request::{Reply, RequestContext};
 
-/// Handles DescribeLogDirs.
 pub(crate) fn describe(
     (node, replicas): (&Arc<NodeContext>, &Arc<ReplicaManager>),
     ctx: &RequestContext,

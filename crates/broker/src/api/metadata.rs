@@ -21,7 +21,6 @@ use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 use crate::topic_creation::AutoTopicCreator;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, topic_creation): (&Arc<NodeContext>, &Arc<AutoTopicCreator>),
     ctx: &RequestContext,
@@ -246,7 +245,6 @@ fn problem_code(problem: ReplicaProblem, version: i16) -> ErrorCode {
     }
 }
 
-/// Converts node ids to their wire form.
 pub(crate) fn node_ids_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.to_wire()).collect()
 }

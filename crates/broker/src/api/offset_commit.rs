@@ -33,7 +33,6 @@ const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 /// Last version with a retention time.
 const LAST_RETENTION_VERSION: i16 = 4;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,
@@ -164,7 +163,6 @@ impl CommitResponseBuilder {
         Self { by_id, topics: ByTopic::new() }
     }
 
-    /// Adds the result for one partition.
     pub(super) fn add(&mut self, name: &str, id: TopicId, partition_index: i32, error_code: i16) {
         // The response carries either the id or the name, depending on its version.
         let (id, name) = if self.by_id { (id, "") } else { (TopicId::default(), name) };
@@ -186,7 +184,6 @@ impl CommitResponseBuilder {
         }
     }
 
-    /// Returns the finished response.
     pub(super) fn build(self) -> OffsetCommitResponse {
         OffsetCommitResponse { topics: self.topics.into_topics(), ..Default::default() }
     }

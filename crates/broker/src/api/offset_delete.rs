@@ -18,7 +18,6 @@ use crate::request::{Reply, RequestContext};
 
 type TopicResults = ByTopic<String, OffsetDeleteResponseTopic>;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,
@@ -77,7 +76,6 @@ fn to_response(response: Response, rejected: TopicResults) -> OffsetDeleteRespon
     OffsetDeleteResponse { topics: topics.into_topics(), ..Default::default() }
 }
 
-/// Adds a partition result to its topic.
 fn add_result(topics: &mut TopicResults, name: &str, partition_index: i32, error_code: i16) {
     let make = || OffsetDeleteResponseTopic { name: Str::from(name), ..Default::default() };
     if let Some(topic) = topics.topic(name.to_owned(), make) {

@@ -33,7 +33,6 @@ const BATCHED_VERSION: i16 = 8;
 /// First version that identifies topics by id (KIP-848).
 const TOPIC_IDS_VERSION: i16 = 10;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,
@@ -45,8 +44,8 @@ pub(crate) fn handle(
     let pending = request_groups(request, version).into_iter();
     let plans: Vec<GroupPlan> = pending.map(|group| plan(&image, group, ctx)).collect();
     // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
-    // stale. An exactly-once application that read them would process records twice. Commits fail in this state because
-    // they are not replicated, but reads need this check. Kafka has no such check.
+    // stale. An exactly-once application that read them would process records twice. Offset commits already fail in
+    // this state, because they are not replicated; only reads need this check. Kafka has no such check.
     let may_be_stale = require_stable && node.is_isolated();
     let pending = plans.iter().map(|plan| {
         let group = plan.group.clone();

@@ -13,7 +13,6 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,

@@ -33,7 +33,6 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// First version whose responses include the current leader (KIP-951).
 const LEADER_HINTS_VERSION: i16 = 10;
 
-/// Handles one request.
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

@@ -174,7 +174,6 @@ fn route_tokens(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
     }
 }
 
-/// Forwards a request to the active controller.
 fn forward<Q: Message, R: Message + Send + 'static>(
     parts: &Arc<NodeParts>,
     ctx: RequestContext,

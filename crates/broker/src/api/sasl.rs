@@ -27,7 +27,6 @@ use crate::parts::NodeParts;
 use crate::request::RequestContext;
 use crate::request_timer::RequestTimer;
 
-/// Handles SaslHandshake.
 pub(crate) fn handshake(
     parts: &Arc<NodeParts>,
     session: &mut ClientSession,
@@ -75,7 +74,6 @@ pub(crate) fn handshake(
     Handled::Now(reply)
 }
 
-/// Handles SaslAuthenticate.
 pub(crate) fn authenticate(
     parts: &Arc<NodeParts>,
     session: &ClientSession,

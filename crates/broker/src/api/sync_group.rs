@@ -15,7 +15,6 @@ use crate::request::{Reply, RequestContext};
 /// First version that requires the protocol type and name (KIP-559).
 const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
-/// Handles one request.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,

@@ -35,7 +35,6 @@ const IMPLICIT_ADD_VERSION: i16 = 5;
 /// First version that identifies topics by id.
 const TOPIC_IDS_VERSION: i16 = 6;
 
-/// Handles one request.
 pub(crate) fn handle(
     (node, replicas, coordinators): (&Arc<NodeContext>, &Arc<ReplicaManager>, &Arc<Coordinators>),
     ctx: &RequestContext,

@@ -13,7 +13,6 @@ use ottla_types::ErrorCode;
 
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn handle(
     (replicas, coordinators): (&Arc<ReplicaManager>, &Arc<Coordinators>),
     ctx: &RequestContext,

@@ -62,7 +62,6 @@ pub(crate) struct ExchangeContext<'a> {
     pub(crate) decoy: &'a ScramDecoy,
     /// Random bytes for this exchange.
     pub(crate) nonce: NonceBytes,
-    /// The current time.
     pub(crate) now: WallTime,
     /// Derives delegation token HMACs, if delegation tokens are enabled.
     pub(crate) tokens: Option<&'a TokenKey>,
@@ -100,7 +99,7 @@ pub(crate) enum SaslError {
         .0.name()
     )]
     Scram(ScramMechanism, ScramError),
-    /// Holds the cause, which appears only in the broker's log.
+    /// GSSAPI authentication failed. Holds the cause, which appears only in the broker's log.
     #[error(
         "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI"
     )]

@@ -49,7 +49,7 @@ pub(crate) enum GssapiStep {
     Authenticated(String),
 }
 
-/// Offers no security layer, so the maximum message size is zero.
+/// The GSSAPI security layer offer: no security layer, and therefore a maximum message size of zero.
 const SECURITY_LAYER_OFFER: [u8; 4] = [1, 0, 0, 0];
 
 impl GssapiState {

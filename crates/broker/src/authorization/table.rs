@@ -30,9 +30,7 @@ pub(crate) enum OnDenial {
 /// One permission that an API requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Requirement {
-    /// The required operation.
     pub(crate) operation: Operation,
-    /// The resource type.
     pub(crate) kind: ResourceType,
     /// How a denial is reported.
     pub(crate) on_denial: OnDenial,
@@ -78,7 +76,7 @@ const fn data_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         // The transactional id is checked only for transactional records.
         ApiKey::Produce => needs![Write TransactionalId FailRequest, Write Topic FailItem],
-        // The first is for followers, which get a topic error for each topic; the second is for consumers.
+        // ClusterAction is for followers, which get a topic error for each topic; Read is for consumers.
         ApiKey::Fetch => needs![ClusterAction Cluster FailItem, Read Topic FailItem],
         ApiKey::ListOffsets => needs![Describe Topic FailItem],
         // A request for all topics omits unauthorized ones. Auto-creation requires the same permissions as
@@ -127,11 +125,11 @@ const fn coordination_apis(api: ApiKey) -> Option<&'static [Requirement]> {
         }
         ApiKey::AlterShareGroupOffsets => needs![Read Group FailRequest, Read Topic FailItem],
         ApiKey::DeleteShareGroupOffsets => needs![Delete Group FailRequest, Read Topic FailItem],
-        // Without a transactional id, either of the last two is sufficient, and Write on any topic qualifies.
+        // Without a transactional id, either IdempotentWrite on the cluster or Write on any topic is sufficient.
         ApiKey::InitProducerId => {
             needs![Write TransactionalId FailRequest, IdempotentWrite Cluster TryNext, Write Topic FailRequest]
         }
-        // The first is for brokers, the others are for clients.
+        // ClusterAction is for brokers; the Write permissions are for clients.
         ApiKey::AddPartitionsToTxn => {
             needs![ClusterAction Cluster FailRequest, Write TransactionalId FailRequest, Write Topic FailItem]
         }

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use crate::parts::NodeParts;
 
-/// The quorum status is polled, because it changes without a notification.
+/// How often the quorum status is polled; it changes without a notification.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the task that marks the ACLs as loaded once the node has caught up.
@@ -22,13 +22,13 @@ pub(super) fn complete_acl_loading(parts: &Arc<NodeParts>) -> Option<JoinHandle<
     }))
 }
 
-/// Whether the node has applied a record caused by this process, which follows all records committed before it started.
+/// Whether the node has applied all records committed before it started. Any record caused by this process proves that.
 pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
     let (node, status) = (&parts.node, parts.quorum.status());
     let (image, incarnation) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
-    // On metadata versions without controller registration, the leader epoch is a follower's best evidence.
+    // If the metadata version has no controller registration, a follower can only compare the leader epoch.
     let relies_on_epoch = status.active || !node.is_broker() && !version.controller_registration();
     image.is_registered(node.id(), incarnation)
         || controller.is_some_and(|registration| registration.incarnation == incarnation)

@@ -97,8 +97,8 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
                 if config.roles.broker && listener == config.listeners.inter_broker {
                     check_inter_broker(&settings, is_starting, now)?;
                 }
-                // Dynamic settings were validated against the stores in use at the time, which may differ from the
-                // static ones.
+                // At startup, do not compare dynamic settings with the static ones: they were validated against the
+                // stores in use when they were set, which may have been different.
                 if is_starting {
                     return tls.reset(settings).map(|()| true);
                 }
@@ -116,8 +116,8 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
     failed
 }
 
-/// Checks that brokers with these dynamic settings accept each other. As with static settings, an expired CRL does not
-/// keep them from applying at startup.
+/// Checks that brokers with these dynamic settings accept each other's certificates. At startup the CRL is ignored, so
+/// that an expired CRL does not block the settings; static settings behave the same way.
 pub(super) fn check_inter_broker(
     settings: &TlsSettings,
     is_starting: bool,

@@ -64,8 +64,8 @@ fn configured_listeners(parts: &NodeParts) -> OpenListeners {
         .collect()
 }
 
-/// Also compares certificates: a listener that was removed and re-added has a new instance, and only that one receives
-/// later changes.
+/// Whether `all` contains this listener with the same certificate instance. A listener that was removed and re-added
+/// has a new instance, and only the new instance receives later changes.
 fn contains(all: &OpenListeners, (listener, tls): &(Listener, Option<Arc<ServerTls>>)) -> bool {
     all.iter().any(|(it, other_tls)| {
         it == listener && other_tls.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)

@@ -26,7 +26,6 @@ const DEFAULT_BACKLOG: u32 = 1024;
 const DEFAULT_REQUEST_MEMORY: u64 = 512 << 20;
 const REQUEST_MEMORY_DIVISOR: u64 = 4;
 
-/// Binds every listener.
 pub(super) fn bind(
     config: &BrokerConfig,
     certificates: &Certificates,
@@ -46,8 +45,8 @@ pub(super) fn bind_one(
     options.backlog = config.network.listen_backlog.unwrap_or(DEFAULT_BACKLOG);
     options.receive_buffer = config.network.receive_buffer_bytes.map(to_usize);
     options.send_buffer = config.network.send_buffer_bytes.map(to_usize);
-    // The controller listener has a separate connection limit. If clients use a separate listener, other brokers can
-    // still connect after clients have exhausted the limit.
+    // The controller listener has its own connection limit. A dedicated inter-broker listener is protected, so that
+    // other brokers can still connect after clients have exhausted the limit.
     let listeners = &config.listeners;
     options.group = u8::from(listeners.is_controller(&listener.name));
     options.protected = 1 < listeners.broker().count() && listeners.inter_broker == listener.name;
@@ -159,7 +158,6 @@ pub(super) fn request_memory(config: &BrokerConfig) -> MemoryBudget {
     MemoryBudget::new(to_usize(config.network.queued_bytes_max.unwrap_or_else(default_size)))
 }
 
-/// Starts serving.
 pub(super) fn serve(parts: &Arc<NodeParts>, listeners: Vec<BoundListener>) -> Server {
     let network = parts.node.config.load().network.clone();
     let mut options = ServerOptions::default();

@@ -207,8 +207,8 @@ pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage)
     });
     // Before the bootstrap records there is nothing to apply, and partitions on disk must not be treated as stray.
     if (has_own_configs || !delta.is_empty()) && image.metadata_version().is_some() {
-        // Configs and ACLs are also applied from the images that partitions skip, so they need the delta since the
-        // previous image to see removals.
+        // Configs and ACLs are applied from every image, including those that partitions skip. To see removals, they
+        // need the delta since the previous image rather than since `last`.
         let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
         let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
         let settings = since_previous.as_ref().unwrap_or(&delta);

@@ -20,14 +20,14 @@ use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
 use crate::parts::NodeParts;
 
-/// How often a listener that is still closed retries its settings.
+/// How often a listener that could not open retries applying its security settings.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The entry for outgoing connections in `outdated_listeners`. It cannot collide with listener names, which are upper
 /// case.
 const OUTGOING: &str = "outgoing";
 
-/// The nodes that outgoing connections go to. Each kind has the settings of its own listener.
+/// The target of outgoing connections. It selects the inter-broker or the controller listener's security settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Destination {
     Brokers,
@@ -82,8 +82,8 @@ pub(crate) fn validate_security(
         }
         dynamic_listeners::check_addresses(parts, &config)
     });
-    // Otherwise a client could read any secret that a config provider can. Stored configs count too, because a change
-    // can make them apply for the first time.
+    // Withhold an error that may quote a config provider's value, or a client could read any secret that the provider
+    // can. Stored configs are checked too, because a change can make them apply for the first time.
     let is_exposed = |key: &str| {
         if is_resolved { may_be_quoted(key, layers.texts()) } else { !is_sensitive(key) }
     };
@@ -98,8 +98,8 @@ pub(crate) fn validate_security(
     }
 }
 
-/// Whether a validation error may quote a part of this config's value. The JAAS options of OAUTHBEARER and GSSAPI include
-/// paths.
+/// Whether a validation error may quote part of this config's value. Errors may quote the JAAS options of OAUTHBEARER
+/// and GSSAPI, which include paths.
 fn may_be_quoted(key: &str, texts: &Texts) -> bool {
     // With a dot in a listener name, a key's mechanism is ambiguous.
     let is_ambiguous =
@@ -157,7 +157,7 @@ fn validate_certificates(
             // As in Kafka: other brokers use the same trust store, and must accept this broker's certificate.
             if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
-                // A closed listener has its static stores, which other brokers may no longer use.
+                // An unopened listener still has its static stores, which other brokers may no longer use.
                 if parts.opened_listeners.lock().contains(listener) {
                     tls.check_rolling_change(&settings, now)?;
                 }

@@ -65,8 +65,8 @@ pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> 
     state.replicas.iter().zip(&state.directories).filter(is_starved).map(|it| *it.0).collect()
 }
 
-/// The replicas that must report a directory again before they may join the ISR. One that Kafka's controller has left in
-/// the ELR does that only after joining.
+/// The lost replicas, which must report a directory again before they may join the ISR. Excludes those that Kafka's
+/// controller has left in the ELR, because they report their directory only after joining.
 pub(crate) fn lost_replicas(state: &PartitionState) -> impl Iterator<Item = NodeId> {
     let is_lost = |node: &NodeId| {
         state.directory(*node) == Some(DirectoryId::LOST) && !state.elr.contains(node)
@@ -103,8 +103,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Reconciles the replicas that are marked as unable to write. A shortage may end just before the metadata that
-    /// marks them takes effect.
+    /// Reconciles the directory assignments of the replicas that the metadata marks as unable to write, because a
+    /// shortage may have ended just before that mark took effect.
     pub(super) fn reconcile_reported_starved(&self) {
         if self.shortages().is_empty() && !self.has_full_links() {
             self.assignments.replicated_since.lock().clear();
@@ -186,7 +186,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Whether a leader that cannot write may hand over leadership. A successor with too few in-sync replicas cannot
-    /// advance the high watermark, so it must first learn the latest one, which takes a fetch.
+    /// advance the high watermark, so it must first learn the current value from one more fetch.
     fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.replicated_end() else { return false };
         let (now, fetch_wait) =

@@ -1,12 +1,12 @@
 //! Repairs corruption in served partitions: if another replica is in sync, the corrupt part is re-replicated from it.
 //!
 //! First this replica is reported to the controller as lost (KIP-858), which removes it from leadership and from the
-//! ISR. Once another broker confirms that it is leader, this one quarantines its log from just before the
-//! corruption and fetches it again. If no other replica is in sync, the partition is served as is, because its intact records
-//! can still be read.
+//! ISR. Once another broker confirms that it is leader, this broker quarantines its log from just before the corruption
+//! and fetches it again. If no other replica is in sync, the partition is served as is, because its intact records can
+//! still be read.
 //!
-//! The replica stays marked as lost until it has fetched what it dropped. A leader may add it back to the ISR because of
-//! a fetch from before the truncation, and only that mark keeps the controller from electing it then.
+//! The replica stays marked as lost until it has refetched the truncated records. A fetch from before the truncation
+//! may make the leader add it back to the ISR; only the mark then keeps the controller from electing it.
 
 use std::sync::Arc;
 
@@ -52,15 +52,15 @@ impl<S: Storage> LogDirectories<S> {
         let repair = corrupt.entry((topic, index)).or_insert(Repair::Pending(from));
         match repair {
             Repair::Pending(first) => *first = from.min(*first),
-            // The finding may predate the truncation. If it does not, the next scrub repeats it.
+            // The corruption may already have been truncated away. If not, the next scrub reports it again.
             Repair::Refetching { .. } => return,
         }
         drop(corrupt);
         self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
     }
 
-    /// Whether a replica is marked as lost and has not been truncated yet. It must not fetch, or the leader would add it
-    /// back to the ISR, which prevents the repair.
+    /// Whether a replica is marked as lost and has not been truncated yet. It must not fetch, or the leader would add
+    /// it back to the ISR, which prevents the repair.
     pub fn awaits_repair(&self, id: PartitionId, state: &PartitionState) -> bool {
         state.directory(self.node.id()) == Some(DirectoryId::LOST)
             && matches!(self.corrupt.lock().get(&id), Some(Repair::Pending(_)))
@@ -98,8 +98,8 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         match repair {
             Repair::Pending(_) if !is_lost => return,
-            // The replica may be needed as leader. Retrying as soon as another one is back could make two corrupt
-            // replicas resign in turns.
+            // Cancel the repair, because this replica may be needed as leader. Retrying as soon as another replica is
+            // back could make two corrupt replicas take turns resigning.
             Repair::Pending(_) if state.leader.is_none() => {
                 self.forget_leader_check(id);
                 self.corrupt.lock().remove(&id);
@@ -109,7 +109,7 @@ impl<S: Storage> LogDirectories<S> {
             Repair::Pending(from) => self.truncate_if_confirmed(partition, state, from),
             Repair::Refetching { epoch, until } => {
                 let has_refetched = Some(until) <= partition.with_log(|log| log.end_offset());
-                // A new leader epoch voids the earlier fetches, and may have a shorter log.
+                // A new leader epoch invalidates the earlier fetches, and the new leader's log may be shorter.
                 let is_superseded =
                     epoch != state.leader_epoch && (!is_in_isr || state.leader == Some(node));
                 if has_refetched {

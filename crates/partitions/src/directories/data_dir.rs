@@ -51,7 +51,6 @@ pub(super) struct DataDirSetup<'a> {
     pub(super) boot_id: Option<&'a [u8]>,
 }
 
-/// One log directory.
 pub(super) struct DataDir<S: Storage> {
     pub(super) path: String,
     /// `None` if the directory failed to open at startup.
@@ -298,9 +297,9 @@ impl<S: Storage> DataDir<S> {
                 log_recovery(&log, &report, &found.info);
                 log
             })),
-            // Unsynced pages reach the disk in any order, so the batches after the gap are quarantined. A log that has
-            // shrunk was synced, and its gap may be due to compaction: it is truncated only once another replica is
-            // leader.
+            // Unsynced pages reach the disk in any order, so the batches after the gap are quarantined. This excludes a
+            // log that has shrunk since a clean shutdown: it was synced, so its gap may be due to compaction, and it is
+            // truncated only once another replica is leader.
             Err(error)
                 if self.lost_power
                     && !found.has_shrunk
@@ -340,7 +339,8 @@ impl<S: Storage> DataDir<S> {
             || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
         match opened {
             Ok(mut log) => {
-                // The leader may have compacted away tombstones and transaction markers that apply to the older records.
+                // The leader may have compacted away tombstones and transaction markers that apply to the older
+                // records.
                 if let Some(log) = log.as_mut().filter(|_| is_or_was_compacted) {
                     let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
                     emptied.map_err(|error| match error {

@@ -69,7 +69,7 @@ impl<S: Storage> LogDirectories<S> {
             [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
         let mut candidates: Vec<_> =
             candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
-        // The others may be leftovers of a deleted topic or a failed creation. They are renamed to `-stray` later.
+        // Prefer a log with records. Leftovers of a deleted topic or failed creation are renamed to `-stray` later.
         if 1 < candidates.len()
             && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
         {
@@ -129,8 +129,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
-        // Trust only its own recovery point: a power loss may have occurred several restarts ago, while the partition
-        // was offline.
+        // Trust only the future log's own recovery point: a power loss may have occurred several restarts ago, while
+        // the partition was offline.
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {

@@ -77,7 +77,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Applies retention to a partition by a slower method that needs neither free space nor a checkpoint.
+    /// Removes a partition's expired segments immediately: slower, but needs neither free space nor a checkpoint.
     pub(super) fn purge_expired(&self, partition: &Partition<S>, now: WallTime) {
         let (count, bytes) = partition.purge_expired(now);
         if 0 < count {

@@ -37,7 +37,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
             None => was_trusted || is_short && state.leader.is_none(),
         };
-        // Kafka's controller leaves a lost replica in the ELR, and no further metadata change would end the wait.
+        // A replaced replica must not wait: Kafka's controller leaves a lost replica in the ELR, so no further metadata
+        // change would end the wait.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_replaced = is_lost && is_replaceable(state, node);
         if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
@@ -116,7 +117,7 @@ impl<S: Storage> LogDirectories<S> {
             let mut report =
                 ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
             let dir_index = match self.partitions.by_id(id) {
-                // Without the last leader's report, it would be elected as soon as no other replica is eligible.
+                // The last leader always reports, or it would be elected as soon as no other replica is eligible.
                 Some(_)
                     if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
                 {

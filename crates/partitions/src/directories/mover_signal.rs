@@ -25,7 +25,6 @@ impl MoverSignal {
         *is_set = false;
     }
 
-    /// Wakes the mover thread.
     pub(crate) fn wake(&self) {
         *self.is_set.lock() = true;
         self.changed.notify_one();

@@ -135,7 +135,6 @@ impl<S: Storage> LogDirectories<S> {
         &self.moves.signal
     }
 
-    /// The moves in progress.
     pub(crate) fn active_moves(&self) -> Vec<Arc<Move<S>>> {
         self.moves.active.lock().values().cloned().collect()
     }
@@ -433,7 +432,7 @@ impl<S: Storage> LogDirectories<S> {
             Ok(deleted) => {
                 self.schedule_dir_removal(source_index, deleted);
                 self.unregister_move(entry);
-                // Otherwise, after a power loss, recovery would truncate the log at a gap of more than 2^31 offsets.
+                // Without this, power-loss recovery would truncate the log at a gap of more than 2^31 offsets.
                 self.write_checkpoint(Checkpoint::RecoveryPoints);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);

@@ -139,7 +139,8 @@ impl<S: Storage> LogDirectories<S> {
             && (!would_truncate
                 || self.take_confirmation(request.id, &request.name, request.state).is_some());
         if !may_open {
-            // A reassignment away from this broker and back resets the directory, and the broker would stay fenced.
+            // Report the replica as lost again if a reassignment away from this broker and back has reset its
+            // directory; otherwise the broker would stay fenced.
             let must_be_lost =
                 matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable);
             let (directory, (topic, partition)) = (DirectoryId::LOST, request.id);

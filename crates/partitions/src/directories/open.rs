@@ -361,7 +361,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// The directory with the fewest partitions among those with free space. If all were cordoned after the controller
-    /// chose this broker, returns the first one, as Kafka does.
+    /// chose this broker, returns the first online directory, as Kafka does.
     fn least_loaded_dir(&self) -> Option<usize> {
         let mut counts = vec![0_usize; self.dirs.len()];
         for partition in self.partitions.all() {

@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Lets other replicas take over from those that are still affected by a resource shortage.
+    /// Hands leadership over from the replicas that still cannot write because of a resource shortage.
     pub(crate) fn hand_over_starved(&self) {
         let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved_partitions());
         starved
@@ -21,7 +21,7 @@ impl<S: Storage> LogDirectories<S> {
             .for_each(|it| self.reconcile_directory(&it));
     }
 
-    /// Frees space where it is low, and retries the operations that a shortage has failed. Called every second.
+    /// Frees space where it is low, and retries the operations that failed because of a shortage. Called every second.
     pub(crate) fn relieve_shortages(&self) {
         self.finish_deletions();
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());

@@ -82,7 +82,7 @@ impl<S: Storage> LogDirectories<S> {
         limits: CheckpointLimits,
     ) -> bool {
         let limit = |which| Some(limits.for_checkpoint(which));
-        // A move may replace the log before it is truncated.
+        // Also lower the checkpoints of a move's target directory: the move may finish before the truncation.
         let mut dir_indexes =
             self.move_target(partition).into_iter().chain([partition.directory()]);
         let lowered = dir_indexes

@@ -53,13 +53,11 @@ impl<S> Default for Shortages<S> {
 const PROBE_DESCRIPTORS: usize = 4;
 
 impl<S: Storage> DirectoryHandle<S> {
-    /// Sets the directory's space reserve.
     pub(crate) fn set_reserve(&self, reserve: Arc<Reserve<S>>, storage: Arc<S>) {
         let _ = self.shortages.reserve.set((reserve, storage));
         self.log_space_change();
     }
 
-    /// The directory's reserved space.
     pub(crate) fn reserve(&self) -> Option<&Reserve<S>> {
         self.shortages.reserve.get().map(|(reserve, _)| &**reserve)
     }
@@ -147,7 +145,7 @@ impl<S: Storage> DirectoryHandle<S> {
         self.shortages.starved.lock().clone()
     }
 
-    /// Like [`DirectoryHandle::starved`], but also clears the set if the shortage is over.
+    /// Like [`Self::starved_partitions`], but also clears the set if the shortage is over.
     pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
         let full_symlink_targets = self.full_symlink_targets();
         let mut starved = self.shortages.starved.lock();

@@ -68,7 +68,7 @@ impl<S: Storage> Syncers<S> {
         self.shared.work_available.notify_one();
     }
 
-    /// Returns whether a journal file is being settled, and retries its postponed syncs.
+    /// Returns whether a journal file is being recycled, and retries its postponed syncs.
     pub(super) fn resume_settling(&mut self) -> bool {
         let mut work = self.shared.work.lock();
         let Some(settling) = &mut work.settling else { return false };
@@ -153,7 +153,7 @@ impl<S: Storage> Shared<S> {
                     return Some(SyncTask::Settle(partition));
                 }
                 if settling.running == 0 && settling.postponed.is_empty() {
-                    // Release the file under the lock, so that the flusher never sees it as full but not being settled.
+                    // Release the file under the lock, or the flusher could see a full file that nothing is recycling.
                     if let Err(error) = settling.journal.release(settling.file) {
                         tracing::error!(%error, "failed to release a journal file for reuse");
                     }

@@ -119,7 +119,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see
-    /// [`PartitionLog::start_transaction_verification`](ottla_log::PartitionLog::ask_transaction).
+    /// [`PartitionLog::start_transaction_verification`](ottla_log::PartitionLog::start_transaction_verification).
     pub fn start_transaction_verification(
         &self,
         write: TransactionalWrite,

@@ -15,8 +15,8 @@ const MAX_REPORTED_EPOCHS: usize = 4;
 pub(crate) struct CheckpointLimits {
     end: Offset,
     /// An offset that the log is guaranteed to reach after any crash. It is a segment's base offset, because `end` may
-    /// be inside a batch. It must not be lower, because recovery mistakes compaction gaps after the recovery point for
-    /// lost writes.
+    /// be inside a batch. It must not be any lower than that, because recovery mistakes compaction gaps after the
+    /// recovery point for lost writes.
     guaranteed_end: Offset,
 }
 

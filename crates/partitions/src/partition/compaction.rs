@@ -68,12 +68,11 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Stores the offset up to which the log is compacted.
     pub(crate) fn set_cleaned_to(&self, offset: Offset) {
         self.compaction.cleaned_to.store(offset.0, Ordering::Release);
     }
 
-    /// After a truncation, the records that replace the removed ones are not compacted yet.
+    /// Lowers the compacted offset to `end` after a truncation, because the replacement records are not compacted yet.
     pub(super) fn lower_cleaned_to(&self, end: Offset) {
         if self.cleaned_to().is_some_and(|cleaned| end < cleaned) {
             self.set_cleaned_to(end);

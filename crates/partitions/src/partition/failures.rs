@@ -36,7 +36,6 @@ impl<S: Storage> Partition<S> {
         self.handle_log_error(&mut self.state.lock(), error);
     }
 
-    /// Handles a failed log modification.
     pub(super) fn handle_log_error(&self, state: &mut PartitionInner<S>, error: &LogError) {
         if let LogError::Disk(source) = error {
             self.handle_disk_error(state, source);
@@ -70,7 +69,6 @@ impl<S: Storage> Partition<S> {
         error_code::read_error(error)
     }
 
-    /// Handles a failed append.
     pub(super) fn handle_append_error(&self, state: &mut PartitionInner<S>, error: &AppendError) {
         match error {
             AppendError::NoSpace { source, .. } => {

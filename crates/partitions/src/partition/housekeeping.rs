@@ -219,7 +219,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Takes the partition out of service. Returns the path of its directory, which no job uses any longer.
+    /// Takes the partition out of service. Returns the path of its directory, which no background job uses any longer.
     pub(crate) fn retire(&self) -> Option<PathBuf> {
         let mut state = self.state.lock();
         let mut log = state.replica.take()?.into_log();

@@ -76,7 +76,6 @@ pub enum Reader {
 /// Result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadOutcome {
-    /// The topic.
     pub(crate) topic: TopicName,
     /// High watermark at the time of the read.
     pub high_watermark: Offset,
@@ -175,7 +174,7 @@ impl<S: Storage> Partition<S> {
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
-            // The ISR change is signalled only once, so leave the error to the follower's next fetch.
+            // An ISR change is signalled only once and must not be lost, so the error is left to the next fetch.
             read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
         }
         Ok(outcome)

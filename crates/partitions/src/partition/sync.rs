@@ -63,7 +63,7 @@ impl<S: Storage> Partition<S> {
             return Ok(true);
         };
         let Some(job) = replica.log_mut().try_prepare_flush()? else {
-            // The log may have flushed itself during a move.
+            // A move between log directories may already have synced the log.
             self.notify_waiters(waiting, &replica.advance());
             return Ok(true);
         };

@@ -19,7 +19,6 @@ use crate::authorization::{self, Permissions};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Handles CreateAcls.
 pub(crate) fn create(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -101,7 +100,6 @@ fn to_acl(creation: &AclCreation) -> Acl {
     }
 }
 
-/// Handles DeleteAcls.
 pub(crate) fn delete(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

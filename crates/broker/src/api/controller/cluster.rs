@@ -37,7 +37,6 @@ pub(crate) fn describe(
     api::describe_cluster::handle(parts, ctx, request)
 }
 
-/// Handles UpdateFeatures.
 pub(crate) fn update_features(
     (controller, quorum): (Option<&ControllerHandle>, &QuorumHandle),
     ctx: &RequestContext,

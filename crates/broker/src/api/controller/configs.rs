@@ -29,7 +29,6 @@ use crate::authorization::Permissions;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Handles IncrementalAlterConfigs.
 pub(crate) fn incremental_alter(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -245,7 +244,6 @@ fn resource_results(
     }
 }
 
-/// Handles AlterClientQuotas.
 pub(crate) fn alter_quotas(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,

@@ -33,7 +33,6 @@ use crate::api::fetch::replica_id;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Handles Fetch.
 pub(crate) fn fetch(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -260,7 +259,6 @@ fn validate_position(
     }
 }
 
-/// Handles FetchSnapshot.
 pub(crate) fn fetch_snapshot(
     (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
     ctx: &RequestContext,

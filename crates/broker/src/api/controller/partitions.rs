@@ -14,7 +14,6 @@ use ottla_types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::{authorize_cluster, error_fields, outcome, send_to_controller};
 use crate::request::{Reply, RequestContext};
 
-/// Handles AlterPartition.
 pub(crate) fn alter(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
@@ -91,7 +90,6 @@ fn altered_response(altered: Vec<PartitionOutcome>) -> AlterPartitionResponse {
     response
 }
 
-/// Handles ElectLeaders.
 pub(crate) fn elect(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,

@@ -16,7 +16,6 @@ use ottla_types::{ErrorCode, NodeId, Offset};
 use super::{authorize_cluster, error_fields};
 use crate::request::{Reply, RequestContext};
 
-/// Handles one request.
 pub(crate) fn describe(
     (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
     ctx: &RequestContext,

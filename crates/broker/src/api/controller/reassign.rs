@@ -17,7 +17,6 @@ use ottla_types::NodeId;
 use super::{authorize_cluster, error_fields, outcome, send_to_controller, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
-/// Handles AlterPartitionReassignments.
 pub(crate) fn alter(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
@@ -78,7 +77,6 @@ fn altered_topic((name, partitions): (String, Vec<(i32, Outcome)>)) -> Reassigna
     ReassignableTopicResponse { name: Str::from(name), partitions: partitions.collect() }
 }
 
-/// Handles ListPartitionReassignments.
 pub(crate) fn list(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,

@@ -22,7 +22,6 @@ use ottla_types::{
 use super::{authorize_cluster, error_fields, send_to_controller, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
-/// Handles BrokerRegistration.
 pub(crate) fn register_broker(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
@@ -79,7 +78,6 @@ fn endpoint(name: &str, host: &str, port: u16, protocol: i16) -> Option<Endpoint
     Some(Endpoint { name: name.to_owned(), host: host.to_owned(), port, protocol })
 }
 
-/// Handles BrokerHeartbeat.
 pub(crate) fn heartbeat(
     (controller, node, telemetry): (Option<&ControllerHandle>, &Arc<NodeContext>, &Arc<Telemetry>),
     ctx: &RequestContext,
@@ -168,7 +166,6 @@ pub(crate) fn register_controller(
     })
 }
 
-/// Handles UnregisterBroker.
 pub(crate) fn unregister_broker(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
@@ -196,7 +193,6 @@ pub(crate) fn unregister_broker(
     })
 }
 
-/// Handles AllocateProducerIds.
 pub(crate) fn allocate_producer_ids(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,

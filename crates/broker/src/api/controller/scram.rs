@@ -12,7 +12,6 @@ use ottla_protocol::{AlterUserScramCredentialsRequest, AlterUserScramCredentials
 use super::{authorize_cluster, outcome, send_audited, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
-/// Handles AlterUserScramCredentials.
 pub(crate) fn alter(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,

@@ -19,7 +19,6 @@ use super::{MutationParts, error_fields, outcome, send_within_quota, unexpected_
 use crate::authorization::Permissions;
 use crate::request::{Reply, RequestContext};
 
-/// Handles CreateTopics.
 pub(crate) fn create(
     parts: MutationParts<'_>,
     ctx: &RequestContext,
@@ -136,7 +135,6 @@ fn fill_details(result: &mut CreatableTopicResult, info: NewTopicInfo) {
     result.configs = Some(configs.collect());
 }
 
-/// Handles DeleteTopics.
 pub(crate) fn delete(
     parts: MutationParts<'_>,
     ctx: &RequestContext,
@@ -239,7 +237,6 @@ fn split_by_authorization(
     (permitted, denied)
 }
 
-/// Handles CreatePartitions.
 pub(crate) fn create_partitions(
     parts: MutationParts<'_>,
     ctx: &RequestContext,

@@ -81,7 +81,6 @@ async fn add_voter(
     outcome.map_err(|error| to_kafka_error(quorum, &error, key, "adding"))
 }
 
-/// Handles RemoveRaftVoter.
 pub(crate) fn remove(
     (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
     ctx: &RequestContext,

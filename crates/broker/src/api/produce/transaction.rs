@@ -41,7 +41,7 @@ pub(super) struct PendingVerification {
     appends: Few<PendingAppend>,
 }
 
-/// Returns the appends if none of them needs verification; otherwise queues the request for it.
+/// Returns the appends if none of them needs verification; otherwise queues the request for verification.
 pub(super) fn begin_verification(
     node: &NodeContext,
     coordinators: &Coordinators,

@@ -159,7 +159,7 @@ pub(super) fn force_acknowledge(
     })
 }
 
-/// The partition, the offsets, and whether they are rejected.
+/// Parses a request that releases or rejects one offset range: the partition, the offsets, and true for a rejection.
 fn single_range(
     request: &ShareAcknowledgeRequest,
 ) -> Option<(TopicIdPartition, std::ops::Range<ottla_types::Offset>, bool)> {

@@ -258,7 +258,7 @@ impl PendingShareFetch {
             (records, acquired.into_iter().map(acquired_to_wire).collect());
     }
 
-    /// The member controls the wait time, and its permissions may have been revoked meanwhile.
+    /// Authorizes again after the wait: the member controls the wait time, and may have lost its permissions meanwhile.
     fn reauthorize(&mut self) {
         if !self.ctx.permissions.has_authorizer() {
             return;
@@ -273,7 +273,7 @@ impl PendingShareFetch {
         }
     }
 
-    /// The session may close while the fetch waits; records acquired after that would not be released.
+    /// Whether the share session is still open. Records acquired after it has closed would never be released.
     fn is_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
             && self.parts.coordinators.shares.partitions.sessions.lock().contains(&self.id)

@@ -12,8 +12,8 @@ use super::error_fields;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Defines a handler. `$ask` builds the coordinator request from a partition's data; the fields after it are the
-/// result's fields other than the error.
+/// Defines a handler. `$ask` builds the coordinator request from a partition's data; the `$field: $value` pairs fill in
+/// the partition's result, apart from its error.
 macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {

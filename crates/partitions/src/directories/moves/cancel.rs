@@ -30,7 +30,8 @@ impl<S: Storage> LogDirectories<S> {
         self.withdraw_announcement(entry);
     }
 
-    /// Returns false while a power loss could leave the future log as the only log.
+    /// Makes the current log's directory name durable. Returns false if that fails, because a power loss could then
+    /// leave the future log as the only log.
     pub(super) fn may_delete_future(&self, partition: &Partition<S>) -> bool {
         let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
         let dir = self.dirs.get(partition.directory());
