@@ -24,32 +24,21 @@ pub(super) enum RecoveryStep {
     /// Writes the id of the topic into a directory that has none.
     WriteTopicId(TopicId),
     /// Syncs a segment, and removes the marker that lets the journal write to it.
-    EndIncarnation {
-        marker: PathBuf,
-        segment: Offset,
-    },
+    EndIncarnation { marker: PathBuf, segment: Offset },
+    /// Removes a file.
     Remove(PathBuf),
     /// Renames a file of a compaction that was interrupted by a crash.
-    Rename {
-        from: PathBuf,
-        to: PathBuf,
-    },
+    Rename { from: PathBuf, to: PathBuf },
+    /// Syncs the directory.
     SyncDir,
     /// Writes the rebuilt indexes of a segment.
     WriteIndexes(Offset),
     /// Copies a segment's bytes to a quarantine file before they are truncated.
-    Quarantine {
-        segment: Offset,
-        from: u64,
-        to: u64,
-    },
+    Quarantine { segment: Offset, from: u64, to: u64 },
     /// Removes a segment from the log. A non-empty log file is renamed to a quarantine file.
     QuarantineSegment(Offset),
     /// Truncates a segment durably, so that old bytes cannot reappear after later appends.
-    Truncate {
-        segment: Offset,
-        to: u64,
-    },
+    Truncate { segment: Offset, to: u64 },
     /// Creates the files of an empty segment.
     CreateSegment(Offset),
 }
