@@ -313,7 +313,7 @@ impl<S: Storage> LogDirectory<S> {
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let (mut partitions, mut unreachable) = (Vec::new(), Vec::new());
         for entry in entries {
-            match kind_of(&entry.name) {
+            match classify_partition_dir(&entry.name) {
                 Some(kind) if entry.is_dir => {
                     partitions.push(PartitionDir { kind, path: entry.path })
                 }
@@ -396,7 +396,7 @@ impl<S: Storage> LogDirectory<S> {
     }
 }
 
-fn kind_of(name: &str) -> Option<PartitionDirKind> {
+fn classify_partition_dir(name: &str) -> Option<PartitionDirKind> {
     if let Some(rest) = name.strip_suffix(DELETE_DIR_SUFFIX) {
         // These directories get deleted, so only names of the form "topic-0.unique" qualify, as in Kafka.
         let (partition, _) = rest.rsplit_once('.')?;

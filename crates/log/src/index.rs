@@ -44,7 +44,7 @@ impl Entry for OffsetEntry {
     }
 
     fn encode(&self, base: Offset, out: &mut Vec<u8>) {
-        out.extend_from_slice(&relative(base, self.offset).to_be_bytes());
+        out.extend_from_slice(&relative_offset(base, self.offset).to_be_bytes());
         out.extend_from_slice(&self.position.to_be_bytes());
     }
 
@@ -81,7 +81,7 @@ impl Entry for TimeEntry {
 
     fn encode(&self, base: Offset, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.timestamp.0.to_be_bytes());
-        out.extend_from_slice(&relative(base, self.offset).to_be_bytes());
+        out.extend_from_slice(&relative_offset(base, self.offset).to_be_bytes());
     }
 
     fn follows(&self, previous: &Self) -> bool {
@@ -93,7 +93,7 @@ impl Entry for TimeEntry {
 const ENTRY_LEN_MAX: usize = TXN_ENTRY_LEN;
 
 // A new segment is rolled before an offset exceeds the base offset by more than `i32::MAX`.
-fn relative(base: Offset, offset: Offset) -> i32 {
+fn relative_offset(base: Offset, offset: Offset) -> i32 {
     i32::try_from(offset.since(base)).unwrap_or(i32::MAX)
 }
 

@@ -148,9 +148,9 @@ impl LogConfig {
             Err(RecordsRefused::Offsets { .. }) => {
                 *target = Some(target.unwrap_or(batch.header().compression()?.into()));
                 *batch = batch.renumbered(limits)?.map_err(AppendError::Recompress)?;
-                check(batch, &rules, limits, now).map_err(rejection)
+                check(batch, &rules, limits, now).map_err(to_append_error)
             }
-            checked => checked.map_err(rejection),
+            checked => checked.map_err(to_append_error),
         }
     }
 
@@ -185,7 +185,7 @@ fn check_base_offset(bytes: &[u8]) -> Result<(), BatchError> {
     }
 }
 
-fn rejection(rejection: RecordsRefused) -> AppendError {
+fn to_append_error(rejection: RecordsRefused) -> AppendError {
     match rejection {
         RecordsRefused::Batch(error) => error.into(),
         other => AppendError::Records(other),

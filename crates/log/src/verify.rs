@@ -24,7 +24,7 @@ use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producer::decode;
 use crate::storage::{DirEntry, Storage};
 use crate::txn_index::AbortedTransaction;
-use crate::verify_transactions::{Abort, TransactionTracker};
+use crate::verify_transactions::{AbortMarker, TransactionTracker};
 use crate::walk::{VerifyingScanner, find_batch_after, written_end};
 
 /// Result of [`verify`].
@@ -476,7 +476,7 @@ impl IndexVerifier {
     fn check_abort(
         &mut self,
         header: &BatchHeader,
-        abort: Option<Abort>,
+        abort: Option<AbortMarker>,
         next_base: Option<Offset>,
         is_complete: bool,
     ) {

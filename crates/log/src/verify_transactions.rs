@@ -27,7 +27,7 @@ struct ProducerTransactions {
 }
 
 /// An abort marker, and what the batches before it show about its transaction.
-pub(crate) struct Abort {
+pub(crate) struct AbortMarker {
     producer_id: ProducerId,
     seen: ProducerTransactions,
     /// The first offset of the oldest transaction that stays open.
@@ -36,7 +36,7 @@ pub(crate) struct Abort {
 
 impl TransactionTracker {
     /// Processes the next batch, whose checksum is valid. Returns the abort if it is an abort marker.
-    pub(crate) fn observe(&mut self, header: &BatchHeader, bytes: &[u8]) -> Option<Abort> {
+    pub(crate) fn observe(&mut self, header: &BatchHeader, bytes: &[u8]) -> Option<AbortMarker> {
         let producer_id = header.producer_id.filter(|_| header.attributes.is_transactional())?;
         let state = self.producers.entry(producer_id).or_default();
         if !header.attributes.is_control() {
@@ -53,11 +53,15 @@ impl TransactionTracker {
         }
         let batch = Batch::parse(Bytes::copy_from_slice(bytes)).ok()?;
         let marker = read_marker(&batch, &DecompressLimits::default()).ok()??;
-        marker.aborts.then_some(Abort { producer_id, seen, first_open: self.open.first().copied() })
+        marker.aborts.then_some(AbortMarker {
+            producer_id,
+            seen,
+            first_open: self.open.first().copied(),
+        })
     }
 }
 
-impl Abort {
+impl AbortMarker {
     /// Whether the transaction has records that an index entry must hide.
     pub(crate) fn has_records(&self) -> bool {
         self.seen.first.is_some()

@@ -228,7 +228,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         };
         if header.base_offset < self.next_offset
             || header.last_offset() > self.offset_limit
-            || self.is_displaced(&header)?
+            || self.has_wrong_base_offset(&header)?
         {
             return Ok(Some(Err(BatchError::BaseOffset(header.base_offset.to_wire()))));
         }
@@ -241,7 +241,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
 
     // Whether this batch's base offset is wrong: it leaves a gap, but the next batch continues as if there were none.
     // The checksum does not cover base offsets, so without this check the next batch would be reported as corrupt.
-    fn is_displaced(&mut self, header: &BatchHeader) -> std::io::Result<bool> {
+    fn has_wrong_base_offset(&mut self, header: &BatchHeader) -> std::io::Result<bool> {
         if header.base_offset == self.next_offset {
             return Ok(false);
         }

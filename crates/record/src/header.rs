@@ -188,13 +188,13 @@ impl BatchHeader {
             base_offset,
             length: i32_at(header, LENGTH_AT).cast_unsigned(),
             leader_epoch: LeaderEpoch::from_wire(i32_at(header, LEADER_EPOCH_AT)),
-            crc: u32::from_be_bytes(array(header, CRC_AT)),
-            attributes: Attributes(u16::from_be_bytes(array(header, ATTRIBUTES_AT))),
+            crc: u32::from_be_bytes(array_at(header, CRC_AT)),
+            attributes: Attributes(u16::from_be_bytes(array_at(header, ATTRIBUTES_AT))),
             last_offset_delta,
             base_timestamp: Timestamp(i64_at(header, BASE_TIMESTAMP_AT)),
             max_timestamp: Timestamp(i64_at(header, MAX_TIMESTAMP_AT)),
             producer_id: ProducerId::from_wire(i64_at(header, PRODUCER_ID_AT)),
-            producer_epoch: ProducerEpoch::from_wire(i16::from_be_bytes(array(
+            producer_epoch: ProducerEpoch::from_wire(i16::from_be_bytes(array_at(
                 header,
                 PRODUCER_EPOCH_AT,
             ))),
@@ -274,7 +274,7 @@ pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
     if length < LEGACY_LENGTH_MIN {
         return Err(BatchError::Length(raw));
     }
-    match array::<1, PREFIX_LEN>(prefix, MAGIC_AT) {
+    match array_at::<1, PREFIX_LEN>(prefix, MAGIC_AT) {
         [MAGIC] => Ok(OVERHEAD + length),
         [magic @ (0 | 1)] => Err(BatchError::Legacy(magic)),
         [magic] => Err(BatchError::Magic(magic.cast_signed())),
@@ -283,16 +283,16 @@ pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
 
 // Callers pass constant positions, and the `format` module asserts that they are in bounds. An out-of-bounds position
 // returns zeros instead of panicking, which any test would detect.
-fn array<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
+fn array_at<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(|rest| rest.first_chunk::<N>()).copied().unwrap_or([0; N])
 }
 
 fn i32_at<const M: usize>(bytes: &[u8; M], at: usize) -> i32 {
-    i32::from_be_bytes(array(bytes, at))
+    i32::from_be_bytes(array_at(bytes, at))
 }
 
 fn i64_at<const M: usize>(bytes: &[u8; M], at: usize) -> i64 {
-    i64::from_be_bytes(array(bytes, at))
+    i64::from_be_bytes(array_at(bytes, at))
 }
 
 fn put<const N: usize>(out: &mut [u8; HEADER_LEN], at: usize, value: [u8; N]) {

@@ -11,7 +11,7 @@ use crate::builder::assemble_batch;
 use crate::compress::{DecompressLimits, decompress};
 use crate::error::{BatchError, BuildError};
 use crate::header::Compression;
-use crate::rewrite::{negative, take, varint, varlong};
+use crate::rewrite::{negative_length, take, varint, varlong};
 
 impl Batch {
     /// The same batch without compression, with record offsets that start at 0.
@@ -40,7 +40,7 @@ impl Batch {
 
 fn write_renumbered(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<(), DecodeError> {
     let size = varint(rest, "record size")?;
-    let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
+    let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
     let record = take(rest, size, "record")?;
     let mut fields = record;
     take(&mut fields, 1, "record attributes")?;

@@ -49,7 +49,7 @@ impl<'a> RawRecords<'a> {
     fn read(&mut self) -> Result<RawRecord<'a>, DecodeError> {
         let encoded = self.rest;
         let size = varint(&mut self.rest, "record size")?;
-        let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
+        let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
         let mut fields = take(&mut self.rest, size, "record")?;
         let encoded = encoded.get(..encoded.len() - self.rest.len()).unwrap_or_default();
         take(&mut fields, 1, "record attributes")?;
@@ -232,7 +232,7 @@ pub(crate) fn take<'a>(
 
 pub(crate) fn varint(rest: &mut &[u8], field: &'static str) -> Result<i32, DecodeError> {
     let raw = base128(rest, 5, field)?;
-    let raw = u32::try_from(raw).map_err(|_| too_long(field))?;
+    let raw = u32::try_from(raw).map_err(|_| varint_too_long(field))?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
@@ -247,7 +247,7 @@ fn base128(rest: &mut &[u8], bytes_max: usize, field: &'static str) -> Result<u6
         let bits = u64::from(byte & 0x7f);
         let shift = at * 7;
         if shift == 63 && bits > 1 {
-            return Err(too_long(field));
+            return Err(varint_too_long(field));
         }
         value |= bits << shift;
         if byte & 0x80 == 0 {
@@ -259,13 +259,13 @@ fn base128(rest: &mut &[u8], bytes_max: usize, field: &'static str) -> Result<u6
         let kind = DecodeErrorKind::Truncated { needed: rest.len() + 1, remaining: rest.len() };
         return Err(DecodeError { field, kind });
     }
-    Err(too_long(field))
+    Err(varint_too_long(field))
 }
 
-fn too_long(field: &'static str) -> DecodeError {
+fn varint_too_long(field: &'static str) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::VarintTooLong }
 }
 
-pub(crate) fn negative(field: &'static str, raw: i32) -> DecodeError {
+pub(crate) fn negative_length(field: &'static str, raw: i32) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::NegativeLength(raw.into()) }
 }

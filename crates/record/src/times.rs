@@ -12,7 +12,7 @@ use ottla_types::Timestamp;
 use crate::compress::DecompressLimits;
 use crate::error::BatchError;
 use crate::header::{BatchHeader, TimestampType};
-use crate::rewrite::{negative, raw_body, take, timestamp_of, varint, varlong};
+use crate::rewrite::{negative_length, raw_body, take, timestamp_of, varint, varlong};
 
 /// The timestamps in a batch rarely differ by more than this.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -82,7 +82,7 @@ fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
 #[cold]
 fn next_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     let size = varint(rest, "record size")?;
-    let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
+    let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
     let mut fields = take(rest, size, "record")?;
     take(&mut fields, 1, "record attributes")?;
     varlong(&mut fields, "record timestamp delta")

@@ -237,7 +237,7 @@ impl<S: Storage> CompactionJob<S> {
         let (first, until) = (self.cleanable.first_dirty, self.cleanable.until);
         let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
         let mut transactions = Transactions::default();
-        transactions.add(aborted_in(&self.aborted, first, until));
+        transactions.add(aborted_in_range(&self.aborted, first, until));
         for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
             if !self.index_segment(segment, map, &mut transactions, pace)? {
@@ -255,7 +255,7 @@ impl<S: Storage> CompactionJob<S> {
         assert!(selected.start == 0, "a pass begins with the first segment");
         let LogConfig { segment_bytes, index_bytes, .. } = *self.config;
         self.groups =
-            plan::groups(&sizes[selected], segment_bytes, index_bytes.into(), until).into();
+            plan::group_by_size(&sizes[selected], segment_bytes, index_bytes.into(), until).into();
         Ok(())
     }
 
@@ -352,7 +352,7 @@ impl<S: Storage> CompactionJob<S> {
         for segment in segments {
             modified = segment.modified;
             let (base, end) = (segment.sizes.base, segment.next_base);
-            self.filter.transactions.add(aborted_in(&self.aborted, base, end));
+            self.filter.transactions.add(aborted_in_range(&self.aborted, base, end));
             let file = self.open(base)?;
             let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
                 .with_chunk_size(self.buffer_bytes);
@@ -378,7 +378,7 @@ impl<S: Storage> CompactionJob<S> {
                     }
                 };
                 if let Some((header, batch)) = kept {
-                    if !output.has_room(&header) {
+                    if !output.can_append(&header) {
                         created_bases.push(header.base_offset);
                         let next = self.with_lease(|location| {
                             SegmentWriter::create(location, header.base_offset)
@@ -490,7 +490,7 @@ fn index_batch(
 }
 
 /// Aborted transactions that overlap `from..to`.
-fn aborted_in(
+fn aborted_in_range(
     aborted: &[AbortedTransaction],
     from: Offset,
     to: Offset,

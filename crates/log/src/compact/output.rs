@@ -54,7 +54,7 @@ impl<F: StorageFile> SegmentWriter<F> {
 
     /// Whether a batch fits in the segment. As in Kafka, positions and relative offsets must fit the indexes' 32-bit
     /// fields. The first batch always fits.
-    pub(crate) fn has_room(&self, header: &BatchHeader) -> bool {
+    pub(crate) fn can_append(&self, header: &BatchHeader) -> bool {
         let max = u64::from(i32::MAX.unsigned_abs());
         let bytes = self.segment.size() + header.total_len() as u64;
         let span = header.last_offset().since(self.segment.base());

@@ -83,7 +83,7 @@ pub(crate) fn segments_in_range(bases: &[Offset], from: Offset, to: Offset) -> R
 }
 
 /// Groups segments by size; each group is merged into one segment. All segments begin before `until`.
-pub(crate) fn groups(
+pub(crate) fn group_by_size(
     segments: &[SegmentSizes],
     segment_bytes: u64,
     index_bytes: u64,
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn small_segments_are_grouped() {
         let check = |segments: &[(u64, u64)], bytes, index, until, expected: &[usize]| {
-            let got = groups(&sizes(segments), bytes, index, Offset(until));
+            let got = group_by_size(&sizes(segments), bytes, index, Offset(until));
             let lens: Vec<_> = got.iter().map(Range::len).collect();
             assert_eq!(lens, expected, "{segments:?}");
             let all: Vec<_> = got.into_iter().flatten().collect();

@@ -99,7 +99,7 @@ impl<S: Storage> LogDirectory<S> {
         epoch: Option<BrokerEpoch>,
         sizes: LogSizes,
     ) -> Result<(), DirectoryError> {
-        let checkpointed = self.checkpointed()?;
+        let checkpointed = self.checkpointed_offsets()?;
         let line = |(partition, size)| SizeEntry {
             checkpointed: checkpointed(&partition),
             partition,
@@ -114,7 +114,7 @@ impl<S: Storage> LogDirectory<S> {
     /// The disk failed.
     pub fn read_sizes(&self) -> Result<LogSizes, DirectoryError> {
         let Some(file) = self.read_sizes_file()? else { return Ok(LogSizes::new()) };
-        let checkpointed = self.checkpointed()?;
+        let checkpointed = self.checkpointed_offsets()?;
         let lines = self.retain_lines(file, |it| it.checkpointed == checkpointed(&it.partition))?;
         Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
     }
@@ -204,7 +204,7 @@ impl<S: Storage> LogDirectory<S> {
     }
 
     /// Looks up the offsets of [`SizeEntry::checkpointed`].
-    fn checkpointed(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
+    fn checkpointed_offsets(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
         let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
             // Without this checkpoint, compaction starts over.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),

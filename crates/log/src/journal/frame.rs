@@ -105,7 +105,7 @@ const VOID_V1: u8 = 2;
 const BYTES: u8 = 3;
 
 /// Parses the entries of a frame with a valid checksum.
-pub(super) fn entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
+pub(super) fn parse_entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
     let mut reader = Reader::new(payload);
     let mut entries = Vec::new();
     while !reader.is_empty() {
@@ -183,7 +183,7 @@ impl FrameBuilder {
     }
 
     /// Adds an entry whose bytes `read` fills in; if `read` fails, the frame is unchanged.
-    pub(super) fn bytes<E>(
+    pub(super) fn add_entry<E>(
         &mut self,
         incarnation: &Incarnation,
         topic: TopicId,
@@ -243,8 +243,8 @@ mod tests {
         };
         let topic = TopicId(Uuid::ONE);
         let incarnation = Incarnation::new("t-0".to_owned(), Offset(5), 12);
-        builder.bytes(&incarnation, topic, 900, 3, fill).unwrap();
-        assert_eq!(builder.bytes(&incarnation, topic, 903, 3, |_| Err(())), Err(()));
+        builder.add_entry(&incarnation, topic, 900, 3, fill).unwrap();
+        assert_eq!(builder.add_entry(&incarnation, topic, 903, 3, |_| Err(())), Err(()));
         let frame = builder.finish(Uuid::ONE, 4, 9).to_vec();
         assert_eq!(frame.len() as u64 % ALIGNMENT, 0);
         let header = Header::parse(frame.first_chunk().unwrap()).unwrap();
@@ -260,7 +260,7 @@ mod tests {
             position: 900,
             bytes: Bytes::from_static(&[7; 3]),
         });
-        assert_eq!(entries(payload).unwrap(), [bytes]);
+        assert_eq!(parse_entries(payload).unwrap(), [bytes]);
         for at in [CRC_AT, CRC_FROM, 40, HEADER_LEN, HEADER_LEN + header.len - 1] {
             let mut corrupt = frame.clone();
             corrupt[at] ^= 1;

@@ -237,7 +237,7 @@ impl<S: Storage> Journal<S> {
     }
 
     fn add(builder: &mut FrameBuilder, share: &JournalAppend<S::File>) -> io::Result<()> {
-        builder.bytes(&share.incarnation, share.topic, share.position, share.len, |bytes| {
+        builder.add_entry(&share.incarnation, share.topic, share.position, share.len, |bytes| {
             let read = read_full(&*share.file, bytes, share.position)?;
             if read == share.len { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
         })

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ottla_types::Uuid;
 
-use super::frame::{ALIGNMENT, Entry, HEADER_LEN, Header, VERSION, entries};
+use super::frame::{ALIGNMENT, Entry, HEADER_LEN, Header, VERSION, parse_entries};
 use crate::directory::DirectoryError;
 use crate::storage::{Storage, StorageFile, read_full};
 
@@ -31,7 +31,8 @@ pub(super) fn for_each_entry<S: Storage>(
             next: 0,
         };
         while let Some(payload) = frames.next()? {
-            let entries = entries(payload).map_err(|error| frames.malformed(&error.to_string()))?;
+            let entries =
+                parse_entries(payload).map_err(|error| frames.malformed(&error.to_string()))?;
             for entry in entries {
                 visit(number, entry)?;
                 number += 1;

@@ -125,7 +125,7 @@ impl<S: Storage> PartitionLog<S> {
         replicated: &[ReplicatedBatch],
         now: WallTime,
     ) -> Result<(), AppendError> {
-        let outgoing: Vec<_> = replicated.iter().map(outgoing).collect();
+        let outgoing: Vec<_> = replicated.iter().map(to_outgoing_batch).collect();
         self.write(&outgoing, now)?;
         for ReplicatedBatch { header, marker, .. } in replicated {
             if let Some(epoch) = header.leader_epoch {
@@ -148,7 +148,7 @@ fn batches_in_one_segment(replicated: &[ReplicatedBatch]) -> usize {
     replicated.iter().take_while(in_index_range).count().max(1)
 }
 
-fn outgoing(replicated: &ReplicatedBatch) -> OutgoingBatch<'_> {
+fn to_outgoing_batch(replicated: &ReplicatedBatch) -> OutgoingBatch<'_> {
     let (head, body) = replicated.batch.bytes().split_at(HEADER_LEN);
     OutgoingBatch { header: replicated.header, header_bytes: head, body }
 }

@@ -326,11 +326,11 @@ impl<S: Storage> Relocation<S> {
         self.future.epochs.set_changed(true);
         self.future.requested_start = source.requested_start.min(self.future.log_start);
         self.flush()?;
-        self.switch(source, unique)
+        self.swap_logs(source, unique)
     }
 
     /// Renames both directories, and swaps the logs.
-    fn switch(
+    fn swap_logs(
         &mut self,
         source: &mut PartitionLog<S>,
         unique: Uuid,

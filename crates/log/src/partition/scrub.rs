@@ -54,7 +54,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Selects the segments to verify; `None` if no segment is closed and synced, or if the log has
     /// failed.
     pub fn prepare_scrub(&self) -> Option<ScrubJob<S>> {
-        let segments: Vec<_> = self.scrubbable().into_iter().collect();
+        let segments: Vec<_> = self.scrubbable_segments().into_iter().collect();
         if !self.health.is_open() || segments.is_empty() {
             return None;
         }
@@ -67,14 +67,14 @@ impl<S: Storage> PartitionLog<S> {
             segments,
             next_base,
             epochs,
-            bases: self.bases(),
+            bases: self.segment_bases(),
             truncations,
         })
     }
 
     /// Returns those of a job's findings that are still valid.
     pub fn complete_scrub(&self, job: ScrubJob<S>, mut verified: Verified) -> Verified {
-        let (current, bases) = (self.scrubbable(), self.bases());
+        let (current, bases) = (self.scrubbable_segments(), self.segment_bases());
         let next =
             |bases: &[Offset], base| bases.get(bases.partition_point(|it| *it <= base)).copied();
         let is_unchanged = |base: Offset| {
@@ -215,11 +215,11 @@ impl<S: Storage> PartitionLog<S> {
         self.rebuild_indexes(verified)
     }
 
-    fn bases(&self) -> Vec<Offset> {
+    fn segment_bases(&self) -> Vec<Offset> {
         self.segments.iter().map(Segment::base).collect()
     }
 
-    fn scrubbable(&self) -> BTreeMap<Offset, u64> {
+    fn scrubbable_segments(&self) -> BTreeMap<Offset, u64> {
         let active = self.active_segment_base();
         let closed = self.segments.iter().filter(|s| s.base() != active && !s.is_unsynced());
         closed.map(|segment| (segment.base(), segment.size())).collect()

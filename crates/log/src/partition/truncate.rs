@@ -19,7 +19,7 @@ use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 use crate::window::ReadWindow;
 
 /// The removed segments that a truncation renames instead of deleting: their base offsets and new paths.
-type Kept = BTreeMap<Offset, PathBuf>;
+type QuarantinePaths = BTreeMap<Offset, PathBuf>;
 
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
@@ -45,7 +45,7 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.truncate_from_end(self.end);
             return Ok(self.end);
         }
-        self.truncate_within(offset, &Kept::new())
+        self.truncate_within(offset, &QuarantinePaths::new())
     }
 
     /// Like [`Self::truncate_to`], but keeps the removed records in `.quarantine` files. An offset at or below the
@@ -78,13 +78,17 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     // Call this before the truncation begins: it needs file descriptors, and an error during truncation fails the log.
-    fn quarantine_paths(&self, first_segment: usize) -> io::Result<Kept> {
+    fn quarantine_paths(&self, first_segment: usize) -> io::Result<QuarantinePaths> {
         let (storage, dir) = (&*self.location.storage, &self.location.dir);
         let segments = self.segments.iter().skip(first_segment).filter(|it| !it.is_empty());
         segments.map(|it| Ok((it.base(), quarantine_path(storage, dir, it.base(), "0")?))).collect()
     }
 
-    fn truncate_within(&mut self, offset: Offset, kept: &Kept) -> Result<Offset, LogError> {
+    fn truncate_within(
+        &mut self,
+        offset: Offset,
+        kept: &QuarantinePaths,
+    ) -> Result<Offset, LogError> {
         self.begin_truncation()?;
         let truncated = self.truncate_segments(offset, kept);
         self.health.end_truncation(truncated.is_ok());
@@ -104,7 +108,11 @@ impl<S: Storage> PartitionLog<S> {
 
     // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
     // as if they continued them.
-    fn truncate_segments(&mut self, offset: Offset, kept: &Kept) -> Result<(), LogError> {
+    fn truncate_segments(
+        &mut self,
+        offset: Offset,
+        kept: &QuarantinePaths,
+    ) -> Result<(), LogError> {
         let keep = self.segment_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
         let Self { segments, location, .. } = self;
@@ -158,7 +166,7 @@ impl<S: Storage> PartitionLog<S> {
     fn remove_all(
         &mut self,
         removed_segments: &[Segment<S::File>],
-        kept: &Kept,
+        kept: &QuarantinePaths,
         snapshots: impl Fn(Offset) -> bool,
     ) -> io::Result<()> {
         self.remove_snapshots(snapshots)?;
@@ -180,10 +188,15 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
-        self.restart_at(start, now, &Kept::new())
+        self.restart_at(start, now, &QuarantinePaths::new())
     }
 
-    fn restart_at(&mut self, start: Offset, now: WallTime, kept: &Kept) -> Result<(), LogError> {
+    fn restart_at(
+        &mut self,
+        start: Offset,
+        now: WallTime,
+        kept: &QuarantinePaths,
+    ) -> Result<(), LogError> {
         self.reject_if_failed()?;
         if start == self.end && self.active_segment_base() < start {
             self.roll_without_sealing(now)
@@ -198,7 +211,12 @@ impl<S: Storage> PartitionLog<S> {
         self.flush().map(drop).inspect_err(|_| self.health.fail())
     }
 
-    fn remove_all_records(&mut self, start: Offset, now: WallTime, kept: &Kept) -> io::Result<()> {
+    fn remove_all_records(
+        &mut self,
+        start: Offset,
+        now: WallTime,
+        kept: &QuarantinePaths,
+    ) -> io::Result<()> {
         self.truncations += 1;
         self.last_full_truncation = self.truncations;
         self.cursors.clear();

@@ -29,10 +29,11 @@ pub(super) fn finish_swaps<S: Storage>(
     location: &LogLocation<S>,
     entries: &mut Vec<DirEntry>,
 ) -> Result<Vec<RecoveryStep>, OpenError> {
-    let cleaned_from = entries.iter().filter_map(|entry| offset_of(entry, CLEANED_SUFFIX)).min();
+    let cleaned_from =
+        entries.iter().filter_map(|entry| segment_base_of(entry, CLEANED_SUFFIX)).min();
     let all = std::mem::take(entries).into_iter();
     let (swaps, files): (Vec<_>, Vec<_>) =
-        all.partition(|entry| offset_of(entry, SWAP_SUFFIX).is_some());
+        all.partition(|entry| segment_base_of(entry, SWAP_SUFFIX).is_some());
     *entries = files;
     // `.cleaned` files alone still need the sync below: an interrupted recovery may have removed `.swap` files
     // unsynced.
@@ -40,7 +41,7 @@ pub(super) fn finish_swaps<S: Storage>(
         return Ok(Vec::new());
     }
     let (invalid, valid): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|entry| {
-        cleaned_from.is_some_and(|from| offset_of(entry, SWAP_SUFFIX) >= Some(from))
+        cleaned_from.is_some_and(|from| segment_base_of(entry, SWAP_SUFFIX) >= Some(from))
     });
     let mut steps: Vec<_> =
         invalid.into_iter().map(|entry| RecoveryStep::Remove(entry.path)).collect();
@@ -57,7 +58,7 @@ pub(super) fn finish_swaps<S: Storage>(
     }
     entries.retain(|entry| {
         let within = |offset| replaced.is_some_and(|(from, to)| (from..to).contains(&offset));
-        let is_replaced = offset_of(entry, "").is_some_and(within);
+        let is_replaced = segment_base_of(entry, "").is_some_and(within);
         steps.extend(is_replaced.then(|| RecoveryStep::Remove(entry.path.clone())));
         !is_replaced
     });
@@ -74,7 +75,7 @@ pub(super) fn finish_swaps<S: Storage>(
 }
 
 /// The offset in the name of a segment file that has `suffix` appended to its usual suffix.
-fn offset_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
+fn segment_base_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
     let name = entry.name.strip_suffix(suffix).filter(|_| !entry.is_dir)?;
     SUFFIXES.iter().find_map(|kind| offset_in_name(name, kind))
 }

@@ -83,7 +83,7 @@ fn small_segments() -> Arc<LogConfig> {
     })
 }
 
-fn check(input: &[BatchSpec], run_lengths: &[u8], capacity: Option<usize>) {
+fn assert_matches_single_appends(input: &[BatchSpec], run_lengths: &[u8], capacity: Option<usize>) {
     let config = small_segments();
     let (one_by_one, mut first) = create(*config);
     let (together, mut second) = create(*config);
@@ -116,7 +116,7 @@ proptest! {
         specs in prop::collection::vec(batch_spec(), 1..30),
         run_lengths in prop::collection::vec(1..9_u8, 0..10),
     ) {
-        check(&specs, &run_lengths, None);
+        assert_matches_single_appends(&specs, &run_lengths, None);
     }
 
     #[test]
@@ -124,7 +124,7 @@ proptest! {
         specs in sequential_batches(),
         run_lengths in prop::collection::vec(1..9_u8, 0..10),
     ) {
-        check(&specs, &run_lengths, None);
+        assert_matches_single_appends(&specs, &run_lengths, None);
     }
 
     #[test]
@@ -133,7 +133,7 @@ proptest! {
         run_lengths in prop::collection::vec(1..9_u8, 0..10),
         capacity in 100..2000_usize,
     ) {
-        check(&specs, &run_lengths, Some(capacity));
+        assert_matches_single_appends(&specs, &run_lengths, Some(capacity));
     }
 }
 

@@ -328,7 +328,7 @@ impl Cluster {
         panic!("the followers did not catch up: {:?}", self.follower_ends);
     }
 
-    fn check(&mut self) {
+    fn assert_replicas_match(&mut self) {
         let starts = self.replicas.iter().map(|one| one.log.log_start_offset());
         let from = starts.max().expect("three");
         let leader = self.replicas[self.leader].batches(from);
@@ -356,7 +356,7 @@ fn caught_up_replicas_have_identical_logs() {
         for _ in 0..3 {
             (0..STEPS).for_each(|_| cluster.step(&mut random));
             cluster.catch_up();
-            cluster.check();
+            cluster.assert_replicas_match();
         }
         committed += cluster.committed.len();
         drop(replay);

@@ -178,7 +178,7 @@ fn restart(storage: &SimStorage) -> Option<Log> {
     }
 }
 
-fn check(disk: &SimStorage, model: &Model) {
+fn check_after_crash(disk: &SimStorage, model: &Model) {
     let Some(mut log) = restart(disk) else {
         assert_eq!(model.durable, 0, "a log with durable records is missing");
         return;
@@ -250,7 +250,7 @@ fn move_survives_power_loss_at_every_step() {
                 CrashMode::Subset(crash_seed),
             ] {
                 let context = CrashContext(point, mode, &model);
-                check(&storage.crash(mode), &model);
+                check_after_crash(&storage.crash(mode), &model);
                 drop(context);
                 images += 1;
             }

@@ -16,7 +16,7 @@ fn small_segments() -> LogConfig {
     LogConfig { segment_bytes: 100, ..config() }
 }
 
-fn fill(log: &mut Log, values: &[&str]) {
+fn append_each(log: &mut Log, values: &[&str]) {
     for value in values {
         log.append(&client_batch(log, &[value]), LeaderEpoch(1), at(5)).expect("appends");
     }
@@ -110,7 +110,7 @@ fn flushed_offset_is_durable_after_kill_during_full_truncation() {
 fn deleted_records_are_synced_before_a_recovery_point_covers_them() {
     let (storage, mut log) = create(config());
     log.flush().unwrap();
-    fill(&mut log, &["a", "b", "c"]);
+    append_each(&mut log, &["a", "b", "c"]);
     let killed = storage.kill();
     let info = OpenInfo {
         partition: partition(),
@@ -132,7 +132,7 @@ fn deleted_records_are_synced_before_a_recovery_point_covers_them() {
 fn interrupted_truncation_leaves_no_gap() {
     let setup = || {
         let (storage, mut log) = create(small_segments());
-        fill(&mut log, &["a", "b", "c", "d", "e"]);
+        append_each(&mut log, &["a", "b", "c", "d", "e"]);
         log.flush().unwrap();
         (storage, log)
     };
@@ -152,7 +152,7 @@ fn interrupted_truncation_leaves_no_gap() {
 #[test]
 fn truncated_records_do_not_reappear_after_newer_ones() {
     let (storage, mut log) = create(config());
-    fill(&mut log, &["a", "b", "c", "d"]);
+    append_each(&mut log, &["a", "b", "c", "d"]);
     log.flush().unwrap();
     log.truncate_to(Offset(1)).unwrap();
     log.append(&client_batch(&log, &["x"]), LeaderEpoch(2), at(5)).unwrap();
@@ -179,13 +179,13 @@ fn clean_shutdown_syncs_the_active_segment_indexes() {
 }
 
 #[test]
-fn a_segment_that_ends_at_the_recovery_point_is_not_trusted() {
+fn indexes_of_a_segment_ending_at_the_recovery_point_are_rebuilt() {
     let (storage, mut log) = create(config());
     append_aborted_transaction(&mut log);
     assert_eq!(log.flush().unwrap(), Offset(2));
     // The roll writes the indexes only after the recovery point has reached the end of the segment.
     log.roll(at(5)).unwrap();
-    fill(&mut log, &["a"]);
+    append_each(&mut log, &["a"]);
     let (mut log, _) = reopen(&storage.crash(CrashMode::Names), log.config(), false, 2);
     assert_eq!(aborted_count(&mut log), 1);
 }
@@ -195,7 +195,7 @@ fn segment_surviving_interrupted_deletion_keeps_aborted_transactions() {
     let setup = || {
         let (storage, mut log) = create(small_segments());
         append_aborted_transaction(&mut log);
-        fill(&mut log, &["a", "b"]);
+        append_each(&mut log, &["a", "b"]);
         log.flush().unwrap();
         log.delete_records(Offset(2), Offset(4)).unwrap();
         (storage, log)
@@ -221,7 +221,7 @@ fn snapshot_below_the_log_start_is_ignored() {
     begin.push_pair(Timestamp(5), None, Some(b"open"));
     append_replicated(&mut log, begin);
     log.roll(at(5)).unwrap();
-    fill(&mut log, &["a", "b"]);
+    append_each(&mut log, &["a", "b"]);
     log.flush().unwrap();
     assert!(file_names(&storage).contains(&"00000000000000000001.snapshot".to_owned()));
     log.delete_records(Offset(2), Offset(3)).unwrap();
@@ -244,7 +244,7 @@ fn snapshot_below_the_log_start_is_ignored() {
 #[test]
 fn deleted_segments_restored_by_a_crash_cause_no_gap() {
     let (storage, mut log) = create(small_segments());
-    fill(&mut log, &["a", "b", "c", "d", "e", "f"]);
+    append_each(&mut log, &["a", "b", "c", "d", "e", "f"]);
     log.flush().unwrap();
     let checkpoint = Checkpoint::LogStarts;
     let directory = LogDirectory::open(Arc::clone(&storage), Path::new(PARENT)).unwrap();
@@ -279,7 +279,7 @@ fn log_unused_before_shutdown_keeps_its_start_offset_after_a_crash() {
     log.close().unwrap();
     drop(log);
     let (mut log, _) = reopen(&storage, &Arc::new(small_segments()), true, 0);
-    fill(&mut log, &["a", "b"]);
+    append_each(&mut log, &["a", "b"]);
     let found = (0..50).map(|seed| storage.crash(CrashMode::Blocks { seed, size: 512 }));
     // The directory may be missing entirely.
     let with_dir: Vec<_> = found.filter(|found| found.list(Path::new(DIR)).is_ok()).collect();

@@ -70,7 +70,7 @@ fn run_power_cuts(disk: &PowerCutDisk, file_system: PowerCutFileSystem, cuts: u6
         }
         let ends = run_until_cut(disk, &dir, &mut random);
         disk.restore().expect("mounts");
-        check(&dir, ends, &mut stats);
+        check_after_power_cut(&dir, ends, &mut stats);
         if (cut + 1) % 100 == 0 {
             eprintln!("{file_system:?}: {} of {cuts} cuts, seed {seed}: {stats:?}", cut + 1);
         }
@@ -178,7 +178,7 @@ fn open(dir: &Path) -> Log {
         .0
 }
 
-fn check(dir: &Path, [acknowledged, appended]: [Offset; 2], stats: &mut CutStats) {
+fn check_after_power_cut(dir: &Path, [acknowledged, appended]: [Offset; 2], stats: &mut CutStats) {
     let partition = dir.join("t-0");
     if partition.exists() {
         let mut throttle = |_| ControlFlow::Continue(());

@@ -10,11 +10,11 @@ use ottla_types::{LeaderEpoch, Offset};
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
-fn preallocated() -> (Arc<SimStorage>, Log) {
+fn preallocated_log() -> (Arc<SimStorage>, Log) {
     create(LogConfig { segment_bytes: 1000, preallocate: true, ..config() })
 }
 
-fn fill(log: &mut Log, record_values: &[&str]) {
+fn append_each(log: &mut Log, record_values: &[&str]) {
     for text in record_values {
         log.append(&client_batch(log, &[text]), LeaderEpoch(1), at(5)).expect("appends");
     }
@@ -31,18 +31,18 @@ fn has_quarantine_file(storage: &SimStorage) -> bool {
 
 #[test]
 fn file_stays_at_segment_bytes_until_roll_or_close() {
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a", "b"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a", "b"]);
     let size = log.size_bytes();
     assert_eq!(file_len(&storage), 1000);
     log.roll(at(6)).unwrap();
     assert_eq!(file_len(&storage), size);
 
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a", "b"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a", "b"]);
     log.truncate_to(Offset(1)).unwrap();
     assert_eq!(file_len(&storage), size / 2);
-    fill(&mut log, &["c"]);
+    append_each(&mut log, &["c"]);
     assert_eq!(file_len(&storage), 1000);
     log.close().unwrap();
     assert_eq!(file_len(&storage), size);
@@ -52,18 +52,18 @@ fn file_stays_at_segment_bytes_until_roll_or_close() {
 
 #[test]
 fn appends_do_not_change_the_file_length() {
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a"]);
     log.flush().unwrap();
     let before = file_len(&storage);
-    fill(&mut log, &["b", "c", "d"]);
+    append_each(&mut log, &["b", "c", "d"]);
     assert_eq!(file_len(&storage), before);
 }
 
 #[test]
 fn preallocated_zeros_after_a_crash_are_not_corruption() {
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a", "b"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a", "b"]);
     log.flush().unwrap();
     let found = storage.crash(CrashMode::Everything);
     let verified = verify(&found, Path::new(DIR), &mut |_| std::ops::ControlFlow::Continue(()));
@@ -77,12 +77,12 @@ fn preallocated_zeros_after_a_crash_are_not_corruption() {
 
 #[test]
 fn untrimmed_rolled_segment_is_not_corruption() {
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a"]);
     log.flush().unwrap();
     let preallocated_len = file_len(&storage) - log.size_bytes();
     log.roll(at(6)).unwrap();
-    fill(&mut log, &["b"]);
+    append_each(&mut log, &["b"]);
     let found = storage.crash(CrashMode::Everything);
     let file = found.open(&Path::new(DIR).join(FIRST_SEGMENT)).unwrap();
     file.set_len(file.len().unwrap() + preallocated_len as u64).unwrap();
@@ -95,8 +95,8 @@ fn untrimmed_rolled_segment_is_not_corruption() {
 
 #[test]
 fn zeros_in_place_of_synced_records_are_corruption() {
-    let (storage, mut log) = preallocated();
-    fill(&mut log, &["a", "b"]);
+    let (storage, mut log) = preallocated_log();
+    append_each(&mut log, &["a", "b"]);
     log.flush().unwrap();
     let found = storage.crash(CrashMode::Everything);
     let file = found.open(&Path::new(DIR).join(FIRST_SEGMENT)).unwrap();
@@ -108,15 +108,15 @@ fn zeros_in_place_of_synced_records_are_corruption() {
 
 #[test]
 fn append_succeeds_without_space_to_preallocate() {
-    let (_, log) = preallocated();
+    let (_, log) = preallocated_log();
     let batch = client_batch(&log, &["a"]).size();
-    let (storage, mut log) = preallocated();
+    let (storage, mut log) = preallocated_log();
     storage.set_capacity(Some(batch * 3 / 2));
-    fill(&mut log, &["a"]);
+    append_each(&mut log, &["a"]);
     assert_eq!((file_len(&storage), log.size_bytes()), (batch, batch));
     let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(1), at(5));
     assert!(result.is_err());
     storage.set_capacity(None);
-    fill(&mut log, &["b"]);
+    append_each(&mut log, &["b"]);
     assert_eq!((values(&mut log), file_len(&storage)), (vec!["a".into(), "b".into()], 1000));
 }

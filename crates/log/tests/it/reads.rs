@@ -37,13 +37,17 @@ fn buffered_read_matches_plain_read() {
                 let buffer = buffers.take();
                 assert!(buffer.is_some(), "the previous buffer was returned to the pool");
                 let read = log.read_into(buffer, Offset(from), max, upper, min_one).unwrap();
-                assert_eq!(comparable(&read), comparable(&plain), "{from} {max} {upper} {min_one}");
+                assert_eq!(
+                    comparable_fields(&read),
+                    comparable_fields(&plain),
+                    "{from} {max} {upper} {min_one}"
+                );
             }
         }
     }
 }
 
-fn comparable(slice: &FetchSlice) -> (Option<&[u8]>, usize, Offset, Offset) {
+fn comparable_fields(slice: &FetchSlice) -> (Option<&[u8]>, usize, Offset, Offset) {
     let bytes = slice.records.as_ref().map(|part| match part {
         Part::Bytes(bytes) => bytes.as_ref(),
         Part::File(_) => panic!("simulated storage never returns a file range"),

@@ -137,7 +137,7 @@ fn move_survives_power_loss_at_every_sync() {
         modes.extend((0..20).map(|seed| CrashMode::Prefix(seed * 7919 + sync as u64)));
         for mode in modes {
             let context = format!("sync {sync}, {mode:?}, durable {durable}");
-            states += check(&storage.crash(mode), durable, &context);
+            states += check_after_crash(&storage.crash(mode), durable, &context);
         }
     }
     assert!(states > 250, "only {states} states");
@@ -169,7 +169,7 @@ fn move_survives_any_io_error() {
                 let doubt = if doubt { IN_DOUBT } else { "" };
                 let context =
                     format!("{doubt}call {call}, {failed_site:?}, {mode:?}, durable {durable}");
-                states += check(&storage.crash(mode), durable, &context);
+                states += check_after_crash(&storage.crash(mode), durable, &context);
             }
         }
     }
@@ -204,7 +204,7 @@ fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
     }
 }
 
-fn check(disk: &SimStorage, durable: u64, context: &str) -> u64 {
+fn check_after_crash(disk: &SimStorage, durable: u64, context: &str) -> u64 {
     let Some(mut log) = restart(disk, context) else {
         assert_eq!(durable, 0, "{context}");
         return 0;

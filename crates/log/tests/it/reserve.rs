@@ -22,7 +22,7 @@ fn directory() -> (Arc<SimStorage>, LogDirectory<SimStorage>) {
 }
 
 /// Uses up all free space, as another program on the same disk would.
-fn fill(storage: &SimStorage) {
+fn fill_disk(storage: &SimStorage) {
     let path = Path::new("ballast");
     let file = storage.open(path).or_else(|_| storage.create(path)).unwrap();
     file.allocate(CAPACITY as u64 * 2).unwrap_err();
@@ -34,7 +34,7 @@ fn checkpoints_are_written_on_a_full_disk_until_space_returns() {
     let reserve = directory.reserve();
     reserve.establish().unwrap();
     assert_eq!((reserve.remaining(), reserve.is_full()), (RESERVE, false));
-    fill(&storage);
+    fill_disk(&storage);
     directory.write_checkpoint(Checkpoint::LogStarts, &[(partition(), Offset(5))].into()).unwrap();
     assert!(reserve.is_full() && RESERVE - reserve.remaining() <= 1024);
     assert!(!reserve.replenish().unwrap());
@@ -57,7 +57,7 @@ fn lower_priorities_leave_space_for_the_metadata() {
     ];
     for (priority, floor) in floors {
         let error = (0..1000).find_map(|_| {
-            fill(&storage);
+            fill_disk(&storage);
             let end = file.len().unwrap();
             reserve.retry(priority, || file.write_at(&[&[1; 100]], end)).err()
         });

@@ -8,7 +8,7 @@ use ottla_log::storage::{Fault, SimStorage};
 use ottla_log::{Checkpoint, CleanShutdown, LogDirectory, LogSize, Offsets, PartitionLog, Storage};
 use ottla_types::{BrokerEpoch, Offset, TopicPartition, WallTime};
 
-fn name(index: u32) -> TopicPartition {
+fn topic_partition(index: u32) -> TopicPartition {
     TopicPartition::parse(&format!("t-{index}")).unwrap()
 }
 
@@ -32,7 +32,12 @@ fn cleanly_shut_down_dir() -> LogDirectory<SimStorage> {
         );
         (partition, LogSize::of(&log.unwrap()))
     };
-    directory.write_sizes(Some(BrokerEpoch(7)), [name(0), name(1)].map(size).into()).unwrap();
+    directory
+        .write_sizes(
+            Some(BrokerEpoch(7)),
+            [topic_partition(0), topic_partition(1)].map(size).into(),
+        )
+        .unwrap();
     write_marker(&directory, 7);
     directory
 }
@@ -45,9 +50,9 @@ fn stored_partitions(directory: &LogDirectory<SimStorage>) -> Vec<TopicPartition
 fn sizes_outlive_the_clean_shutdown_marker_until_removed() {
     let directory = cleanly_shut_down_dir();
     directory.take_clean_mark().unwrap();
-    assert_eq!(stored_partitions(&directory), [name(0), name(1)]);
-    directory.retain_sizes(|partition| *partition == name(1)).unwrap();
-    assert_eq!(stored_partitions(&directory), [name(1)]);
+    assert_eq!(stored_partitions(&directory), [topic_partition(0), topic_partition(1)]);
+    directory.retain_sizes(|partition| *partition == topic_partition(1)).unwrap();
+    assert_eq!(stored_partitions(&directory), [topic_partition(1)]);
     directory.storage().inject(Fault::any().out_of_descriptors());
     directory.retain_sizes(|_| false).unwrap();
     assert_eq!(stored_partitions(&directory), []);
@@ -66,9 +71,9 @@ fn changed_checkpoint_permanently_discards_the_partition_size() {
     for checkpoint in [Checkpoint::RecoveryPoints, Checkpoint::CleanerOffsets] {
         let directory = cleanly_shut_down_dir();
         directory.take_clean_mark().unwrap();
-        for offsets in [Offsets::from([(name(0), Offset(5))]), Offsets::new()] {
+        for offsets in [Offsets::from([(topic_partition(0), Offset(5))]), Offsets::new()] {
             directory.write_checkpoint(checkpoint, &offsets).unwrap();
-            assert_eq!(stored_partitions(&directory), [name(1)], "{checkpoint:?}");
+            assert_eq!(stored_partitions(&directory), [topic_partition(1)], "{checkpoint:?}");
         }
     }
 }

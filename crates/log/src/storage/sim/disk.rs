@@ -144,7 +144,7 @@ impl Default for Disk {
 impl Disk {
     pub(super) fn find(&self, path: &Path) -> io::Result<NodeId> {
         let mut node = ROOT;
-        for name in names_in(path) {
+        for name in path_components(path) {
             let Node::Dir(dir) = &self.nodes[node] else {
                 return Err(io::ErrorKind::NotADirectory.into());
             };
@@ -184,7 +184,7 @@ impl Disk {
             return Ok(node);
         }
         let node = self.nodes.len();
-        let (parent, name) = split(path)?;
+        let (parent, name) = parent_and_name(path)?;
         if self.dir(parent)?.names.contains_key(name) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
@@ -201,13 +201,13 @@ impl Disk {
     /// affect the last component.
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
         if let (Err(_), Some(block), Ok((parent, name))) =
-            (self.find(path), self.block, split(path))
+            (self.find(path), self.block, parent_and_name(path))
             && self.find(parent).is_ok()
         {
             self.check_entry_fits(parent, name.len() + ENTRY_BYTES, block)?;
         }
         let mut at = ROOT;
-        let names: Vec<&OsStr> = names_in(path).collect();
+        let names: Vec<&OsStr> = path_components(path).collect();
         for (depth, name) in names.iter().enumerate() {
             let new = self.nodes.len();
             let Node::Dir(dir) = &mut self.nodes[at] else {
@@ -230,7 +230,7 @@ impl Disk {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.find(from)?;
-        let ((parent, old), (target, new)) = (split(from)?, split(to)?);
+        let ((parent, old), (target, new)) = (parent_and_name(from)?, parent_and_name(to)?);
         if parent != target {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
@@ -248,7 +248,7 @@ impl Disk {
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         self.find_file(path)?;
-        let (parent, name) = split(path)?;
+        let (parent, name) = parent_and_name(path)?;
         self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
@@ -263,7 +263,7 @@ impl Disk {
                 Node::File(_) => self.remove_file(&child)?,
             }
         }
-        let (parent, name) = split(path)?;
+        let (parent, name) = parent_and_name(path)?;
         self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
@@ -274,7 +274,7 @@ impl Disk {
             return Ok(());
         }
         let before = entry_bytes(self.dir(dir)?);
-        let needed = self.occupied(before + bytes) - self.occupied(before) + extra;
+        let needed = self.occupied_bytes(before + bytes) - self.occupied_bytes(before) + extra;
         if 0 < needed && self.free_space().is_some_and(|free_space| free_space < needed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -284,7 +284,7 @@ impl Disk {
     /// The length up to which a file of `len` bytes can grow; `None` without a limit.
     pub(super) fn growth_limit(&self, len: usize) -> Option<usize> {
         let block = self.block.unwrap_or(1);
-        self.free_space().map(|free_space| self.occupied(len) + free_space / block * block)
+        self.free_space().map(|free_space| self.occupied_bytes(len) + free_space / block * block)
     }
 
     /// Number of bytes that can still be written; `None` without a limit.
@@ -295,15 +295,15 @@ impl Disk {
     /// Bytes in use. With a block size, a removed file occupies space for as long as it is open.
     pub(super) fn used(&self) -> usize {
         let open = self.open.keys().filter(|_| self.block.is_some());
-        self.used_below(ROOT) + open.map(|node| self.node_bytes(*node)).sum::<usize>()
+        self.subtree_bytes(ROOT) + open.map(|node| self.node_bytes(*node)).sum::<usize>()
     }
 
-    fn used_below(&self, node: NodeId) -> usize {
+    fn subtree_bytes(&self, node: NodeId) -> usize {
         match &self.nodes[node] {
             Node::File(_) if self.block.is_some() && self.open.contains_key(&node) => 0,
             Node::File(_) => self.node_bytes(node),
             Node::Dir(dir) => {
-                let children = dir.names.values().map(|node| self.used_below(*node));
+                let children = dir.names.values().map(|node| self.subtree_bytes(*node));
                 self.node_bytes(node) + children.sum::<usize>()
             }
         }
@@ -311,12 +311,12 @@ impl Disk {
 
     fn node_bytes(&self, node: NodeId) -> usize {
         match &self.nodes[node] {
-            Node::File(file) => self.occupied(file.content.len()),
-            Node::Dir(dir) => self.block.map_or(0, |_| self.occupied(entry_bytes(dir))),
+            Node::File(file) => self.occupied_bytes(file.content.len()),
+            Node::Dir(dir) => self.block.map_or(0, |_| self.occupied_bytes(entry_bytes(dir))),
         }
     }
 
-    fn occupied(&self, len: usize) -> usize {
+    fn occupied_bytes(&self, len: usize) -> usize {
         len.next_multiple_of(self.block.unwrap_or(1))
     }
 
@@ -331,13 +331,13 @@ fn entry_bytes(dir: &DirNode) -> usize {
 }
 
 /// The normal components of a path.
-fn names_in(path: &Path) -> impl Iterator<Item = &OsStr> {
+fn path_components(path: &Path) -> impl Iterator<Item = &OsStr> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name),
         _ => None,
     })
 }
 
-fn split(path: &Path) -> io::Result<(&Path, &OsStr)> {
+fn parent_and_name(path: &Path) -> io::Result<(&Path, &OsStr)> {
     path.parent().zip(path.file_name()).ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
