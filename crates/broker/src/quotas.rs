@@ -58,7 +58,7 @@ struct QuotaSensor {
 
 impl QuotaSensor {
     /// Records a throttle time, unless it is zero.
-    fn throttled(&self, throttle: Duration, now: MonoTime) {
+    fn record_throttle_time(&self, throttle: Duration, now: MonoTime) {
         if !throttle.is_zero() {
             self.throttled.record(since_start(now), throttle.as_secs_f64() * 1e3);
         }
@@ -127,7 +127,7 @@ impl Quotas {
         let throttle = meter.rate.throttle_time(quota.limit, &window, now);
         let throttle =
             if kind == QuotaKind::Request { throttle.min(window.sample_length) } else { throttle };
-        usage.throttled(throttle, now);
+        usage.record_throttle_time(throttle, now);
         throttle
     }
 
@@ -156,7 +156,7 @@ impl Quotas {
             // The bytes are not sent, so refund them; they are charged when the client fetches again.
             meter.rate.record(-(bytes as f64), &window, now);
         }
-        usage.throttled(throttle, now);
+        usage.record_throttle_time(throttle, now);
         (may_send, throttle)
     }
 
@@ -324,7 +324,7 @@ impl MutationQuota for ClientMutationQuota {
         drop(meter);
         // In newer versions, the client is throttled only if part of its request was rejected.
         if !throttle.is_zero() && (allowance.refused || !self.strict) {
-            self.used.throttled(throttle, now);
+            self.used.record_throttle_time(throttle, now);
             self.throttled_until.store(now.after(throttle).as_nanos(), Relaxed);
         }
     }

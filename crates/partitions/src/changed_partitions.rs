@@ -29,12 +29,12 @@ pub type PartitionKey = (TopicKey, i32);
 #[derive(Debug)]
 pub struct ChangedPartitions {
     follower: NodeId,
-    state: Mutex<State>,
+    state: Mutex<ChangeSet>,
     notify: Notify,
 }
 
 #[derive(Debug)]
-struct State {
+struct ChangeSet {
     /// Time of the follower's last fetch.
     last_fetch: MonoTime,
     /// Partitions to read in the next fetch.
@@ -44,7 +44,7 @@ struct State {
 impl ChangedPartitions {
     /// Creates an empty set for a session of `follower`, with `now` as its last fetch time.
     pub fn new(follower: NodeId, now: MonoTime) -> Arc<Self> {
-        let state = State { last_fetch: now, partitions: HashSet::new() };
+        let state = ChangeSet { last_fetch: now, partitions: HashSet::new() };
         Arc::new(Self { follower, state: Mutex::new(state), notify: Notify::new() })
     }
 

@@ -155,7 +155,7 @@ impl<S: Storage> Cleaner<S> {
     }
 
     /// Waits until the throttle allows `bytes` more to be read or written. Returns false if the node is shutting down.
-    fn pace(&self, bytes: usize) -> bool {
+    fn wait_for_throttle(&self, bytes: usize) -> bool {
         let rate = self.node.config.load().cleaner.io_bytes_per_second;
         let until = self.throttle.lock().charge(self.node.clock.now(), bytes, rate);
         let mut wakeup_lock = self.wakeup_lock.lock();
@@ -265,7 +265,7 @@ fn compact<S: Storage>(
     let mut low_on_space = false;
     let mut pace = |bytes| {
         low_on_space = partition.is_low_on_space();
-        if low_on_space || !cleaner.pace(bytes) {
+        if low_on_space || !cleaner.wait_for_throttle(bytes) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

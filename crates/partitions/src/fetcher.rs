@@ -106,7 +106,7 @@ impl<S: Storage> ReplicaFetcherManager<S> {
             None => state.sources.remove(&key),
         };
         if let Some(before) = before.filter(|before| Some(*before) != source) {
-            state.leave(before, key);
+            state.remove_from_fetcher(before, key);
         }
         let Some(source) = source.filter(|_| !state.closed) else { return };
         let running = state.tasks.entry(source).or_insert_with(|| {
@@ -123,7 +123,7 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         let mut state = self.state.lock();
         let key = (topic, index);
         if let Some(source) = state.sources.remove(&key) {
-            state.leave(source, key);
+            state.remove_from_fetcher(source, key);
         }
     }
 
@@ -143,7 +143,7 @@ impl<S: Storage> ReplicaFetcherManager<S> {
 }
 
 impl<S: Storage> ManagerState<S> {
-    fn leave(&self, source: FetcherId, key: Key) {
+    fn remove_from_fetcher(&self, source: FetcherId, key: Key) {
         if let Some(running) = self.tasks.get(&source) {
             running.inbox.send(FetcherCommand::Leave(key));
         }
@@ -210,7 +210,7 @@ impl<S: Storage> FetcherTask<S> {
             let position = |key| partitions.get(&key)?.fetch_position(leader);
             let plan = self.core.plan(now, position);
             let Some(plan) = plan else {
-                self.idle().await;
+                self.wait_for_work().await;
                 continue;
             };
             let request = self.build_request(&plan);
@@ -280,7 +280,7 @@ impl<S: Storage> FetcherTask<S> {
         }
     }
 
-    async fn idle(&self) {
+    async fn wait_for_work(&self) {
         if self.partitions.is_empty() {
             let registry = &self.node.metrics;
             self.metrics.unregister(registry, (self.leader, self.number));

@@ -24,11 +24,11 @@ use syncers::Syncers;
 /// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Returns the unsynced records for the journal, if they total at most `max_bytes` and the journal can accept them.
-    fn prepare_share(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S>;
+    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S>;
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
-    fn complete_share(&self, share: &JournalAppend<S::File>) -> bool;
+    fn complete_journal_append(&self, share: &JournalAppend<S::File>) -> bool;
 
     /// Syncs the log's files and advances the high watermark. Returns false if the log has failed or hit a resource
     /// shortage.
@@ -39,18 +39,18 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
 type JournalEntry<S> = (Arc<dyn SyncTarget<S>>, JournalAppend<<S as Storage>::File>);
 
 #[derive(Debug)]
-struct Queue<S: Storage> {
+struct FlushQueue<S: Storage> {
     partitions: VecDeque<Arc<dyn SyncTarget<S>>>,
     /// Whether a client or replica is waiting for a sync.
     urgent: bool,
     /// Whether full journal files must be recycled even if no partition is queued.
-    settle: bool,
+    must_recycle: bool,
     closed: bool,
 }
 
 #[derive(Debug)]
-struct Inner<S: Storage> {
-    queue: Mutex<Queue<S>>,
+struct FlusherShared<S: Storage> {
+    queue: Mutex<FlushQueue<S>>,
     work: Condvar,
     /// Not set if the directory failed before it was opened.
     journal: OnceLock<Arc<Journal<S>>>,
@@ -62,7 +62,7 @@ struct Inner<S: Storage> {
 /// Handle to the thread that syncs one log directory.
 #[derive(Debug)]
 pub(crate) struct Flusher<S: Storage> {
-    inner: Arc<Inner<S>>,
+    inner: Arc<FlusherShared<S>>,
     thread: Mutex<Option<Thread>>,
 }
 
@@ -72,14 +72,14 @@ impl<S: Storage> Flusher<S> {
     /// # Errors
     /// Fails if the thread cannot be spawned.
     pub(crate) fn start(name: &str) -> io::Result<Self> {
-        let queue = Mutex::new(Queue {
+        let queue = Mutex::new(FlushQueue {
             partitions: VecDeque::new(),
             urgent: false,
-            settle: false,
+            must_recycle: false,
             closed: false,
         });
         let (work, journal, owner, sync_times) = Default::default();
-        let inner = Arc::new(Inner { queue, work, journal, owner, sync_times });
+        let inner = Arc::new(FlusherShared { queue, work, journal, owner, sync_times });
         let worker = FlushWorker::new(inner.clone(), name);
         let thread = Thread::spawn(format!("flush-{name}"), move || run(worker))?;
         Ok(Self { inner, thread: Mutex::new(Some(thread)) })
@@ -127,7 +127,7 @@ impl<S: Storage> Flusher<S> {
             return journal.resume();
         }
         if journal.suspend().inspect_err(|error| self.inner.report(error)).unwrap_or(false) {
-            self.inner.queue.lock().settle = true;
+            self.inner.queue.lock().must_recycle = true;
             self.inner.work.notify_one();
         }
     }
@@ -153,7 +153,7 @@ impl<S: Storage> Flusher<S> {
     }
 }
 
-impl<S: Storage> Inner<S> {
+impl<S: Storage> FlusherShared<S> {
     fn report(&self, error: &io::Error) {
         if let Some(directory) = self.owner.get().and_then(Weak::upgrade) {
             directory.report_error(error);
@@ -170,7 +170,7 @@ impl<S: Storage> Inner<S> {
     /// and false mean that the flusher is closed.
     fn wait_for_work(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
         let mut queue = self.queue.lock();
-        while queue.partitions.is_empty() && !queue.settle && !queue.closed {
+        while queue.partitions.is_empty() && !queue.must_recycle && !queue.closed {
             self.work.wait(&mut queue);
         }
         let deadline = threads::now() + LINGER;
@@ -180,31 +180,31 @@ impl<S: Storage> Inner<S> {
             }
         }
         queue.urgent = false;
-        (std::mem::take(&mut queue.partitions), std::mem::take(&mut queue.settle))
+        (std::mem::take(&mut queue.partitions), std::mem::take(&mut queue.must_recycle))
     }
 }
 
 fn run<S: Storage>(mut worker: FlushWorker<S>) {
     loop {
-        let (batch, mut settle) = worker.inner.wait_for_work();
-        if batch.is_empty() && !settle {
+        let (batch, mut must_recycle) = worker.inner.wait_for_work();
+        if batch.is_empty() && !must_recycle {
             return worker.syncers.close();
         }
         let journal = worker.inner.journal.get().cloned();
         match &journal {
             Some(journal) if 1 < batch.len() => {
                 worker.sync_together(journal, batch);
-                settle = true;
+                must_recycle = true;
             }
             _ => batch.iter().for_each(|partition| _ = partition.flush()),
         }
-        journal.filter(|_| settle).inspect(|journal| worker.settle(journal));
+        journal.filter(|_| must_recycle).inspect(|journal| worker.recycle_journal_file(journal));
     }
 }
 
 /// The flusher thread's state across rounds.
 struct FlushWorker<S: Storage> {
-    inner: Arc<Inner<S>>,
+    inner: Arc<FlusherShared<S>>,
     syncers: Syncers<S>,
     /// Moving average of the duration of a small sync.
     sync_time: Duration,
@@ -213,7 +213,7 @@ struct FlushWorker<S: Storage> {
 }
 
 impl<S: Storage> FlushWorker<S> {
-    fn new(inner: Arc<Inner<S>>, name: &str) -> Self {
+    fn new(inner: Arc<FlusherShared<S>>, name: &str) -> Self {
         let sync_time = Duration::from_millis(1);
         Self { inner, syncers: Syncers::new(name), sync_time, partitions_by_file: HashMap::new() }
     }
@@ -227,7 +227,7 @@ impl<S: Storage> FlushWorker<S> {
         let max_bytes = max_journaled_bytes(self.sync_time);
         let (mut shares, mut bytes) = (Vec::new(), 0);
         for partition in batch {
-            match partition.prepare_share(journal, max_bytes) {
+            match partition.prepare_journal_append(journal, max_bytes) {
                 Pending::Nothing => {}
                 Pending::Files => self.syncers.sync(partition),
                 Pending::Share(share) => {
@@ -244,12 +244,12 @@ impl<S: Storage> FlushWorker<S> {
     }
 
     /// Schedules syncs for the partitions in the oldest full journal file, so that the file can be released.
-    fn settle(&mut self, journal: &Arc<Journal<S>>) {
-        if !self.syncers.resume_settling()
+    fn recycle_journal_file(&mut self, journal: &Arc<Journal<S>>) {
+        if !self.syncers.resume_recycling()
             && let Some(file) = journal.oldest_full()
         {
             let partitions = self.partitions_by_file.remove(&file).unwrap_or_default();
-            self.syncers.settle(journal.clone(), file, partitions);
+            self.syncers.recycle_journal_file(journal.clone(), file, partitions);
         }
     }
 
@@ -272,7 +272,7 @@ impl<S: Storage> FlushWorker<S> {
                     if first {
                         file_partitions.push(Arc::downgrade(&partition));
                     }
-                    if !partition.complete_share(&share) {
+                    if !partition.complete_journal_append(&share) {
                         self.syncers.sync(partition);
                     }
                 }

@@ -113,7 +113,7 @@ impl<S: Storage> LogScrubber<S> {
     }
 
     /// Waits until the rate limit allows more reads. Breaks if the node is shutting down or scrubbing is disabled.
-    fn pace(&self, bytes: usize) -> ControlFlow<()> {
+    fn wait_for_throttle(&self, bytes: usize) -> ControlFlow<()> {
         self.bytes.fetch_add(bytes as u64, Ordering::AcqRel);
         let rate = self.node.config.load().scrub.bytes_per_second;
         let rate = u32::try_from(rate).unwrap_or(u32::MAX);
@@ -171,7 +171,7 @@ fn verify<S: Storage>(
     let Some(job) = partition.with_log(|log| log.prepare_scrub()).flatten() else {
         return Ok(None);
     };
-    let verified = job.run(&mut |bytes| scrub.pace(bytes))?;
+    let verified = job.run(&mut |bytes| scrub.wait_for_throttle(bytes))?;
     // A log that was deleted in the meantime has no result.
     Ok(partition.with_log(|log| log.complete_scrub(job, verified)))
 }

@@ -32,7 +32,7 @@ impl ReplicationQuotas {
     /// Records traffic of throttled replicas, in bytes.
     pub fn record(&self, side: QuotaSide, bytes: usize, config: &ReplicationConfig, now: MonoTime) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        self.quota(side).lock().record(bytes, &rules(side, config), now);
+        self.quota(side).lock().record(bytes, &quota_rules(side, config), now);
     }
 
     /// If the quota is exceeded, the earliest time at which it may no longer be.
@@ -42,16 +42,16 @@ impl ReplicationQuotas {
         config: &ReplicationConfig,
         now: MonoTime,
     ) -> Option<MonoTime> {
-        self.quota(side).lock().exceeded_until(&rules(side, config), now)
+        self.quota(side).lock().exceeded_until(&quota_rules(side, config), now)
     }
 
     /// Current rate in bytes per second.
     pub fn rate(&self, side: QuotaSide, config: &ReplicationConfig, now: MonoTime) -> f64 {
-        self.quota(side).lock().rate(&rules(side, config), now)
+        self.quota(side).lock().rate(&quota_rules(side, config), now)
     }
 }
 
-fn rules(side: QuotaSide, config: &ReplicationConfig) -> QuotaRules {
+fn quota_rules(side: QuotaSide, config: &ReplicationConfig) -> QuotaRules {
     QuotaRules {
         bytes_per_second: match side {
             QuotaSide::Leader => config.leader_bytes_per_second,

@@ -30,7 +30,7 @@ impl ClientRate {
     /// How long the client must be throttled for its rate to fall to `limit`.
     pub fn throttle_time(&mut self, limit: f64, window: &Window, now: MonoTime) -> Duration {
         let excess = self.rate(window, now) / limit - 1.0;
-        millis(excess * self.elapsed(window, now).as_secs_f64())
+        round_to_millis(excess * self.elapsed(window, now).as_secs_f64())
     }
 
     /// The duration over which the rate is measured. All samples but the current one are treated as complete, so a new
@@ -68,12 +68,12 @@ impl TokenBucket {
 
     /// The time until the bucket is no longer overdrawn.
     pub fn throttle_time(&self, limit: f64, window: &Window, now: MonoTime) -> Duration {
-        millis(-self.tokens(limit, window, now) / limit)
+        round_to_millis(-self.tokens(limit, window, now) / limit)
     }
 }
 
 /// Rounds to whole milliseconds, as sent on the wire; negative times become zero.
-fn millis(seconds: f64) -> Duration {
+fn round_to_millis(seconds: f64) -> Duration {
     let rounded = (seconds * 1e3).round().clamp(0.0, f64::from(i32::MAX));
     Duration::try_from_secs_f64(rounded / 1e3).unwrap_or_default()
 }

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_and_maximum_limits() {
+    fn zero_limit_throttles_and_maximum_limit_does_not() {
         let at = MonoTime::from_millis;
         let mut quota = ReplicationQuota::default();
         let with = |bytes_per_second| QuotaRules { bytes_per_second, ..RULES };

@@ -71,7 +71,7 @@ pub(crate) trait AlterRequest: Message + Clone {
 }
 
 /// Implements the response conversions. The two responses have the same fields but distinct types.
-macro_rules! responses {
+macro_rules! impl_response_conversions {
     ($response:ident, $module:ident) => {
         fn into_results(response: $response) -> Vec<(ResourceKey, ResourceResult)> {
             let each = response.responses.into_iter();
@@ -118,7 +118,7 @@ impl AlterRequest for IncrementalAlterConfigsRequest {
         self.resources.retain(|_| keep());
     }
 
-    responses!(IncrementalAlterConfigsResponse, incremental_alter_configs_response);
+    impl_response_conversions!(IncrementalAlterConfigsResponse, incremental_alter_configs_response);
 }
 
 /// The changes of a resource in IncrementalAlterConfigs.
@@ -159,7 +159,7 @@ impl AlterRequest for AlterConfigsRequest {
         self.resources.retain(|_| keep());
     }
 
-    responses!(AlterConfigsResponse, alter_configs_response);
+    impl_response_conversions!(AlterConfigsResponse, alter_configs_response);
 }
 
 pub(crate) fn handle<Q: AlterRequest>(

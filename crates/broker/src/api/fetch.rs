@@ -74,7 +74,7 @@ pub(crate) fn handle(
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
-    if read.on_disk.is_empty() && (no_wait || fetch.is_enough(&read)) {
+    if read.on_disk.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
         return match fetch.pending_commits(&read, true) {
             None => Reply::Now(fetch.build_response(read)),
             Some(pending) => Reply::later(fetch.respond_after(pending)),
@@ -85,7 +85,7 @@ pub(crate) fn handle(
         if !on_disk.is_empty() {
             fetch.parts.disk_reads.load(on_disk).await;
             let read = fetch.read(false);
-            if no_wait || fetch.is_enough(&read) {
+            if no_wait || fetch.is_ready_to_respond(&read) {
                 return fetch.respond_when_committed(read, true).await;
             }
         }
@@ -414,7 +414,7 @@ impl PendingFetch {
         self.build_response(self.read(false))
     }
 
-    fn is_enough(&self, read: &ReadResult) -> bool {
+    fn is_ready_to_respond(&self, read: &ReadResult) -> bool {
         read.urgent
             || self.context.is_empty()
             || read.bytes >= self.min_bytes
@@ -433,7 +433,7 @@ impl PendingFetch {
             }
             // Data may have arrived between the last read and the registration.
             let read = self.read(false);
-            if self.is_enough(&read) {
+            if self.is_ready_to_respond(&read) {
                 return read;
             }
             drop(read);
@@ -458,7 +458,7 @@ impl PendingFetch {
             let must_respond = self.wait_for_change(changed, deadline).await;
             self.context.add_changed_partitions();
             let read = self.read(false);
-            if must_respond || self.is_enough(&read) {
+            if must_respond || self.is_ready_to_respond(&read) {
                 return read;
             }
         }

@@ -47,12 +47,12 @@ pub(crate) fn handle(
         )
     });
     let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
-        return Reply::Now(look_up(replicas, ctx, &request, denied));
+        return Reply::Now(look_up_offsets(replicas, ctx, &request, denied));
     };
     let (replicas, ctx) = (replicas.clone(), ctx.clone());
     Reply::later(async move {
         pending.wait().await;
-        look_up(&replicas, &ctx, &request, denied)
+        look_up_offsets(&replicas, &ctx, &request, denied)
     })
 }
 
@@ -68,7 +68,7 @@ fn topic_error(
     ListOffsetsTopicResponse { name: topic.name.detached(), partitions: partitions.collect() }
 }
 
-fn look_up(
+fn look_up_offsets(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
     request: &ListOffsetsRequest,

@@ -42,7 +42,7 @@ pub(crate) fn handle(
     let image = node.image.load_full();
     let require_stable = request.require_stable;
     let pending = request_groups(request, version).into_iter();
-    let plans: Vec<GroupPlan> = pending.map(|group| plan(&image, group, ctx)).collect();
+    let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
     // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
     // stale. An exactly-once application that read them would process records twice. Offset commits already fail in
     // this state, because they are not replicated; only reads need this check. Kafka has no such check.
@@ -103,7 +103,11 @@ struct GroupPlan {
     failed: Vec<OffsetFetchResponseTopics>,
 }
 
-fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestContext) -> GroupPlan {
+fn plan_group(
+    image: &ClusterImage,
+    group: OffsetFetchRequestGroup,
+    ctx: &RequestContext,
+) -> GroupPlan {
     let mut plan = GroupPlan {
         denied: ctx.check_group(&group.group_id).err(),
         group: group.group_id.as_str().into(),
@@ -332,7 +336,7 @@ mod tests {
         let ctx = request_context(ApiKey::OffsetFetch, version, acls);
         let image = ClusterImage::new();
         let group_request = request_groups(request(version), version).remove(0);
-        let plan = plan(&image, group_request, &ctx);
+        let plan = plan_group(&image, group_request, &ctx);
         let to_fetch = plan.to_fetch.clone().unwrap();
         let value = OffsetValue {
             offset: CommittedOffset(7),

@@ -151,13 +151,13 @@ fn register_expiry_metrics(certificates: &Certificates, registry: &Registry) {
         registry.computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
             tls.upgrade()
                 .and_then(|tls| tls.certificate())
-                .map_or(f64::NAN, |certificate| seconds(certificate.expires))
+                .map_or(f64::NAN, |certificate| to_epoch_seconds(certificate.expires))
         });
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point numbers")]
-fn seconds(time: WallTime) -> f64 {
+fn to_epoch_seconds(time: WallTime) -> f64 {
     (time.as_millis() / 1000) as f64
 }
 
@@ -216,7 +216,7 @@ fn warn_about_expiry(parts: &NodeParts, warnings: &mut ExpiryWarnings) {
         }
         let Some(certificate) = tls.certificate() else { continue };
         let name = &certificate.name;
-        match warnings.due(listener, certificate.days_left(now), now) {
+        match warnings.days_left_if_due(listener, certificate.days_left(now), now) {
             None => {}
             Some(days) if days < 0 => tracing::error!(
                 %listener, %name,
@@ -236,7 +236,7 @@ struct ExpiryWarnings(BTreeMap<String, WallTime>);
 
 impl ExpiryWarnings {
     /// Returns the remaining days if a warning is due.
-    fn due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
+    fn days_left_if_due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
         (days < RENEWAL_DAYS && self.is_due(listener, now)).then_some(days)
     }
 
@@ -258,10 +258,14 @@ mod tests {
     fn expiry_warning_is_logged_daily_within_thirty_days() {
         let mut warnings = ExpiryWarnings::default();
         let mut due = |days: i64, hour: u32| {
-            warnings.due("A", days, WallTime::from_millis(0).plus(WARNING_INTERVAL * hour / 24))
+            warnings.days_left_if_due(
+                "A",
+                days,
+                WallTime::from_millis(0).plus(WARNING_INTERVAL * hour / 24),
+            )
         };
         assert_eq!([due(30, 0), due(29, 1), due(29, 2), due(28, 24)], [None, Some(29), None, None]);
         assert_eq!([due(28, 25), due(-1, 48), due(-1, 49)], [Some(28), None, Some(-1)]);
-        assert_eq!(warnings.due("B", 3, WallTime::from_millis(0)), Some(3));
+        assert_eq!(warnings.days_left_if_due("B", 3, WallTime::from_millis(0)), Some(3));
     }
 }

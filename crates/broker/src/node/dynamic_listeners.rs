@@ -66,7 +66,10 @@ fn configured_listeners(parts: &NodeParts) -> OpenListeners {
 
 /// Whether `all` contains this listener with the same certificate instance. A listener that was removed and re-added
 /// has a new instance, and only the new instance receives later changes.
-fn contains(all: &OpenListeners, (listener, tls): &(Listener, Option<Arc<ServerTls>>)) -> bool {
+fn contains_listener(
+    all: &OpenListeners,
+    (listener, tls): &(Listener, Option<Arc<ServerTls>>),
+) -> bool {
     all.iter().any(|(it, other_tls)| {
         it == listener && other_tls.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)
     })
@@ -107,13 +110,13 @@ impl ListenerReconciler {
         // follows.
         let (desired, previous) = (configured_listeners(&self.parts), self.open.clone());
         let config = self.parts.node.config.load_full();
-        self.open.retain(|it| contains(&desired, it));
+        self.open.retain(|it| contains_listener(&desired, it));
         let mut is_changed = self.open.len() < previous.len();
-        for (removed, _) in previous.iter().filter(|it| !contains(&desired, it)) {
+        for (removed, _) in previous.iter().filter(|it| !contains_listener(&desired, it)) {
             self.server.remove(&removed.name).await;
             tracing::info!(listener = removed.name, "closed the listener and its connections");
         }
-        for (listener, tls) in desired.iter().filter(|it| !contains(&previous, it)) {
+        for (listener, tls) in desired.iter().filter(|it| !contains_listener(&previous, it)) {
             match run_blocking(|| self.add(&config, listener, tls.clone())) {
                 Ok(()) => {
                     self.open.push((listener.clone(), tls.clone()));

@@ -36,7 +36,7 @@ struct CheckpointFile {
     uncertain: bool,
 }
 
-fn index(which: Checkpoint) -> usize {
+fn file_index(which: Checkpoint) -> usize {
     ALL.iter().position(|kind| *kind == which).expect("every checkpoint is listed")
 }
 
@@ -96,12 +96,12 @@ impl Checkpoints {
 
     #[expect(clippy::indexing_slicing, reason = "there is a file for each kind")]
     fn file(&self, which: Checkpoint) -> &CheckpointFile {
-        &self.files[index(which)]
+        &self.files[file_index(which)]
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a file for each kind")]
     fn file_mut(&mut self, which: Checkpoint) -> &mut CheckpointFile {
-        &mut self.files[index(which)]
+        &mut self.files[file_index(which)]
     }
 }
 

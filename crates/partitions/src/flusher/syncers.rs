@@ -16,7 +16,7 @@ const THREADS: usize = 4;
 struct WorkQueue<S: Storage> {
     /// Partitions that clients may be waiting for.
     urgent: VecDeque<Arc<dyn SyncTarget<S>>>,
-    settling: Option<RecyclingJournalFile<S>>,
+    recycling: Option<RecyclingJournalFile<S>>,
     closed: bool,
 }
 
@@ -34,11 +34,11 @@ struct RecyclingJournalFile<S: Storage> {
 
 enum SyncTask<S: Storage> {
     Urgent(Arc<dyn SyncTarget<S>>),
-    Settle(Weak<dyn SyncTarget<S>>),
+    Recycle(Weak<dyn SyncTarget<S>>),
 }
 
 #[derive(Debug)]
-struct Shared<S: Storage> {
+struct SyncersShared<S: Storage> {
     work: Mutex<WorkQueue<S>>,
     work_available: Condvar,
 }
@@ -47,14 +47,15 @@ struct Shared<S: Storage> {
 #[derive(Debug)]
 pub(super) struct Syncers<S: Storage> {
     name: String,
-    shared: Arc<Shared<S>>,
+    shared: Arc<SyncersShared<S>>,
     threads: Vec<Thread>,
 }
 
 impl<S: Storage> Syncers<S> {
     pub(super) fn new(name: &str) -> Self {
-        let work = Mutex::new(WorkQueue { urgent: VecDeque::new(), settling: None, closed: false });
-        let shared = Arc::new(Shared { work, work_available: Condvar::default() });
+        let work =
+            Mutex::new(WorkQueue { urgent: VecDeque::new(), recycling: None, closed: false });
+        let shared = Arc::new(SyncersShared { work, work_available: Condvar::default() });
         Self { name: name.to_owned(), shared, threads: Vec::new() }
     }
 
@@ -69,12 +70,12 @@ impl<S: Storage> Syncers<S> {
     }
 
     /// Returns whether a journal file is being recycled, and retries its postponed syncs.
-    pub(super) fn resume_settling(&mut self) -> bool {
+    pub(super) fn resume_recycling(&mut self) -> bool {
         let mut work = self.shared.work.lock();
-        let Some(settling) = &mut work.settling else { return false };
-        let postponed = std::mem::take(&mut settling.postponed);
-        settling.remaining.extend(postponed);
-        let due = !settling.remaining.is_empty();
+        let Some(recycling) = &mut work.recycling else { return false };
+        let postponed = std::mem::take(&mut recycling.postponed);
+        recycling.remaining.extend(postponed);
+        let due = !recycling.remaining.is_empty();
         drop(work);
         if due && self.ensure_started() {
             self.shared.work_available.notify_all();
@@ -83,15 +84,15 @@ impl<S: Storage> Syncers<S> {
     }
 
     /// Syncs the partitions with records in a full journal file, then releases the file to the journal.
-    pub(super) fn settle(
+    pub(super) fn recycle_journal_file(
         &mut self,
         journal: Arc<Journal<S>>,
         file: JournalFile,
         remaining: Vec<Weak<dyn SyncTarget<S>>>,
     ) {
-        let settling =
+        let recycling =
             RecyclingJournalFile { journal, file, remaining, postponed: Vec::new(), running: 0 };
-        self.shared.work.lock().settling = Some(settling);
+        self.shared.work.lock().recycling = Some(recycling);
         if self.ensure_started() {
             self.shared.work_available.notify_all();
         }
@@ -123,20 +124,20 @@ impl<S: Storage> Syncers<S> {
     }
 }
 
-fn run<S: Storage>(shared: &Shared<S>) {
+fn run<S: Storage>(shared: &SyncersShared<S>) {
     while let Some(task) = shared.next() {
         match task {
             SyncTask::Urgent(partition) => _ = partition.flush(),
-            SyncTask::Settle(partition) => {
+            SyncTask::Recycle(partition) => {
                 // A deleted partition needs no sync.
                 let synced = partition.upgrade().is_none_or(|partition| partition.flush());
-                shared.settled((!synced).then_some(partition));
+                shared.finish_recycle_task((!synced).then_some(partition));
             }
         }
     }
 }
 
-impl<S: Storage> Shared<S> {
+impl<S: Storage> SyncersShared<S> {
     fn next(&self) -> Option<SyncTask<S>> {
         let mut work = self.work.lock();
         loop {
@@ -147,17 +148,17 @@ impl<S: Storage> Shared<S> {
             if work.closed {
                 return None;
             }
-            if let Some(settling) = &mut work.settling {
-                if let Some(partition) = settling.remaining.pop() {
-                    settling.running += 1;
-                    return Some(SyncTask::Settle(partition));
+            if let Some(recycling) = &mut work.recycling {
+                if let Some(partition) = recycling.remaining.pop() {
+                    recycling.running += 1;
+                    return Some(SyncTask::Recycle(partition));
                 }
-                if settling.running == 0 && settling.postponed.is_empty() {
+                if recycling.running == 0 && recycling.postponed.is_empty() {
                     // Release the file under the lock, or the flusher could see a full file that nothing is recycling.
-                    if let Err(error) = settling.journal.release(settling.file) {
+                    if let Err(error) = recycling.journal.release(recycling.file) {
                         tracing::error!(%error, "failed to release a journal file for reuse");
                     }
-                    work.settling = None;
+                    work.recycling = None;
                     continue;
                 }
             }
@@ -165,11 +166,11 @@ impl<S: Storage> Shared<S> {
         }
     }
 
-    fn settled(&self, postponed: Option<Weak<dyn SyncTarget<S>>>) {
+    fn finish_recycle_task(&self, postponed: Option<Weak<dyn SyncTarget<S>>>) {
         let mut work = self.work.lock();
-        if let Some(settling) = &mut work.settling {
-            settling.running -= 1;
-            settling.postponed.extend(postponed);
+        if let Some(recycling) = &mut work.recycling {
+            recycling.running -= 1;
+            recycling.postponed.extend(postponed);
         }
     }
 }

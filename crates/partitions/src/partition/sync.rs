@@ -10,7 +10,7 @@ use super::{Partition, PartitionInner};
 use crate::flusher::SyncTarget;
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
-    fn prepare_share(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
+    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
         // Clear the flag before reading the log end offset, so that a later append queues the partition again.
         self.flush_queued.store(false, Ordering::Release);
         if self.must_sync_files.swap(false, Ordering::AcqRel) {
@@ -22,7 +22,7 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, max_bytes))
     }
 
-    fn complete_share(&self, share: &JournalAppend<S::File>) -> bool {
+    fn complete_journal_append(&self, share: &JournalAppend<S::File>) -> bool {
         if let Some(error) = share.read_error() {
             // A truncation causes the same error, so only the sync reveals whether the disk has failed.
             tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");

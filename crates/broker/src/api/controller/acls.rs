@@ -14,7 +14,7 @@ use ottla_protocol::delete_acls_response::{
 };
 use ottla_types::ErrorCode;
 
-use super::{authorize_cluster, error_fields, outcome, send_audited, unexpected_response};
+use super::{authorize_cluster, error_fields, outcome_fields, send_audited, unexpected_response};
 use crate::authorization::{self, Permissions};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
@@ -47,9 +47,9 @@ pub(crate) fn create(
             let mut created = created;
             let mut result = |check: &Outcome| match (&response, check) {
                 (Err(error), _) | (_, Err(error)) => error_fields(error),
-                (Ok(_), Ok(())) => {
-                    created.next().map_or_else(|| error_fields(&unexpected_response()), outcome)
-                }
+                (Ok(_), Ok(())) => created
+                    .next()
+                    .map_or_else(|| error_fields(&unexpected_response()), outcome_fields),
             };
             let results = checks.iter().map(|check| {
                 let (error_code, error_message) = result(check);

@@ -18,7 +18,7 @@ use ottla_protocol::*;
 use ottla_types::ErrorCode;
 
 use super::{
-    authorize_cluster, authorize_cluster_operation, error_fields, outcome, send_audited,
+    authorize_cluster, authorize_cluster_operation, error_fields, outcome_fields, send_audited,
     unexpected_response,
 };
 use crate::api::alter_configs::{
@@ -231,7 +231,7 @@ fn resource_results(
         Ok(Response::ConfigsAltered(altered)) => altered
             .into_iter()
             .map(|(resource, result): (ConfigResource, Outcome)| {
-                (to_key(resource), outcome(&result))
+                (to_key(resource), outcome_fields(&result))
             })
             .collect(),
         other => {
@@ -280,7 +280,7 @@ pub(crate) fn alter_quotas(
                         subject.log_change(format_args!("changed the quotas of {entity}"));
                     }
                 })
-                .map(|(entity, result)| (entity.0.into_iter().collect(), outcome(&result)))
+                .map(|(entity, result)| (entity.0.into_iter().collect(), outcome_fields(&result)))
                 .collect(),
             other => {
                 let error = other.err().unwrap_or_else(unexpected_response);

@@ -149,7 +149,7 @@ pub(crate) fn error_fields(error: &ApiError) -> (i16, Option<Str>) {
 }
 
 /// Converts an outcome to the error code and message fields of a response.
-pub(crate) fn outcome(outcome: &Outcome) -> (i16, Option<Str>) {
+pub(crate) fn outcome_fields(outcome: &Outcome) -> (i16, Option<Str>) {
     outcome.as_ref().map_or_else(error_fields, |()| (0, None))
 }
 

@@ -11,7 +11,7 @@ use ottla_protocol::elect_leaders_response::{PartitionResult, ReplicaElectionRes
 use ottla_protocol::*;
 use ottla_types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use super::{authorize_cluster, error_fields, outcome, send_to_controller};
+use super::{authorize_cluster, error_fields, outcome_fields, send_to_controller};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn alter(
@@ -129,7 +129,7 @@ pub(crate) fn elect(
                 partition_result: partitions
                     .into_iter()
                     .map(|(partition, result)| {
-                        let (error_code, error_message) = outcome(&result);
+                        let (error_code, error_message) = outcome_fields(&result);
                         let partition_id = partition.to_wire();
                         PartitionResult { partition_id, error_code, error_message }
                     })

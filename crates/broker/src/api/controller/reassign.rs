@@ -14,7 +14,9 @@ use ottla_protocol::list_partition_reassignments_response::{
 use ottla_protocol::*;
 use ottla_types::NodeId;
 
-use super::{authorize_cluster, error_fields, outcome, send_to_controller, unexpected_response};
+use super::{
+    authorize_cluster, error_fields, outcome_fields, send_to_controller, unexpected_response,
+};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn alter(
@@ -71,7 +73,7 @@ fn fail_all_partitions(requested: Vec<TopicTargets>, error: &ApiError) -> Outcom
 
 fn altered_topic((name, partitions): (String, Vec<(i32, Outcome)>)) -> ReassignableTopicResponse {
     let partitions = partitions.into_iter().map(|(partition_index, result)| {
-        let (error_code, error_message) = outcome(&result);
+        let (error_code, error_message) = outcome_fields(&result);
         ReassignablePartitionResponse { partition_index, error_code, error_message }
     });
     ReassignableTopicResponse { name: Str::from(name), partitions: partitions.collect() }

@@ -9,7 +9,7 @@ use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_protocol::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use ottla_protocol::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
-use super::{authorize_cluster, outcome, send_audited, unexpected_response};
+use super::{authorize_cluster, outcome_fields, send_audited, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn alter(
@@ -42,7 +42,7 @@ pub(crate) fn alter(
             permissions.log_change(format_args!("changed the SCRAM credentials of User:{user}"));
         }
         let results = results.into_iter().map(|(user, result)| {
-            let (error_code, error_message) = outcome(&result);
+            let (error_code, error_message) = outcome_fields(&result);
             AlterUserScramCredentialsResult { user: Str::from(user), error_code, error_message }
         });
         AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }

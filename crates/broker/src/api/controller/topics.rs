@@ -15,7 +15,7 @@ use ottla_protocol::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::*;
 use ottla_types::{ErrorCode, TopicId};
 
-use super::{MutationParts, error_fields, outcome, send_within_quota, unexpected_response};
+use super::{MutationParts, error_fields, outcome_fields, send_within_quota, unexpected_response};
 use crate::authorization::Permissions;
 use crate::request::{Reply, RequestContext};
 
@@ -181,7 +181,7 @@ pub(crate) fn delete(
         };
         deleted.extend(denied);
         let responses = deleted.into_iter().map(|topic| {
-            let (error_code, error_message) = outcome(&topic.result);
+            let (error_code, error_message) = outcome_fields(&topic.result);
             let (name, topic_id) = (topic.name.map(Str::from), topic.id.0);
             DeletableTopicResult { name, topic_id, error_code, error_message }
         });
@@ -275,7 +275,7 @@ pub(crate) fn create_partitions(
         let denied_result = |name| (name, Err(ErrorCode::TopicAuthorizationFailed.into()));
         results.extend(denied.into_iter().map(denied_result));
         let results = results.into_iter().map(|(name, result)| {
-            let (error_code, error_message) = outcome(&result);
+            let (error_code, error_message) = outcome_fields(&result);
             CreatePartitionsTopicResult { name, error_code, error_message }
         });
         let results = results.collect();

@@ -123,7 +123,7 @@ pub(super) fn force_acknowledge(
             "an admin request must release or reject exactly one offset range of one partition";
         Ok((
             session,
-            single_range(&request)
+            parse_single_range(&request)
                 .ok_or_else(|| Rejection::with_static_message(ErrorCode::InvalidRequest, text))?,
         ))
     });
@@ -160,7 +160,7 @@ pub(super) fn force_acknowledge(
 }
 
 /// Parses a request that releases or rejects one offset range: the partition, the offsets, and true for a rejection.
-fn single_range(
+fn parse_single_range(
     request: &ShareAcknowledgeRequest,
 ) -> Option<(TopicIdPartition, std::ops::Range<ottla_types::Offset>, bool)> {
     let [topic] = &request.topics[..] else { return None };

@@ -57,7 +57,7 @@ fn to_partition_set(keys: impl Iterator<Item = TopicIdPartition>) -> PartitionSe
     set
 }
 
-async fn state_work(
+async fn request_state_work(
     parts: &NodeParts,
     group: &GroupId,
     request: ShareRequest,
@@ -97,7 +97,9 @@ async fn describe_group(
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &group.group_id)?;
     let initialized =
-        match state_work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions).await {
+        match request_state_work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions)
+            .await
+        {
             Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
             found => found?.partitions,
         };
@@ -251,9 +253,12 @@ async fn reset(
         }));
     }
     let group = GroupId::from(&*request.group_id);
-    let work =
-        state_work(parts, &group, ShareRequest::Reset(to_partition_set(starts.keys().copied())))
-            .await?;
+    let work = request_state_work(
+        parts,
+        &group,
+        ShareRequest::Reset(to_partition_set(starts.keys().copied())),
+    )
+    .await?;
     ensure_state_topic(parts);
     let failed = parts
         .coordinators

@@ -22,7 +22,7 @@ macro_rules! handler {
             for topic in &request.topics {
                 let partitions = topic.partitions.iter().map(|data| {
                     let (index, $data) = (data.partition, data);
-                    (index, ask(parts, right, (&request.group_id, topic.topic_id, index), $ask))
+                    (index, call_share_coordinator(parts, right, (&request.group_id, topic.topic_id, index), $ask))
                 });
                 pending.push((topic.topic_id, Vec::from_iter(partitions)));
             }
@@ -43,7 +43,7 @@ macro_rules! handler {
     };
 }
 
-fn ask(
+fn call_share_coordinator(
     parts: &NodeParts,
     authorized: Result<(), ErrorCode>,
     (group, topic, index): (&str, Uuid, i32),
