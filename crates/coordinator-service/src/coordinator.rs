@@ -98,7 +98,6 @@ impl<K: CoordinatorKind> Coordinator<K> {
         }))
     }
 
-    /// The context shared by all shards.
     pub(crate) fn context(&self) -> &K {
         &self.0.env.context
     }
@@ -114,7 +113,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
                 _ => lost.push((topic, index)),
             }
         }
-        // A recreated topic appears in both lists.
+        // Resign first, because a recreated topic appears in both lists.
         for (topic, index) in lost {
             self.on_resignation(topic, index);
         }
@@ -128,8 +127,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
         }
     }
 
-    /// Loads a partition that this broker leads in `epoch`, unless it is already loaded and no other broker has led it
-    /// since.
+    /// Loads a partition that this broker leads in `epoch`. An already loaded shard is kept if no other broker has led
+    /// the partition in between.
     pub(crate) fn on_election(&self, partition: Arc<Partition>, epoch: LeaderEpoch) {
         let index = partition.topic_partition().partition;
         if let Some(existing) = self.shard(index) {

@@ -91,8 +91,8 @@ pub(crate) fn share_rejection(error: ShareError) -> Rejection {
     Rejection::with_message(code, error.to_string())
 }
 
-/// The error returned to members when the share coordinator permanently rejects their partition leader. On fencing,
-/// members rediscover the leader, which then reloads the state.
+/// The error for members when the share coordinator returns a non-retriable error to the partition leader. If the
+/// leader was fenced, members look up the leader again, which then reloads the state.
 pub(crate) fn member_rejection(rejection: &Rejection) -> Rejection {
     let is_fenced =
         [ErrorCode::FencedLeaderEpoch, ErrorCode::FencedStateEpoch].contains(&rejection.code);

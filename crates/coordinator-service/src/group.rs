@@ -222,7 +222,8 @@ impl GroupHandle {
         self.shards.submit(partition, request)
     }
 
-    /// Like [`Self::submit_to_partition`], for an offset commit that may be its transaction's first write to this partition.
+    /// Like [`Self::submit_to_partition`], for an offset commit that may be its transaction's first write to this
+    /// partition.
     pub fn submit_admitted(
         &self,
         partition: PartitionIndex,

@@ -129,7 +129,6 @@ impl ProducerIds {
 }
 
 impl Inner {
-    /// Requests a block from the controller.
     async fn fetch_block(&self) -> Result<Range<u64>, ForwardError> {
         // Do not use the image's broker epoch: right after startup it still belongs to the previous process.
         let (node, epoch) = (self.node.id(), self.node.registration.raw_epoch());

@@ -1,8 +1,8 @@
 //! Share groups (KIP-932) on this broker. A share group's three components may run on three different brokers.
 //!
-//! The group coordinator tracks the members. Each partition leader has a [`SharePartitionHandle`], which delivers records. The share
-//! coordinator, accessed through the [`ShareStore`], persists the share-partition state. This module executes the state
-//! operations that the group coordinator requests from the share coordinators.
+//! The group coordinator tracks the members. The partition leader delivers records through a [`SharePartitionHandle`].
+//! The share coordinator, accessed through the [`ShareStore`], persists the share-partition state. This module executes
+//! the state operations that the group coordinator requests from the share coordinators.
 
 mod dead_letters;
 mod manager;

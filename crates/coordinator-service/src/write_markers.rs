@@ -20,7 +20,6 @@ use crate::coordinator::CoordinatorResponse;
 use crate::error_code::group_error;
 use crate::group::{GroupHandle, OFFSETS_TOPIC};
 
-/// The state of a marker write.
 enum MarkerWrite {
     /// Finished, with this error code.
     Done(ErrorCode),

@@ -21,7 +21,6 @@ use crate::lifecycle::AdvertisedListener;
 
 /// Initial backoff after a failed registration; doubles with each failure.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for an accepted registration to appear in the local metadata before resending it.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -23,14 +23,14 @@ pub struct ReportingHeartbeat {
     pub logs: Vec<ReplicaLog>,
 }
 
-/// Far above the tags that Kafka uses. A new layout requires a new tag.
+/// Tag of the logs field, far above the tags that Kafka uses. A new layout requires a new tag.
 const LOGS_TAG: u32 = 20_000;
 /// Byte position of the tagged field count in all versions: after an id, an epoch, an offset and two flags.
 const TAG_COUNT_POSITION: usize = 4 + 8 + 8 + 1 + 1;
 /// Encoded sizes of a log without epochs and of one epoch entry.
 const LOG_LEN: usize = 16 + 4 + 4 + 16 + 1 + 8 + 1;
 const EPOCH_LEN: usize = 4 + 8;
-/// Indexed by wire code.
+/// The log conditions, indexed by wire code.
 const CONDITIONS: [LogCondition; 3] =
     [LogCondition::Intact, LogCondition::Uncertain, LogCondition::Incomplete];
 

@@ -27,7 +27,6 @@ use tokio::task::JoinHandle;
 
 use crate::ReportingHeartbeat;
 
-/// The log message for entering `phase`.
 fn phase_message(phase: BrokerPhase) -> &'static str {
     match phase {
         BrokerPhase::Starting => "the broker is catching up with the cluster metadata",
@@ -89,9 +88,8 @@ impl Lifecycle {
         Self { node, stop, task: tokio::spawn(driver.run()) }
     }
 
-    /// Requests controlled shutdown and waits for the controller's approval, until `timeout` elapses or `no_controller_left`
-    /// completes because no controller remains. Skips the request if there is no timeout
-    /// (`controlled.shutdown.enable=false`).
+    /// Requests controlled shutdown and waits for the controller's approval, or until `timeout` elapses or
+    /// `no_controller_left` completes. Skips the request if there is no timeout (`controlled.shutdown.enable=false`).
     pub async fn shut_down(
         self,
         timeout: Option<Duration>,
@@ -121,7 +119,7 @@ struct LifecycleTask {
     published: watch::Receiver<Offset>,
     /// The listeners in the current registration.
     listeners: Vec<AdvertisedListener>,
-    /// Whether the listeners have been opened.
+    /// Whether the broker has reached the `Running` phase, and so has opened its listeners.
     was_running: bool,
 }
 
@@ -153,7 +151,6 @@ impl DirectoryFailures {
 
 /// Initial retry backoff.
 const BACKOFF: Duration = Duration::from_millis(20);
-/// Maximum retry backoff.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 impl LifecycleTask {
@@ -179,7 +176,7 @@ impl LifecycleTask {
                     if *self.node.registration.phase.borrow() == BrokerPhase::Stopped {
                         return;
                     }
-                    // An amendment clears the cordoned directories, which the next heartbeat reports.
+                    // Re-registering clears the cordoned directories, so report them in a heartbeat right away.
                     if self.amend_registration(&mut epoch).await {
                         continue;
                     }
@@ -208,8 +205,8 @@ impl LifecycleTask {
         }
     }
 
-    /// Re-registers, which keeps the broker epoch, if the registration lacks log directories or the listeners have
-    /// changed. Returns whether the listeners were amended.
+    /// Re-registers if the registration lacks log directories or the listeners have changed; the broker epoch stays the
+    /// same. Returns whether the listeners were amended.
     async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
         let listeners = self.args.listeners.borrow_and_update().clone();
         if !self.lacks_directories() && listeners == self.listeners {
@@ -276,7 +273,6 @@ impl LifecycleTask {
         }
     }
 
-    /// Waits for the next event.
     async fn next_event(&mut self, interval: Duration) -> Event {
         let catching_up = *self.node.registration.phase.borrow() < BrokerPhase::Running;
         // Assignments stay queued until the metadata version supports log directories.
@@ -367,8 +363,8 @@ impl LifecycleTask {
         }
     }
 
-    /// An amendment keeps the registered directories, because the controller moves leadership only when a heartbeat
-    /// reports a directory as failed.
+    /// Re-registering keeps the already registered directories, because the controller moves leadership only when a
+    /// heartbeat reports a directory as failed.
     fn directories_to_register(&self) -> Vec<DirectoryId> {
         let (node, image) = (&self.node, self.node.image.load());
         let registration = image

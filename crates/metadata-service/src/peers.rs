@@ -39,7 +39,6 @@ const PROBE_ATTEMPTS: u32 = 5;
 /// timeout would make elections fail; a longer one would delay them.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends messages to the other controllers.
 pub(crate) struct Peers {
     context: PeerContext,
     runtime: tokio::runtime::Handle,
@@ -78,7 +77,6 @@ impl Peers {
             self.runtime.spawn(self.context.clone().send_loop(to, receiver));
             queue
         });
-        // A full queue drops the message.
         let _ = queue.try_send(message);
     }
 
@@ -157,8 +155,8 @@ impl PeerContext {
     ///
     /// A process that is being killed may accept connections a moment longer, and a proxy in front of it keeps
     /// accepting them. So a peer that accepts connections and immediately closes them is also considered down. On a
-    /// busy machine that moment can be long, so a connection that stays open is returned and watched like the previous
-    /// one.
+    /// busy machine the process can take long to exit, so a connection that stays open is returned for the caller to
+    /// monitor.
     async fn probe(&self, peer: NodeId) -> Option<Outbound> {
         for _ in 0..PROBE_ATTEMPTS {
             let address = self.controllers.remote_address(&self.node, peer);
@@ -197,7 +195,6 @@ async fn connect(node: &NodeContext, address: &HostPort) -> Result<Outbound, Cli
     Ok(Connection::open(address.clone(), &options).await?.outbound().clone())
 }
 
-/// Why a hello message could not be sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendHelloError {
     #[error(transparent)]

@@ -145,7 +145,7 @@ struct QuorumDriver {
     /// Epoch in which the controller must be reactivated after a rejected proposal.
     reactivation_epoch: Option<LeaderEpoch>,
     recorder: MetricsRecorder,
-    /// Dropped once another node is the leader, which wakes the caller.
+    /// Dropped once another node is the leader, which wakes the caller of [`QuorumHandle::hand_over`].
     handover_waiter: Option<oneshot::Sender<()>>,
     stopping: bool,
 }
@@ -184,7 +184,6 @@ impl QuorumDriver {
         self.disk.close(self.clock.wall())
     }
 
-    /// Waits for the next event.
     fn next_event(&self, inbox: &Receiver<Command>) -> Event {
         let controller = self.controller.as_ref().and_then(Controller::poll_timeout);
         let deadline = [self.quorum.poll_timeout(), controller].into_iter().flatten().min();
@@ -220,7 +219,6 @@ impl QuorumDriver {
         }
     }
 
-    /// Passes a request to the controller.
     fn handle_request(&mut self, queued: ControllerRequest, Now { mono: now, wall }: Now) {
         let ControllerRequest { request, responder, enqueued_at: at, mutation_quota: mutations } =
             queued;
@@ -259,7 +257,8 @@ impl QuorumDriver {
             Command::ObserverFetched(key, end) => self.quorum.observer_fetched(now, key, end),
             Command::PeerMessage(message) => {
                 if self.voter_changes.is_in_progress() {
-                    // A new voter that catches up adds control records to the log, so propose earlier decisions first.
+                    // The quorum appends control records once a new voter has caught up, so propose the controller's
+                    // pending decisions first.
                     self.propose_decisions();
                 }
                 match self.quorum.handle(now, Input::Message(message)) {
@@ -441,7 +440,6 @@ impl QuorumDriver {
         );
     }
 
-    /// Executes one output of the quorum.
     fn execute(&mut self, output: Output) {
         match output {
             Output::Persist(persist) => {
@@ -574,7 +572,6 @@ fn exit_on_error(operation: &str, result: Result<(), MetadataDiskError>) {
 
 /// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
 const DISK_FAILURE_EXIT_CODE: i32 = 1;
-// Maximum number of commands that share one batch.
 const MAX_COMMANDS_PER_BATCH: usize = 1_000;
 
 fn build_status(

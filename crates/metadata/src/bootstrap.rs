@@ -55,8 +55,8 @@ pub enum BootstrapError {
 }
 
 impl Bootstrap {
-    /// Determines the feature levels. `specified` holds the levels that the operator specified, `release` is the release
-    /// version, if any, and `dynamic_quorum` is true if the voter set is stored in the log.
+    /// Determines the feature levels. `specified` holds the levels that the operator specified, `release` is the
+    /// release version, if any, and `dynamic_quorum` is true if the voter set is stored in the log.
     pub fn new(
         release: Option<MetadataVersion>,
         specified: &BTreeMap<String, i16>,

@@ -9,7 +9,6 @@ use std::fmt;
 /// Name of the feature that sets the record formats and inter-broker protocol versions.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// One row of the metadata version table.
 struct VersionInfo {
     level: i16,
     release: &'static str,
@@ -349,7 +348,7 @@ pub enum FeatureError {
         /// The requested level.
         level: i16,
     },
-    /// Levels above zero require a metadata version.
+    /// Levels above zero require `metadata.version` 7 (3.3-IV3).
     #[error(
         "{feature} could not be set to {level} because it depends on metadata.version=7 (3.3-IV3)"
     )]

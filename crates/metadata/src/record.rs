@@ -55,8 +55,7 @@ impl Record {
         self.version
     }
 
-    /// Encodes the value as in the log. Fails if a field has a value that the version does not
-    /// support.
+    /// Encodes the value as in the log. Fails if a field has a value that the version does not support.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         let mut writer = Writer::with_capacity(128);
         writer.put_uvarint(u32::from(FRAME_VERSION.unsigned_abs()));

@@ -85,8 +85,7 @@ fn the_longest_log_is_elected_when_no_replica_is_eligible() {
     check_golden("longest_log", &run(include_str!("testdata/longest_log.script")));
 }
 
-/// A cancelled reassignment has removed the last known leader from the replicas. Kafka would still
-/// elect it.
+/// A cancelled reassignment has removed the last known leader from the replicas. Kafka would still elect it.
 #[test]
 fn removed_last_known_leader_is_not_elected() {
     check_golden("moved_last_leader", &run(include_str!("testdata/moved_last_leader.script")));

@@ -82,8 +82,7 @@ fn check_partition(image: &ClusterImage, name: &str, state: &PartitionState) {
     assert!(!state.elr.iter().any(|node| state.isr.contains(node)), "{name}: {state:?}");
     if let Some(leader) = state.leader {
         assert!(state.isr.contains(&leader), "{name}: {state:?}");
-        // A broker that asked to shut down and then continues is unfenced but still in controlled
-        // shutdown.
+        // A broker that asked to shut down and then continues is unfenced but still in controlled shutdown.
         let fenced = image.broker(leader).is_none_or(|broker| broker.fenced);
         assert!(!fenced, "{name} is led by a fenced broker: {state:?}");
         assert!(state.last_known_elr.is_empty(), "{name}: {state:?}");
@@ -101,8 +100,7 @@ fn check_epochs(old: &ClusterImage, new: &ClusterImage) {
             if previous.leader != state.leader {
                 assert!(previous.leader_epoch < state.leader_epoch, "{previous:?} {state:?}");
             }
-            // When the feature is disabled, eligible leader replicas are removed from the image
-            // without a record.
+            // When the feature is disabled, eligible leader replicas are removed from the image without a record.
             let elr_disabled = !new.elr_enabled();
             if previous != state && !elr_disabled {
                 assert!(previous.partition_epoch < state.partition_epoch, "{previous:?} {state:?}");
@@ -187,7 +185,6 @@ proptest! {
         check_snapshot(&runner.committed);
     }
 
-    /// Uncommitted changes are dropped when leadership is lost.
     #[test]
     fn losing_leadership_drops_uncommitted_changes(
         before in prop::collection::vec(line(), 0..40),

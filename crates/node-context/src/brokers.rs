@@ -69,8 +69,8 @@ impl BrokerLinks {
         Self { node, purpose, links: DashMap::new() }
     }
 
-    /// Sends a request to a broker once, and cancels it if that broker is fenced. Otherwise a hung broker would hold
-    /// the request until the timeout, although other brokers lead its partitions by then.
+    /// Sends a request to a broker once, and cancels it if that broker is fenced. Otherwise a request to a hung broker
+    /// would block until it times out, even after its partitions have new leaders.
     ///
     /// # Errors
     /// Fails on a connection error or timeout; the broker may still have executed the request.

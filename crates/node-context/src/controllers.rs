@@ -1,4 +1,4 @@
-//! The rest of the node's view of the metadata quorum: the leader, the committed offset and controller addresses.
+//! The quorum state that other components read: the leader, the committed offset and controller addresses.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -19,7 +19,7 @@ pub struct ControllerView {
     leader: watch::Sender<Option<NodeId>>,
     committed: watch::Sender<Offset>,
     voters: ArcSwap<VoterSet>,
-    /// Addresses learned from recent messages. They may not be in the log, or not yet.
+    /// Addresses learned from recent messages. The metadata log may not contain them.
     learned: Mutex<BTreeMap<NodeId, HostPort>>,
     /// The local controller's address, if this node has the controller role.
     local_address: Option<HostPort>,
@@ -105,8 +105,8 @@ impl ControllerView {
         }
     }
 
-    /// The address of a remote controller: the first found in recent messages, the voter set, the configuration, or its
-    /// registration. The registration comes last because controllers with new addresses need a quorum to re-register.
+    /// The address of a remote controller: from recent messages, the voter set, the configuration or its registration,
+    /// in that order. The registration comes last because controllers with new addresses need a quorum to re-register.
     pub fn remote_address(&self, node: &NodeContext, controller: NodeId) -> Option<HostPort> {
         let learned = self.learned.lock().get(&controller).cloned();
         if learned.is_some() {

@@ -21,7 +21,6 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time a response is delayed while this broker applies the change.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Backoff between attempts.
 const BACKOFF: Duration = Duration::from_millis(50);
 
 /// Why a request to the controller failed.

@@ -21,7 +21,7 @@ pub struct NodeIdentity {
     pub node_id: NodeId,
     /// Identifies this run of the process.
     pub incarnation: IncarnationId,
-    /// The metadata directory id. Unlike cluster and node ids, which get copied from examples, it is unique.
+    /// The metadata directory id. It is unique, unlike cluster and node ids, which users often copy from examples.
     pub directory: DirectoryId,
 }
 

@@ -44,7 +44,7 @@ pub enum SecurityProblem {
     NoLoginModule(String),
 }
 
-/// The reason why a store is unreadable, as a suffix of the message.
+/// Why a key store or trust store is unreadable, formatted as a suffix for the error message.
 fn io_cause(error: &TlsError) -> String {
     std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default()
 }

@@ -118,8 +118,8 @@ pub struct ControlState {
     pub kraft_version: KRaftVersion,
     /// The latest voter set, if one was recorded.
     pub voters: Option<VoterSet>,
-    /// Whether that voter set is in the log, or in a snapshot of it. The bootstrap checkpoint (`0-0`) is never sent to
-    /// observers, so if the voters are only there, the first leader must write them to the log.
+    /// Whether that voter set is in the log, or in a snapshot of it. If only the bootstrap checkpoint (`0-0`) has the
+    /// voters, the first leader must write them to the log, because observers never receive that checkpoint.
     pub in_log: bool,
 }
 

@@ -112,7 +112,6 @@ impl LogEntry {
         Self::from_batch((entry.index, entry.term), base, kind, batch)
     }
 
-    /// Converts to raft's type.
     pub(crate) fn to_raft(&self) -> Entry {
         raft_entry((self.index, self.term), self.kind, &self.batch)
     }
@@ -128,7 +127,6 @@ pub(crate) fn term_to_epoch(term: u64) -> LeaderEpoch {
     LeaderEpoch(u32::try_from(term).expect("a term fits in an epoch"))
 }
 
-/// Converts an entry to raft's type.
 pub(crate) fn raft_entry((index, term): (u64, u64), kind: EntryKind, batch: &Bytes) -> Entry {
     let mut entry = Entry { index, term, ..Entry::default() };
     match kind {

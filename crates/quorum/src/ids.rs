@@ -9,7 +9,7 @@ use std::fmt;
 
 use ottla_types::{DirectoryId, NodeId};
 
-/// The raft id of one voter's disk; never 0.
+/// The raft id of a voter; never 0. A node with a new disk gets a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftId(u64);
 
@@ -133,7 +133,7 @@ impl IdTable {
         self.keys.get(&id).copied()
     }
 
-    /// A replica's raft id. An exact key match is preferred to a key that may be the same replica.
+    /// A replica's raft id. An exact match is preferred to a match on the node id with an unknown directory.
     pub fn find(&self, key: ReplicaKey) -> Option<RaftId> {
         let exact = self.keys.iter().find(|(_, existing)| **existing == key);
         let found = exact.or_else(|| self.keys.iter().find(|(_, existing)| existing.matches(key)));
@@ -147,7 +147,6 @@ impl IdTable {
         self.find(key).or_else(|| key.directory.map(|dir| RaftId::joined(key.node, dir)))
     }
 
-    /// The raft id of an initial voter.
     pub(crate) fn initial_id(node: NodeId) -> RaftId {
         RaftId::initial(node)
     }

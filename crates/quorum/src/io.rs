@@ -34,8 +34,7 @@ pub struct QuorumConfig {
     pub endpoints: Vec<Endpoint>,
     /// `controller.quorum.voters`; empty for a dynamic quorum.
     pub static_voters: VoterSet,
-    /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for its leader, and a
-    /// leader for a majority.
+    /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for its leader, and a leader for a majority.
     pub fetch_timeout: Duration,
     /// `controller.quorum.election.timeout.ms`: how long a candidate waits for votes.
     pub election_timeout: Duration,

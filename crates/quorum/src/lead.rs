@@ -27,7 +27,6 @@ const CATCH_UP_TICKS: u32 = 250;
 // Maximum number of non-voting controllers (raft learners) that follow a leader.
 const LEARNERS_MAX: usize = 64;
 
-/// A leader's state.
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub(crate) epoch: LeaderEpoch,
@@ -65,7 +64,6 @@ enum PendingVoterChange {
     Committing { end: Offset },
 }
 
-/// State of one peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerProgress {
     pub(crate) last_response: MonoTime,
@@ -82,9 +80,8 @@ impl Quorum {
     /// Proposes one batch of records, built for [`Quorum::next_offset`]; returns the offset after
     /// its last record. The leader epoch in the batch is set here.
     ///
-    /// Once the batch is committed it is returned as [`Output::Append`]. If this node loses its
-    /// leadership first ([`Output::LostLeadership`]), the next leader may commit the batch or drop
-    /// it.
+    /// Once the batch is committed it is returned as [`Output::Append`]. If this node loses its leadership first
+    /// ([`Output::LostLeadership`]), the next leader may commit the batch or drop it.
     ///
     /// # Errors
     /// The batch was not proposed.
@@ -198,7 +195,6 @@ impl Quorum {
         self.set_conf_state();
     }
 
-    /// Handles an entry that was just applied.
     pub(crate) fn on_entry_applied(&mut self, entry: &LogEntry) {
         let Some(leading) = &mut self.leading else { return };
         if term_to_epoch(entry.term) != leading.epoch {
@@ -489,7 +485,7 @@ fn single_conf_change(kind: ConfChangeType, id: RaftId) -> ConfChange {
     change
 }
 
-// The epoch is not covered by the checksum.
+// Sets a batch's leader epoch. The checksum does not cover that field, so it stays valid.
 fn with_epoch(batch: &Bytes, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = BytesMut::from(&batch[..]);
     let epoch = epoch.to_wire().to_be_bytes();

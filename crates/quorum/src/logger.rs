@@ -31,7 +31,6 @@ pub trait RaftLogger: Send + Sync + UnwindSafe + RefUnwindSafe {
     fn log(&self, level: LogLevel, line: &str);
 }
 
-/// Creates the slog logger to pass to raft.
 pub(crate) fn slog_logger(target: Option<Arc<dyn RaftLogger>>) -> Logger {
     match target {
         Some(target) => Logger::root(ForwardingDrain(target), o!()),

@@ -69,7 +69,7 @@ pub enum FetchOutcome {
     Records(Bytes),
     /// The requested records were deleted; read this snapshot instead.
     Snapshot(SnapshotId),
-    /// This node's log diverges from the leader's, in which this epoch ends at this offset.
+    /// This node's log diverges from the leader's. Holds the diverging epoch and its end offset in the leader's log.
     Diverging(OffsetAndEpoch),
 }
 

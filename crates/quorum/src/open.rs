@@ -37,10 +37,10 @@ pub struct Disk {
     pub snapshot: Option<SnapshotId>,
     /// The state after applying the control records of that snapshot and of the log that follows it.
     pub control: ControlState,
-    /// Complete snapshots that end beyond the log, with their own control records. A crash leaves such a snapshot if it
-    /// lost unsynced batches that the snapshot covers, or if it interrupted the installation of a leader's snapshot;
-    /// [`crate::Output::InstallSnapshot`] then follows. Any others were fetched but never installed, and are ignored. A
-    /// caller that only has locally written snapshots may always put the newest into `snapshot` and `control` instead.
+    /// Complete snapshots that end beyond the log, with their own control records. If a crash lost unsynced batches
+    /// that such a snapshot covers, or interrupted its installation, [`crate::Output::InstallSnapshot`] follows.
+    /// Snapshots that were fetched but never installed are ignored. A caller that only has locally written snapshots
+    /// may always put the newest into `snapshot` and `control` instead.
     pub ahead: Vec<(SnapshotId, ControlState)>,
 }
 
@@ -89,8 +89,7 @@ pub enum OpenError {
     /// Kafka's `quorum-state` is corrupt.
     #[error(transparent)]
     QuorumState(#[from] QuorumStateError),
-    /// There is a write-ahead log without its state file, so this node does not know how it has
-    /// voted.
+    /// There is a write-ahead log without its state file, so this node does not know how it has voted.
     #[error("ottla-quorum.wal exists without its ottla-quorum.state")]
     StateMissing,
     /// The write-ahead log does not start right after the trim point in the state file.
@@ -121,8 +120,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The party responsible for the error. Files that are intact but in another format are the operator's to fix, by
-    /// starting a different program.
+    /// The party responsible for the error. Intact files in another format are an operator error: they need a different
+    /// program or release.
     pub fn blame(&self) -> Blame {
         match self {
             Self::State(StateFileError::Format | StateFileError::Newer(_))
@@ -150,7 +149,6 @@ pub(crate) struct OpenedState {
     pub(crate) last_write: u64,
     pub(crate) voters: VoterSet,
     pub(crate) control: ControlState,
-    /// Whether the state file must be written.
     pub(crate) write_state: bool,
     /// Whether the write-ahead log must be rewritten.
     pub(crate) write_wal: bool,
@@ -159,7 +157,6 @@ pub(crate) struct OpenedState {
     pub(crate) adopted: bool,
 }
 
-/// Decides how to start.
 pub(crate) fn open(
     own: ReplicaKey,
     static_voters: &VoterSet,

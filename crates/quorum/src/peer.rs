@@ -236,7 +236,6 @@ impl PeerMessage {
         self.encode_to_vec().into()
     }
 
-    /// The replica that sent the message.
     pub(crate) fn sender(&self) -> Result<ReplicaKey, PeerError> {
         replica_key(self.from_node, &self.from_directory)
     }

@@ -28,14 +28,14 @@ use crate::store::RaftStore;
 use crate::transfer::SnapshotTransfer;
 use crate::voters::{Voter, VoterSet};
 
-// Ticks per `controller.quorum.fetch.timeout.ms`. A short `controller.quorum.election.timeout.ms` shortens the tick;
-// otherwise a node that receives a vote request just before its own tick would soon become a candidate itself.
+// Ticks per `controller.quorum.fetch.timeout.ms`. The tick is shortened to fit `ELECTION_TICKS` into the election
+// timeout: with longer ticks, a node that gets a vote request just before its tick would soon become a candidate too.
 const FETCH_TIMEOUT_TICKS: u32 = 20;
 const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: usize = 2;
-/// Followers add the election jitter, divided by this, to the time they wait for their leader.
+/// A follower waits for its leader for the fetch timeout plus `jitter / FOLLOWER_JITTER_DIVISOR`.
 const FOLLOWER_JITTER_DIVISOR: usize = 5;
-/// When the leader's process has exited, its followers start an election within the maximum backoff divided by this.
+/// After the leader's process exits, followers start an election within `election_backoff_max` divided by this value.
 const LEADER_LOST_BACKOFF_DIVISOR: u32 = 4;
 /// Maximum number of times that the election timeout is doubled.
 const DOUBLINGS_MAX: u32 = 3;
@@ -201,7 +201,7 @@ impl Quorum {
         let mut outputs = VecDeque::new();
         outputs.extend(opened.install.map(Output::InstallSnapshot));
         if opened.adopted {
-            // From now on only the metadata log has these batches, so it must be synced.
+            // The adopted batches are not in the write-ahead log, so the metadata log must be synced.
             outputs.push_back(Output::SyncLog(opened.applied.end));
         }
         let mut quorum = Self {

@@ -1,8 +1,8 @@
 //! Turns raft's `Ready` into writes, messages and appends, in a crash-safe order.
 //!
 //! At most one set of writes is in progress; later entries join the next set, so that many proposals share one sync.
-//! Raft runs in asynchronous mode: a follower's messages wait for the writes that they acknowledge, but a leader's need
-//! not.
+//! Raft runs in asynchronous mode: a follower's messages wait for the writes that they acknowledge; a leader's messages
+//! do not.
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Ready, SnapshotStatus};
@@ -18,7 +18,6 @@ use crate::state_file::LogPoint;
 use crate::store::StoredSnapshot;
 use crate::wal::{encode_wal_header, encode_wal_write};
 
-/// Writes in progress.
 #[derive(Debug)]
 pub(crate) struct InFlightWrites {
     pub(crate) persist: PersistNumber,
@@ -113,8 +112,8 @@ impl Quorum {
 
     fn changed_quorum_state(&self) -> Option<QuorumState> {
         let raft = &self.raw.raft;
-        // While an epoch has no leader, the metadata log has no batch from it, and a vote should not wait for a second
-        // file write.
+        // Skip `quorum-state` while the epoch has no leader: the metadata log has no batch from that epoch yet, and a
+        // second file write would delay the vote.
         if self.state.term == 0 || raft.leader_id == 0 {
             return None;
         }
@@ -191,8 +190,8 @@ impl Quorum {
             self.dirty.state |= added.is_some_and(|key| self.state.ids.learn(id, key));
         }
         for key in voters.keys() {
-            // An unknown key belongs to an initial voter: its directory id is new when the quorum becomes dynamic, and
-            // its key is new to a joining voter. Voters that joined later were added by their own entries.
+            // An unknown key must be an initial voter, because later voters are learned from their `AddVoter` entries.
+            // It is unknown if the quorum has just become dynamic (new directory id) or if this node is joining.
             let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_id(key.node));
             self.dirty.state |= self.state.ids.learn(id, key);
         }
@@ -296,7 +295,7 @@ impl Quorum {
             let offers_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let snapshot = offers_snapshot.then(|| self.snapshot_offer(&message)).flatten();
             if offers_snapshot && snapshot.is_none() {
-                // A newer snapshot has replaced it.
+                // A newer snapshot has replaced the one that raft offered.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Failure);
                 continue;
             }

@@ -58,7 +58,7 @@ impl Quorum {
         Ok(())
     }
 
-    // A raft id always belongs to the same disk.
+    // Checks the sender's key against its raft id, which always belongs to the same node and directory.
     fn check_sender(&mut self, from: RaftId, sender: ReplicaKey) -> Result<(), PeerError> {
         if let Some(stored_key) = self.state.ids.key(from) {
             if !stored_key.matches(sender) {
@@ -89,7 +89,8 @@ impl Quorum {
         }
     }
 
-    // Checks that an index that a peer has acknowledged or committed exists locally, unless the peer's term is stale.
+    // Checks that the local log has the index that a peer acknowledged or committed. Skipped if the peer's term is
+    // stale.
     fn check_index(&self, term: u64, index: u64) -> Result<(), PeerError> {
         let last = self.raw.raft.raft_log.last_index();
         if term < self.raw.raft.term || index <= last {
@@ -155,12 +156,12 @@ impl Quorum {
         }
         let outdated = message.term < self.raw.raft.term || offered.index <= log.committed;
         if outdated || log.match_term(offered.index, offered.term) {
-            // Raft only responds to this message and does not need the snapshot.
+            // The snapshot is not needed, so raft can respond to the offer without a fetch.
             let _ = self.raw.step(raft_message);
             return Ok(());
         }
-        // Raft only learns that the leader is alive. It must not respond, because the leader would immediately offer
-        // the snapshot again, in an endless loop.
+        // Record that the leader is alive, but do not pass the offer to raft yet: its response would make the leader
+        // offer the snapshot again immediately, in an endless loop.
         let raft_core = &mut self.raw.raft;
         if raft_message.term > raft_core.term || raft_core.state != StateRole::Follower {
             raft_core.become_follower(raft_message.term, raft_message.from);

@@ -31,8 +31,7 @@ impl SnapshotId {
         format!("{self}.checkpoint")
     }
 
-    /// Parses a file name; `None` for other files, such as unfinished (`.part`) or deleted
-    /// (`.deleted`) snapshots.
+    /// Parses a file name; `None` for other files, such as unfinished (`.part`) or deleted (`.deleted`) snapshots.
     pub fn from_file_name(name: &str) -> Option<Self> {
         let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         if end.len() != 20 || epoch.len() != 10 {

@@ -116,7 +116,7 @@ impl RaftStore {
         }
         self.trimmed = point;
         if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.point.index < index) {
-            // The entries that follow this snapshot are no longer available.
+            // The snapshot is useless to peers now, because entries that follow it have been trimmed.
             self.snapshot = None;
         }
     }

@@ -4,7 +4,7 @@
 //!   None --offer--> Fetching --complete--> Fetched --install--> Installing --finish--> None
 //! ```
 //!
-//! A newer offer replaces everything but an installation.
+//! A newer offer restarts the transfer, unless a snapshot is already being installed.
 
 use raft::eraftpb::Message;
 
@@ -12,7 +12,6 @@ use crate::control::ControlState;
 use crate::peer::PeerSnapshot;
 use crate::snapshot::SnapshotId;
 
-/// The state of the snapshot transfer.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer(TransferState);
 
@@ -72,7 +71,6 @@ impl SnapshotTransfer {
         }
     }
 
-    /// Handles a failed snapshot fetch.
     pub(crate) fn fail(&mut self, id: SnapshotId) {
         if matches!(&self.0, TransferState::Fetching(requested, _) if *requested == id) {
             self.0 = TransferState::None;

@@ -80,7 +80,6 @@ pub enum WalError {
     Newer(u32),
 }
 
-/// The header of a new write-ahead log.
 pub(crate) fn encode_wal_header(generation: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(WAL_HEADER_LEN);
     out.put_slice(MAGIC);

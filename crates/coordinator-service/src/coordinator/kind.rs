@@ -38,7 +38,5 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     fn retire(&self, _machine: &Self::Machine) {}
 }
 
-/// A request to a coordinator.
 pub(crate) type Request<K> = <<K as CoordinatorKind>::Machine as Machine>::Request;
-/// A coordinator's response.
 pub(crate) type Response<K> = <<K as CoordinatorKind>::Machine as Machine>::Response;

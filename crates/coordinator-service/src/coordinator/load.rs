@@ -16,7 +16,6 @@ use tokio::task::JoinError;
 
 use super::{CoordinatorKind, Shard};
 
-/// Why a partition could not be loaded.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
     #[error("the partition no longer exists on this broker")]
@@ -32,7 +31,7 @@ enum LoadError {
 }
 
 impl LoadError {
-    /// Classifies the cause. A partition may move to another broker while it is loading.
+    /// The party responsible for the error. Losing the partition to another broker during the load is normal.
     fn blame(&self) -> Blame {
         match self {
             Self::PartitionRemoved | Self::Unavailable(_) => Blame::Client,

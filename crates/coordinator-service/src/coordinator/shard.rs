@@ -62,17 +62,14 @@ impl<K: CoordinatorKind> Shard<K> {
         &self.env
     }
 
-    /// The context shared by all shards.
     pub(crate) fn context(&self) -> &K {
         &self.env.context
     }
 
-    /// Spawns a background task.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.env.runtime.spawn(task);
     }
 
-    /// Runs a read-only closure on the state machine.
     pub(crate) fn read<T>(&self, reader: impl FnOnce(&K::Machine) -> T) -> T {
         reader(self.state.lock().driver.machine())
     }
@@ -97,7 +94,6 @@ impl<K: CoordinatorKind> Shard<K> {
         }
     }
 
-    /// Called when the shard's deadline is reached.
     pub(super) fn handle_timeout(self: &Arc<Self>) {
         self.apply(Admission::default(), |state, now| {
             state.deadline.take_if(|at| *at <= now.mono);
@@ -122,8 +118,8 @@ impl<K: CoordinatorKind> Shard<K> {
         self.apply(Admission::default(), |state, now| state.driver.close(now));
     }
 
-    /// Records a later epoch in which this broker is the leader. Returns false if another broker may have been the
-    /// leader in between.
+    /// Advances to a later leader epoch of this broker. Returns false if another broker may have been the leader in
+    /// between.
     pub(super) fn advance_epoch(&self, epoch: LeaderEpoch) -> bool {
         self.state.lock().driver.leads_in(epoch)
     }
@@ -162,7 +158,7 @@ impl<K: CoordinatorKind> Shard<K> {
         }
     }
 
-    /// The next offset that the high watermark must reach; `None` stops the watcher task.
+    /// The next offset that the high watermark must reach. If there is none, the watcher task must exit.
     fn next_uncommitted(&self) -> Option<Offset> {
         let mut state = self.state.lock();
         let next = state.driver.next_uncommitted();

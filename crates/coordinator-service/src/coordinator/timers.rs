@@ -18,7 +18,6 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Replaces a shard's deadline.
     pub(super) fn rearm(
         &self,
         shard: PartitionIndex,

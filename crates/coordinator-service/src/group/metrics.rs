@@ -58,7 +58,6 @@ impl GroupMetrics {
             + self.consumer_stable
     }
 
-    /// Adds a shard's statistics.
     pub(super) fn add(&mut self, phase: Phase, stats: &Stats) {
         match phase {
             Phase::Loading => self.loading += 1,

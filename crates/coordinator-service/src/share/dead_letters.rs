@@ -25,13 +25,11 @@ const COPY_RECORD_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
 /// Number of bytes read from the source partition at a time.
 const READ_BYTES: usize = 256 << 10;
 
-/// Why dead letters could not be written.
 enum WriteFailure {
     Retriable,
     Permanent(String),
 }
 
-/// The destination of a share-partition's dead letters.
 #[derive(Clone)]
 struct Destination {
     name: Str,

@@ -132,8 +132,8 @@ impl SharePartitionManager {
         self.by_group.lock().values().flat_map(HashMap::values).cloned().collect()
     }
 
-    /// Looks up a group's share-partition, loading it if it is missing and `load_if_missing` is set. The caller must have a share
-    /// session in the group.
+    /// Looks up a group's share-partition, loading it if it is missing and `load_if_missing` is set. The caller must
+    /// have a share session in the group.
     ///
     /// # Errors
     /// Fails if this broker does not lead the partition, or the share-partition is not loaded.
@@ -191,8 +191,8 @@ impl SharePartitionManager {
         sessions.iter().for_each(|id| drop(self.end_session(id)));
     }
 
-    /// Unloads a share-partition that is unused and has no state to lose, so that the next member reloads its state:
-    /// the group's offsets may be reset in the meantime. Returns whether it was unloaded.
+    /// Unloads an unused share-partition that has no state to lose; returns whether it did. The group's offsets may be
+    /// reset while it is unused, so the next member must reload the state.
     pub(super) fn unload_if_unused(&self, handle: &Arc<SharePartitionHandle>) -> bool {
         let is_unused = || !self.sessions.lock().has_group(&handle.key.group);
         if !is_unused() {

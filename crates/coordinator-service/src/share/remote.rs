@@ -19,7 +19,7 @@ pub(super) async fn call(
     key: &ShareKey,
     operation: StateRequest,
 ) -> Result<Stored, Rejection> {
-    /// Evaluates to the partition's result.
+    /// Sends one RPC and evaluates to the partition's result; returns early on an error.
     macro_rules! exchange {
         ($request:ident, $module:ident :: $topic:ident, $partition:expr) => {{
             let topics =

@@ -149,7 +149,7 @@ impl SharePartitionHandle {
             )
         };
         let mut delivery = Delivery::default();
-        // If these rounds only skip records, more rounds follow once the task has persisted the skips.
+        // If every round only skips records, delivery continues after the task has persisted the skipped offsets.
         for _ in 0..MAX_READ_ROUNDS {
             let Some(range) = core.wanted(&rules, request.max_records) else { break };
             let slice = read(range.clone())?;
@@ -167,7 +167,7 @@ impl SharePartitionHandle {
                 );
             }
             if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
-                // A record that has been redelivered several times is acquired with fewer records than were read.
+                // If a record has been redelivered several times, fewer records are acquired than were read.
                 let acquired_fewer = last.offsets.end < slice.end.min(range.end);
                 let reread = acquired_fewer
                     .then(|| read(first.offsets.start..last.offsets.end).ok())
@@ -186,7 +186,8 @@ impl SharePartitionHandle {
         Ok(delivery)
     }
 
-    /// Applies a member's acknowledgements; they take effect once the returned revision is [persisted](Self::stored).
+    /// Applies a member's acknowledgements; they take effect once the returned revision is
+    /// [persisted](Self::wait_until_persisted).
     ///
     /// # Errors
     /// Fails if the member has not acquired the records or the share-partition is closed.
@@ -229,7 +230,7 @@ impl SharePartitionHandle {
     }
 
     /// Releases or rejects records on behalf of an administrator; takes effect once the returned revision is
-    /// [persisted](Self::stored).
+    /// [persisted](Self::wait_until_persisted).
     ///
     /// # Errors
     /// Fails if the records are not in flight or the share-partition is closed.

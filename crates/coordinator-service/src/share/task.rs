@@ -1,8 +1,8 @@
 //! A share-partition's background task: loads its state, persists changes, expires acquisition locks and writes dead
 //! letters.
 //!
-//! Only one write is in flight at a time, and the next includes everything that changed in the meantime, so members
-//! share commits.
+//! Only one write is in flight at a time. The next write includes everything that changed in the meantime, so one
+//! commit covers several members' changes.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -16,7 +16,6 @@ use crate::producer_ids::ProducerIds;
 pub(crate) struct TransactionContext {
     pub(super) settings: ArcSwap<TransactionSettings>,
     producer_ids: ProducerIds,
-    /// Markers to be written.
     markers: mpsc::UnboundedSender<PendingMarkers>,
     /// Number of markers waiting for their partitions to get a leader.
     pub(super) without_leader: Arc<AtomicUsize>,

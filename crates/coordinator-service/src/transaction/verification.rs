@@ -32,7 +32,7 @@ pub struct PartitionVerification {
     pub id: TransactionalId,
     /// The producer id and epoch.
     pub producer: ProducerIdAndEpoch,
-    /// Never empty.
+    /// The partitions to verify; never empty.
     pub partitions: BTreeSet<TopicPartition>,
     /// Whether the coordinator adds the partitions or only verifies that the client did.
     pub adds_partitions: bool,
@@ -50,9 +50,9 @@ impl PartitionVerification {
         let (registry, started) = (&node.metrics, node.clock.now());
         let mut outcomes = self.call_coordinator(verifier).await;
         if node.is_isolated() {
-            // This broker is isolated, so other brokers may have taken over as leader and coordinator and may accept
-            // what is rejected here. This error makes clients refresh their metadata; Kafka's errors would keep them on
-            // this broker.
+            // This broker cannot reach the controller, so a new leader and coordinator may accept what is rejected
+            // here. NOT_LEADER_OR_FOLLOWER makes clients refresh their metadata; with Kafka's errors they would keep
+            // retrying on this broker.
             let rejected = outcomes.values_mut().filter(|code| **code != ErrorCode::None);
             rejected.for_each(|code| *code = ErrorCode::NotLeaderOrFollower);
         }
@@ -226,7 +226,8 @@ pub struct ProducerQueues(Mutex<QueueState>);
 #[derive(Debug, Default)]
 struct QueueState {
     last_number: u64,
-    /// Each producer's most recent turn: its number, and a receiver that completes when the turn ends.
+    /// Each producer's most recent [`ProducerTurn`]: its sequence number, and a receiver that completes when it is
+    /// dropped.
     last: HashMap<ProducerId, (u64, oneshot::Receiver<()>)>,
 }
 

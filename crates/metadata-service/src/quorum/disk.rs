@@ -314,7 +314,8 @@ impl MetadataDisk {
         self.replace(&self.directory.join(QUORUM_STATE_FILE), text)
     }
 
-    /// Truncates the log where it diverges from a log that contains `agreed`; returns the control state at that offset.
+    /// Truncates the log where it diverges from the leader's, in which `agreed.epoch` ends at `agreed.end`. Returns the
+    /// control state at the new log end offset.
     pub(super) fn truncate(
         &mut self,
         agreed: OffsetAndEpoch,
@@ -352,12 +353,10 @@ impl MetadataDisk {
         Ok(replayed.control)
     }
 
-    /// Syncs the metadata log.
     pub(super) fn sync_log(&mut self, now: WallTime) -> Result<(), MetadataDiskError> {
         self.modify_log(now, |log| Ok(log.flush()?)).map(drop)
     }
 
-    /// Whether it is time for a snapshot.
     pub(super) fn snapshot_due(&self, now: MonoTime) -> bool {
         self.next_snapshot_time <= now && self.trigger.is_due(now) && !self.image.in_transaction()
     }

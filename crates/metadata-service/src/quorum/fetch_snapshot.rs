@@ -1,4 +1,4 @@
-//! Fetches the snapshot that the leader pointed to (FetchSnapshot, API key 59).
+//! Fetches the snapshot that the leader offered (FetchSnapshot, API key 59).
 //!
 //! The snapshot is written under a temporary name, validated by reading it back in full, and only then renamed.
 
@@ -20,7 +20,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use super::MetadataDiskError;
 use super::disk::PartialSnapshot;
 
-/// Why a fetch failed. For a snapshot, the leader will point to one again.
+/// Why a Fetch or FetchSnapshot request failed. After a failed snapshot fetch, the leader offers a snapshot again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     #[error("no controller is known")]

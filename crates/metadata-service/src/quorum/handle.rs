@@ -72,7 +72,6 @@ pub(crate) enum Command {
     PeerExited(NodeId),
     /// The result of a snapshot fetch; `None` if it failed.
     SnapshotFetched(SnapshotId, Option<ControlState>),
-    /// Change the voter set.
     ChangeVoters(VoterRequest, VoterChangeResponder),
     /// A hello message from a controller that has no contact with a leader.
     Hello(Bytes),
@@ -80,7 +79,6 @@ pub(crate) enum Command {
     Fetched(Box<Result<FetchResult, FetchError>>),
     /// Hand over leadership. The sender is dropped once another controller is the leader, or if none can take over.
     HandOver(oneshot::Sender<()>),
-    /// Stop the thread.
     Stop,
 }
 
@@ -112,12 +110,10 @@ pub trait MutationQuota: Send + Sync {
     fn charge(&self, allowance: &Allowance, now: MonoTime);
 }
 
-/// A request to the controller.
 pub(crate) struct ControllerRequest {
     pub(super) request: Request,
     pub(super) responder: oneshot::Sender<Response>,
     pub(super) enqueued_at: MonoTime,
-    /// The client's controller mutation quota, if any.
     pub(super) mutation_quota: Option<Arc<dyn MutationQuota>>,
 }
 
@@ -233,7 +229,7 @@ impl QuorumHandle {
         }
     }
 
-    /// Signals the thread to stop; [`QuorumThread::add_self_as_voter`] waits for it.
+    /// Signals the thread to stop; [`QuorumThread::join`](super::QuorumThread::join) waits for it.
     pub fn stop(&self) {
         self.space.stop();
         let _ = self.commands.send(Command::Stop);

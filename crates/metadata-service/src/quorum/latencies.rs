@@ -15,7 +15,7 @@ pub struct QuorumMetrics {
     pub election: Recent,
     /// Records that this node proposed as the leader.
     pub appended: Meter,
-    /// Committed records that came from another leader.
+    /// Committed records that this node replicated from the leader.
     pub fetched: Meter,
     /// Number of leader elections that this node has observed.
     pub leader_changes: Counter,
@@ -41,13 +41,11 @@ pub struct ChannelMetrics {
 }
 
 impl ChannelMetrics {
-    /// Records a message sent to another node.
     pub(crate) fn record_sent(&self, bytes: usize) {
         self.sent.add(1);
         self.sent_bytes.add(bytes as u64);
     }
 
-    /// Records a message received from another node.
     pub(crate) fn record_received(&self, bytes: usize) {
         self.received.add(1);
         self.received_bytes.add(bytes as u64);
@@ -112,7 +110,7 @@ impl MetricsRecorder {
         }
     }
 
-    /// Records the queue and processing time of a controller request enqueued at `enqueued_at` and started at `started_at`.
+    /// Records a controller request's queue time and processing time.
     pub(super) fn record_request(
         &self,
         enqueued_at: MonoTime,
@@ -125,7 +123,6 @@ impl MetricsRecorder {
         }
     }
 
-    /// Counts committed records that came from another leader.
     pub(super) fn record_fetched(&self, records: u64) {
         self.metrics.fetched.mark(records);
     }
@@ -136,7 +133,6 @@ impl MetricsRecorder {
         self.metrics.busy_nanos.add(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
 
-    /// Records that a leader was elected or lost.
     pub(super) fn record_leader_change(&mut self, has_leader: bool, now: MonoTime) {
         if !has_leader {
             self.leaderless_since.get_or_insert(now);

@@ -22,7 +22,6 @@ const MAX_WAIT_DIVISOR: u32 = 4;
 #[derive(Debug)]
 pub(crate) struct FetchResult {
     pub(super) response: FetchAnswer,
-    /// Controller endpoints.
     pub(super) endpoints: Vec<(NodeId, HostPort)>,
 }
 
@@ -40,7 +39,6 @@ impl LogFetcher {
         Self { node, metrics, link: Arc::new(link.into()) }
     }
 
-    /// Sends a Fetch to the controller at `address`.
     pub(super) async fn fetch(
         &self,
         address: HostPort,

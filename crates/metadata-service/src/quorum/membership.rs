@@ -24,7 +24,6 @@ use super::log_fetcher::LogFetcher;
 use super::{QuorumHandle, QuorumStatus};
 use crate::peers::send_hello;
 
-/// Number of membership checks per fetch timeout.
 const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
 /// Number of leaderless checks during which a voter waits for an election to finish before it queries other
 /// controllers.
@@ -64,11 +63,10 @@ struct MembershipTask {
     fetcher: LogFetcher,
     /// The connection of the last hello message, kept open until the message is sent.
     hello_connection: Option<Outbound>,
-    /// Number of leader discovery attempts.
     discovery_attempts: usize,
     /// Consecutive checks without a known leader and leader address.
     leaderless_checks: usize,
-    /// In a static quorum, the epoch whose leader has received this voter's description.
+    /// In a static quorum, the epoch whose leader has accepted this voter's UpdateRaftVoter request.
     described_in_epoch: Option<LeaderEpoch>,
 }
 
@@ -78,7 +76,7 @@ impl MembershipTask {
         loop {
             tokio::time::sleep(fetch_timeout / CHECKS_PER_FETCH_TIMEOUT).await;
             let status = self.args.quorum.status();
-            // A leader may send messages before this node knows its address.
+            // This node may receive the leader's messages before it knows the leader's address.
             let has_address = |leader: &NodeId| {
                 *leader == self.local_voter.key.node
                     || self.args.controllers.remote_address(&self.args.node, *leader).is_some()
@@ -108,7 +106,7 @@ impl MembershipTask {
         else {
             return;
         };
-        // Only the leader is needed, and the response to a request without an epoch identifies it.
+        // Only the leader's id is needed, and the response to a Fetch without an epoch contains it.
         let position = FetchPlace::default();
         let fetched = match self
             .fetcher

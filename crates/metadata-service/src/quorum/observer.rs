@@ -95,7 +95,6 @@ struct ObserverDriver {
     command_sender: Sender<Command>,
     status: Arc<ArcSwap<QuorumStatus>>,
     fetcher: LogFetcher,
-    /// The runtime on which requests are sent.
     runtime: Handle,
     /// Epoch and leader that were last logged and written to `quorum-state`.
     last_leader: (LeaderEpoch, Option<NodeId>),

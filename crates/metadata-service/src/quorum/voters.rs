@@ -1,7 +1,8 @@
 //! Voter changes on the active controller, one at a time.
 //!
-//! In a static quorum, voters send their description to each new leader. The leader keeps the descriptions in memory
-//! and writes them to the log when the quorum becomes dynamic (KIP-853).
+//! In a static quorum, voters send their description (directory id, endpoints and supported versions) to each new
+//! leader. The leader keeps the descriptions in memory and writes them to the log when the quorum becomes dynamic
+//! (KIP-853).
 
 use std::collections::BTreeMap;
 
@@ -44,14 +45,13 @@ pub(super) struct VoterChanges {
     pending: Option<VoterChangeResponder>,
     /// Whether an accepted change has neither committed nor failed yet.
     in_progress: bool,
-    /// Whether that request waits until the change is committed.
+    /// Whether the `pending` request waits until the change is committed.
     until_committed: bool,
     /// Descriptions that voters of a static quorum have sent to this leader.
     descriptions: BTreeMap<NodeId, Voter>,
 }
 
 impl VoterChanges {
-    /// Whether a change is in progress.
     pub(super) fn is_in_progress(&self) -> bool {
         self.in_progress
     }

@@ -72,7 +72,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 }
 
 fn check_acl(acl: &Acl) -> Outcome {
-    // Kafka's name for a code that is invalid in an ACL, although it may be valid in a filter.
+    // The name that Kafka's error message uses for an invalid code. ANY is valid only in filters.
     let name = |code: i8| if code == ANY { "ANY" } else { "UNKNOWN" };
     if !codes::RESOURCE_TYPES.contains(&acl.resource_type) {
         return Err(invalid(format!("Invalid resourceType {}", name(acl.resource_type))));

@@ -236,7 +236,6 @@ impl Op<'_> {
         }))
     }
 
-    /// UnregisterBroker.
     pub(super) fn unregister_broker(&mut self, node: NodeId) -> Result<Response, ApiError> {
         let Some(broker) = self.image.broker(node).cloned() else {
             let text = format!("Broker ID {node} is not currently registered");

@@ -15,7 +15,6 @@ use crate::image::topic::{NO_LEADER, NO_LEADER_CHANGE, nodes_to_wire};
 use crate::image::{LeaderRecovery, PartitionState};
 use crate::record::Record;
 
-/// The type of a leader election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Election {
     /// Prefers the first replica.
@@ -43,7 +42,7 @@ pub(super) struct PartitionChangeBuilder<'a> {
     pub(super) removing: Vec<NodeId>,
     pub(super) adding: Vec<NodeId>,
     elr: Vec<NodeId>,
-    /// Whether unclean recovery made the log of the only member of `isr` authoritative, which clears the ELR.
+    /// Whether unclean recovery has reset `isr` to the elected replica, which clears the ELR.
     resets_isr: bool,
 }
 
@@ -59,7 +58,6 @@ pub(super) struct LeaderFilter {
 }
 
 impl<'a> PartitionChangeBuilder<'a> {
-    /// Creates a builder with no changes.
     pub(super) fn new(
         state: &'a PartitionState,
         topic: TopicId,
@@ -179,8 +177,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             .collect();
     }
 
-    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. The second value is true if the
-    /// election is unclean, so that the leader may lack committed records.
+    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. The flag is true if the
+    /// election is unclean: the leader may lack committed records.
     fn elect(
         &self,
         use_last_known: bool,

@@ -99,7 +99,8 @@ impl Op<'_> {
             .collect()
     }
 
-    /// Builds the records that alter the configs of one resource. `newly_created` is true if the resource is being created.
+    /// Builds the records that alter the configs of one resource. `newly_created` is true if the same operation creates
+    /// the resource.
     pub(super) fn incremental_alter_records(
         &self,
         resource: &ConfigResource,
@@ -109,8 +110,7 @@ impl Op<'_> {
     ) -> Result<Vec<Record>, ApiError> {
         let current = self.image.config(resource).cloned().unwrap_or_default();
         let mut changes = Vec::new();
-        // If a name occurs twice, the last operation is used, as in Kafka, which puts them into a
-        // map.
+        // If a name occurs twice, the last operation is used, as in Kafka, which puts them into a map.
         let ops: BTreeMap<&String, &ConfigOp> = ops.iter().map(|(name, op)| (name, op)).collect();
         for (name, op) in ops {
             let old = current.get(name).cloned();
@@ -345,7 +345,6 @@ fn config_records(resource: &ConfigResource, changes: &[(String, Option<String>)
     changes.iter().map(record).collect()
 }
 
-/// Resources that occur more than once.
 fn find_duplicates<'a>(
     items: impl Iterator<Item = &'a ConfigResource>,
 ) -> BTreeSet<&'a ConfigResource> {

@@ -285,8 +285,8 @@ impl Controller {
         });
         let active =
             self.active.as_mut().expect("the controller stays active while it handles a request");
-        // Even a response without records waits for all earlier changes to commit. A rejection, even one sent to this
-        // node, may be based on uncommitted changes that could still be lost.
+        // Even a response without records waits for all earlier changes to commit. A rejection may depend on
+        // uncommitted changes that could still be lost, so it waits too, even if this node sent the request.
         let end = active.next_offset;
         let response = response.unwrap_or_else(Response::Refused);
         active.waiting.push_back(PendingResponse { end, token, response });
@@ -520,7 +520,6 @@ impl Batch {
 }
 
 impl Op<'_> {
-    /// Writes the activation records of a newly active controller.
     fn write_activation_records(&mut self, bootstrap: &Bootstrap) {
         if self.image.in_transaction() {
             self.add(AbortTransactionRecord { reason: Some("Controller failover".into()) });

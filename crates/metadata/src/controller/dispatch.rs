@@ -15,7 +15,6 @@ pub(super) enum SplitPolicy {
 }
 
 impl Op<'_> {
-    /// Handles a request.
     pub(super) fn dispatch(&mut self, request: Request) -> Result<Response, ApiError> {
         match request {
             Request::RegisterBroker(request) => self.register_broker(request),
@@ -49,8 +48,8 @@ impl Op<'_> {
     }
 }
 
-/// Whether a request's records may be split. The partitions in a broker's report are independent; a client's request is
-/// atomic.
+/// Whether a request's records may be split. Broker lifecycle, ISR, directory and election requests change each
+/// partition independently; all other requests are atomic.
 pub(super) fn split_policy(request: &Request) -> SplitPolicy {
     match request {
         Request::RegisterBroker(_)

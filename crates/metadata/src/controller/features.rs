@@ -22,8 +22,7 @@ impl Op<'_> {
         &mut self,
         request: &UpdateFeatures,
     ) -> Result<Response, ApiError> {
-        // If a feature occurs twice, the last update is used, as in Kafka, which puts them into a
-        // map.
+        // If a feature occurs twice, the last update is used, as in Kafka, which puts them into a map.
         let updates: BTreeMap<&str, (i16, i8)> = request
             .updates
             .iter()
@@ -94,7 +93,7 @@ impl Op<'_> {
             return match level {
                 same if same == current => Ok(()),
                 lower if lower < current => invalid("Can't downgrade the version of this feature."),
-                // The quorum applies this change when the caller requests it.
+                // The upgrade is valid. The caller passes it to the quorum, which applies it.
                 _ => Ok(()),
             };
         }

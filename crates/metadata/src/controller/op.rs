@@ -41,7 +41,6 @@ pub(super) struct Op<'a> {
     pub(super) rng: &'a mut Rng,
     /// Level of `kraft.version`, which is not in the image.
     pub(super) kraft_version: i16,
-    /// Voters of a static quorum.
     pub(super) static_voters: &'a [NodeId],
     /// How many partitions the client may still create and delete.
     pub(super) allowance: Allowance,

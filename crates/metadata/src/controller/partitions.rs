@@ -20,7 +20,6 @@ use crate::image::{LeaderRecovery, PartitionState, TopicImage};
 const ELECTIONS_MAX: usize = 1_000;
 
 impl Op<'_> {
-    /// AlterPartition.
     pub(super) fn alter_partition(
         &mut self,
         request: &AlterPartition,
@@ -121,7 +120,6 @@ impl Op<'_> {
         Ok(isr)
     }
 
-    /// ElectLeaders.
     pub(super) fn elect_leaders(&mut self, request: ElectLeaders) -> Result<Response, ApiError> {
         let election = match request.kind {
             0 => Election::Preferred,
@@ -195,7 +193,7 @@ impl Op<'_> {
                 let text = "The preferred leader was not available.";
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
-            // The only live replicas may have incomplete logs, which are treated as lost.
+            // The election above treats incomplete logs as lost, but they may be the only logs on live brokers.
             (None, Election::Unclean) if self.elect_longest((topic.id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";
@@ -238,7 +236,6 @@ impl Op<'_> {
         false
     }
 
-    /// AssignReplicasToDirs.
     pub(super) fn assign_replicas(
         &mut self,
         request: &AssignReplicasToDirs,

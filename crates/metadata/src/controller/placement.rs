@@ -120,7 +120,7 @@ impl<'a> Racks<'a> {
         }
         let mut at = self.offset;
         while placed.len() < replicas {
-            // The rack of the first replica is skipped once.
+            // On the first pass, skip the rack that already has the first replica.
             if first_rack == Some(at) {
                 first_rack = None;
             } else if let Some(broker) = self.racks[at].next(self.round) {

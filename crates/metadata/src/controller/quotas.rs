@@ -21,7 +21,7 @@ const PRODUCER_ID_BLOCK: u32 = 1_000;
 /// default.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Allowance {
-    /// The remaining quota. A request may overdraw it as long as any remains, which makes the value negative.
+    /// The remaining quota. It can be negative, because a request that starts within the quota may exceed it.
     pub left: f64,
     /// Number of partitions charged for this request.
     pub taken: usize,
@@ -48,7 +48,6 @@ impl Allowance {
     }
 }
 
-/// Type of a quota's value.
 #[derive(Clone, Copy)]
 enum QuotaType {
     Double,
@@ -57,7 +56,6 @@ enum QuotaType {
 }
 
 impl Op<'_> {
-    /// AlterClientQuotas.
     pub(super) fn alter_quotas(&mut self, request: &AlterQuotas) -> Result<Response, ApiError> {
         let mut results: BTreeMap<QuotaEntity, Outcome> = BTreeMap::new();
         let mut records = Vec::new();
@@ -115,7 +113,6 @@ impl Op<'_> {
         Ok(records)
     }
 
-    /// AllocateProducerIds.
     pub(super) fn allocate_producer_ids(
         &mut self,
         broker: NodeId,
@@ -157,8 +154,7 @@ fn check_entity(entity: &QuotaEntity) -> Outcome {
                         User or ClientId";
             return invalid(text.to_owned());
         }
-        // Host names are not resolved, because the controller does no I/O; only addresses are
-        // accepted.
+        // Host names are not resolved, because the controller does no I/O; only addresses are accepted.
         if let Some(ip) = ip.as_ref().filter(|ip| ip.parse::<std::net::IpAddr>().is_err()) {
             return invalid(format!("{ip} is not a valid IP or resolvable host."));
         }
@@ -180,8 +176,7 @@ fn check_quota(is_ip: bool, key: &str, value: f64) -> Outcome {
     let (max, name) = match kind {
         QuotaType::Double => return Ok(()),
         QuotaType::Int => (f64::from(i32::MAX), "an INT"),
-        // The largest 64-bit integer has no exact `f64`; Kafka also compares with the rounded
-        // value.
+        // The largest 64-bit integer has no exact `f64`; Kafka also compares with the rounded value.
         QuotaType::Long => (9_223_372_036_854_775_807.0, "a LONG"),
     };
     if value > max {

@@ -1,8 +1,8 @@
 //! Starts, replaces, cancels and lists partition reassignments.
 //!
 //! Source: `alterPartitionReassignments` in Kafka's `ReplicationControlManager`, and `PartitionReassignmentReplicas`. A
-//! reassignment first adds the new replicas to the old ones; [`PartitionChangeBuilder`] completes it when the last new replica joins
-//! the ISR.
+//! reassignment first adds the new replicas to the old ones; [`PartitionChangeBuilder`] completes it when the last new
+//! replica joins the ISR.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,6 @@ use super::request::{AlterReassignments, ApiError, Outcome, Reassignment, Respon
 use crate::image::{PartitionState, TopicImage};
 
 impl Op<'_> {
-    /// AlterPartitionReassignments.
     pub(super) fn alter_reassignments(
         &mut self,
         request: &AlterReassignments,
@@ -87,7 +86,7 @@ impl Op<'_> {
         isr.retain(|node| !state.adding.contains(node));
         let unclean = self.unclean_election_enabled(&topic.name);
         if isr.is_empty() {
-            // Only new replicas are in sync; reverting would lose records that the old replicas lack.
+            // Only the adding replicas are in sync, so reverting loses any records that the original replicas lack.
             let first = replicas.first().ok_or_else(|| {
                 let text = "Invalid replica assignment: addingReplicas contains all replicas.";
                 invalid(text.to_owned())
@@ -156,7 +155,7 @@ fn original_replicas(state: &PartitionState) -> Vec<NodeId> {
 
 /// Sets the replica list to the target replicas, followed by the replicas to remove.
 ///
-/// A replica that an earlier reassignment is still adding is treated as new. Kafka treats it as old, so there a
+/// A replica that an earlier reassignment is still adding is treated as new. Kafka treats it as old, so in Kafka a
 /// reassignment back to the original replicas never completes and has to be cancelled.
 fn reassign_to<'s>(
     mut change: PartitionChangeBuilder<'s>,

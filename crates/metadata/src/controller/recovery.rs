@@ -89,8 +89,8 @@ pub(super) struct Recoveries {
 #[derive(Debug)]
 struct PartitionReports {
     leader_epoch: LeaderEpoch,
-    /// When the wait for the other reports began: at the first report, or at the last one received while a replica was
-    /// eligible.
+    /// When the wait for other replicas' reports began. Each report restarts it while the partition has an eligible
+    /// replica.
     waiting_since: MonoTime,
     logs: BTreeMap<NodeId, (BrokerEpoch, ReplicaLog)>,
 }
@@ -237,8 +237,7 @@ impl Op<'_> {
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
-        // Kafka brokers do not report. Electing one of them uncleanly is better than electing a log that is known to be
-        // incomplete.
+        // Kafka brokers send no reports. Electing one uncleanly is better than electing a log known to be incomplete.
         let is_unreported = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
             self.recoveries.reported_log(&self.image, (key, state), *node).is_none()
@@ -271,8 +270,8 @@ impl Op<'_> {
         let Some(state) = topic.partitions.get(&key.1) else { return false };
         let mut change = PartitionChangeBuilder::new(state, key.0, key.1);
         change.reset_isr_to(candidate.node, candidate.recovery);
-        // An online directory may have been assigned since the report, for a move between log directories that the
-        // broker now completes.
+        // Keep an online directory that is already assigned: it may be newer than the report, if the broker is
+        // completing a move between log directories.
         let assigned = self.image.broker(candidate.node).zip(state.directory(candidate.node));
         if !assigned.is_some_and(|(broker, id)| id.is_real() && broker.has_online_dir(id)) {
             change.directory = Some((candidate.node, candidate.directory));

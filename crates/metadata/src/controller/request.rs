@@ -356,8 +356,7 @@ pub struct AlterPartition {
     pub partitions: Vec<(TopicId, IsrChange)>,
 }
 
-/// The ISR that a leader requests. Epochs are as on the wire, because invalid ones get an error
-/// response.
+/// The ISR that a leader requests. Epochs are as on the wire, because invalid ones get an error response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IsrChange {
     /// The partition.

@@ -4,7 +4,6 @@
 
 use ottla_types::Uuid;
 
-/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub(super) struct Rng([u64; 4]);
 
@@ -34,7 +33,6 @@ impl Rng {
         usize::try_from(wide >> 64).expect("the result is below the bound")
     }
 
-    /// Shuffles the items.
     pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));

@@ -19,7 +19,7 @@ use super::request::Heartbeat;
 /// | Unfenced | wants to be fenced | Fenced, or ShutdownNow if it wants to shut down too |
 /// | Unfenced | wants to shut down, leads partitions | ControlledShutdown |
 /// | Unfenced | wants to shut down, leads none | ShutdownNow |
-/// | ControlledShutdown | leads none, and every active broker has read up to where it was put into this state | ShutdownNow |
+/// | ControlledShutdown | leads none, and all active brokers have applied its shutdown offset | ShutdownNow |
 /// | any | anything else | the same |
 ///
 /// A broker that sends no heartbeat for the session timeout is fenced.
@@ -53,7 +53,6 @@ struct LastContact {
     live: bool,
 }
 
-/// All broker sessions.
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
     timeout: Duration,
@@ -131,7 +130,6 @@ impl Sessions {
         self.register(id, fenced);
     }
 
-    /// Removes a broker.
     pub(super) fn remove(&mut self, id: NodeId) {
         self.brokers.remove(&id);
         self.contacts.retain(|(node, _), _| *node != id);
@@ -158,7 +156,6 @@ impl Sessions {
         self.brokers.get(&id).is_some_and(|broker| broker.shutdown_offset.is_some())
     }
 
-    /// Current state of the broker.
     pub(super) fn state(&self, id: NodeId) -> BrokerState {
         match self.brokers.get(&id) {
             Some(broker) if broker.shutdown_offset.is_some() => BrokerState::ControlledShutdown,

@@ -86,7 +86,6 @@ impl<'a> Op<'a> {
         Ok(rules)
     }
 
-    /// CreateDelegationToken.
     pub(super) fn create_token(&mut self, request: CreateToken) -> Result<Response, ApiError> {
         let rules = self.token_rules()?;
         let CreateToken { requester, owner, renewers, max_lifetime_ms } = request;
@@ -113,7 +112,6 @@ impl<'a> Op<'a> {
         Ok((id.clone(), DelegationToken::clone(token)))
     }
 
-    /// RenewDelegationToken.
     pub(super) fn renew_token(&mut self, request: &ChangeToken) -> Result<Response, ApiError> {
         let (id, token) = self.find_token(&request.hmac)?;
         if token.is_expired(self.wall_time) {
@@ -126,7 +124,6 @@ impl<'a> Op<'a> {
         Ok(self.set_token_expiry(&id, token, period))
     }
 
-    /// ExpireDelegationToken.
     pub(super) fn expire_token(&mut self, request: &ChangeToken) -> Result<Response, ApiError> {
         let (id, token) = self.find_token(&request.hmac)?;
         if !token.may_renew(&request.principal) {

@@ -23,7 +23,6 @@ const PARTITIONS_MAX: u64 = 10_000;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 impl Op<'_> {
-    /// CreateTopics.
     pub(super) fn create_topics(&mut self, request: CreateTopics) -> Result<Response, ApiError> {
         let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
         let mut reported = BTreeSet::new();
@@ -361,7 +360,6 @@ impl Op<'_> {
         Ok(())
     }
 
-    /// CreatePartitions.
     pub(super) fn create_partitions(
         &mut self,
         request: &CreatePartitions,
@@ -468,7 +466,6 @@ fn all_fenced_error(partition: i32) -> ApiError {
     ApiError::new(ErrorCode::InvalidReplicaAssignment, text)
 }
 
-/// Items that occur more than once.
 fn find_duplicates<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect()

@@ -1,8 +1,7 @@
 //! Indexes of partitions by broker: leaderships, ISRs and eligible leader replicas.
 //!
-//! They are derived from the topics and updated with them, so the cost of fencing a broker depends
-//! on its partitions and not on the size of the cluster. They are not compared or written to
-//! snapshots.
+//! They are derived from the topics and updated with them, so the cost of fencing a broker depends on its partitions
+//! and not on the size of the cluster. They are not compared or written to snapshots.
 
 use imbl::{OrdMap, OrdSet};
 use ottla_types::{NodeId, PartitionIndex, TopicId, TopicName};
@@ -66,14 +65,12 @@ impl PartitionIndexes {
         }
     }
 
-    /// Adds a topic name.
     pub(super) fn add_topic_name(&mut self, name: &TopicName) {
         if let Some(normalized) = normalize_name(name) {
             self.colliding.entry(normalized).or_default().insert(name.clone());
         }
     }
 
-    /// Removes a topic name.
     pub(super) fn remove_topic_name(&mut self, name: &TopicName) {
         let Some(normalized) = normalize_name(name) else { return };
         let Some(names) = self.colliding.get_mut(&normalized) else { return };
@@ -98,12 +95,10 @@ impl PartitionIndexes {
         broker_partitions(&self.elr, broker)
     }
 
-    /// Whether the broker is the leader of any partition.
     pub(crate) fn has_leaderships(&self, broker: NodeId) -> bool {
         range(&self.leader, broker).next().is_some()
     }
 
-    /// Partitions without a leader.
     pub(crate) fn leaderless(&self) -> &OrdSet<(TopicId, PartitionIndex)> {
         &self.leaderless
     }

@@ -57,8 +57,7 @@ pub struct ClusterImage {
     security: SecurityImage,
     indexes: PartitionIndexes,
     elections: Elections,
-    /// Offset of each broker's registration; a broker has caught up when it has applied that
-    /// record.
+    /// Offset of each broker's registration; a broker has caught up when it has applied that record.
     registered_at: OrdMap<NodeId, Offset>,
     /// The image from before the open metadata transaction (KIP-868).
     before_transaction: Option<Arc<Self>>,
@@ -149,9 +148,9 @@ impl ClusterImage {
         self.brokers.get(&id).is_some_and(|broker| broker.is_active())
     }
 
-    /// Whether this incarnation of the broker is registered. Until it is, the metadata describes an earlier
-    /// incarnation: a partition that the broker led may have had another leader since, and the broker may have lost
-    /// records of its last epoch that other replicas have.
+    /// Whether this incarnation of the broker is registered. Until it is, the metadata describes an earlier incarnation
+    /// and may be stale: the broker's partitions may have had other leaders since, and it may have lost records of its
+    /// last epoch that other replicas have.
     pub fn is_registered(&self, id: NodeId, incarnation: IncarnationId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| broker.incarnation == incarnation)
     }
@@ -205,10 +204,10 @@ impl ClusterImage {
         self.configs.get(resource)
     }
 
-    /// Whether a config record for this resource was applied after `earlier`, even one that repeats the stored value. It may also
-    /// be true if one of the images was loaded from a snapshot.
+    /// Whether a config record for this resource was applied after `earlier`, even one that repeats the stored value.
+    /// May also return true if one of the images was loaded from a snapshot.
     pub fn is_config_written_since(&self, earlier: &Self, resource: &ConfigResource) -> bool {
-        // A write copies the map, because `earlier` shares it.
+        // The map is copy-on-write and `earlier` shares it, so any write changes the pointer.
         self.config(resource).map(Arc::as_ptr) != earlier.config(resource).map(Arc::as_ptr)
     }
 

@@ -192,8 +192,7 @@ impl PartitionState {
         self.directories.get(at).copied()
     }
 
-    /// Whether the broker is the leader or could be elected, because it should have every committed
-    /// record.
+    /// Whether the broker is the leader or in the ISR or ELR, and so should have every committed record.
     pub fn counts_on(&self, node: NodeId) -> bool {
         self.leader == Some(node) || self.isr.contains(&node) || self.elr.contains(&node)
     }
@@ -251,7 +250,6 @@ pub(crate) fn nodes_from_wire(raw: &[i32]) -> Option<Vec<NodeId>> {
     raw.iter().map(|id| NodeId::from_wire(*id)).collect()
 }
 
-/// Converts node ids for a record.
 pub(crate) fn nodes_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|id| id.to_wire()).collect()
 }

@@ -18,7 +18,6 @@ mod parse;
 mod render;
 mod security;
 
-/// A small set of config rules.
 pub(crate) struct TestConfigRules;
 
 impl ConfigRules for TestConfigRules {
@@ -180,7 +179,6 @@ impl ScriptRunner {
         }
     }
 
-    /// Runs one line.
     pub(crate) fn run_line(&mut self, line: &str) {
         writeln!(self.transcript, "{line}").unwrap();
         let mut words = line.split_whitespace();

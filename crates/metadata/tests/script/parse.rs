@@ -28,7 +28,6 @@ impl<'a> ScriptArgs<'a> {
     }
 }
 
-/// Parses one line into a request.
 pub(super) fn parse_request(line: &str, image: &ClusterImage) -> Request {
     let mut tokens = line.split_whitespace();
     let (verb, name) = (tokens.next().unwrap(), tokens.next().unwrap_or_default());

@@ -12,7 +12,6 @@ use ottla_types::*;
 use super::parse::ScriptArgs;
 use super::render::{error, outcome};
 
-/// The delegation token settings for scripts.
 pub(super) fn token_rules() -> TokenRules {
     TokenRules {
         key: TokenKey::new(&Secret::from("a-secret")),
@@ -153,7 +152,7 @@ pub(super) fn response(response: &Response) -> Vec<String> {
                 Ok(acls) => {
                     let names =
                         acls.iter().map(|acl| format!("{}:{}", acl.principal, acl.operation));
-                    // Ids are random, and so is the order.
+                    // Sort the ACLs, because they are ordered by their random ids.
                     let mut names: Vec<String> = names.collect();
                     names.sort();
                     format!("{names:?}")

@@ -251,7 +251,6 @@ impl TestNode {
     }
 }
 
-/// Renders an output as one line.
 pub(crate) fn render_output(output: &Output) -> String {
     match output {
         Output::Persist(persist) => {

@@ -210,10 +210,10 @@ start
     );
 }
 
-/// After a trim, write sequence numbers restart at 1.
+/// After a trim, write sequence numbers restart at 1. Otherwise a torn first write would look like corruption, because
+/// its sequence number would be unknown.
 #[test]
 fn write_numbers_restart_after_trim() {
-    // Otherwise a torn first write would look like corruption, because its sequence number would be unknown.
     let mut node = TestNode::new(static_voters(&[1]));
     node.config.trim_from = 600;
     node.run("start\npropose 50");

@@ -21,7 +21,6 @@ pub(super) struct MetadataLog {
     needs_recovery: Cell<bool>,
 }
 
-/// Options for opening the log.
 pub(super) struct LogOpenOptions {
     /// Whether the previous run closed the log cleanly.
     pub(super) clean: bool,

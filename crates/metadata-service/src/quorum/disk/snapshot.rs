@@ -22,10 +22,8 @@ const CHUNK_SIZE: usize = 4 << 20;
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The contents of a snapshot.
 #[derive(Clone)]
 pub(super) struct LoadedSnapshot {
-    /// The metadata image.
     pub(super) image: ClusterImage,
     /// `kraft.version` and voters.
     pub(super) control: ControlState,
@@ -55,7 +53,6 @@ pub(super) fn list(
     Ok(entries)
 }
 
-/// Reads a snapshot.
 pub(super) fn load(
     storage: &FsStorage,
     directory: &Path,
@@ -210,7 +207,6 @@ impl PartialSnapshot {
         self.position
     }
 
-    /// Appends `bytes` to the file.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), MetadataDiskError> {
         let result = self.file.write_at(&[bytes], self.position);
         result.map_err(|source| io_error(&self.temp_path, source))?;

@@ -12,8 +12,7 @@ use crate::generated::AccessControlEntryRecord;
 /// An access control entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
-    /// Code of the resource type: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation
-    /// token, 7 user.
+    /// Code of the resource type: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation token, 7 user.
     pub resource_type: i8,
     /// Resource name, or name prefix.
     pub resource_name: String,

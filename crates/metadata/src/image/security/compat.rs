@@ -24,7 +24,8 @@ pub enum KeptKey {
     Token(String),
 }
 
-/// Filled on first use. Ignored in comparisons, and hidden from `Debug` because the records hold secrets.
+/// A cache of the raw records, filled on first use. Ignored in comparisons, and hidden from `Debug` because the records
+/// hold secrets.
 #[derive(Clone, Default)]
 pub(super) struct RecordCache(OnceLock<OrdMap<KeptKey, Arc<MetadataRecord>>>);
 

@@ -27,7 +27,6 @@ use crate::record::Record;
 /// Identifies a SCRAM credential: mechanism and user.
 pub type ScramKey = (ScramMechanism, String);
 
-/// The security-related part of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SecurityImage {
     pub(super) acls: OrdMap<Uuid, Arc<Acl>>,
@@ -286,7 +285,7 @@ mod tests {
     fn debug_output_hides_scram_keys() {
         let record = Record::new(scram("ada", 1, 4096));
         let image = image(&[record.message().clone()]);
-        // Bytes print as text, or as a list of numbers.
+        // Leaked key bytes would print either as text or as a list of numbers, so check for both.
         for text in [format!("{image:?}"), format!("{record:?}")] {
             assert!(text.contains("ada") && text.contains("4096"), "{text}");
             assert!(!text.contains("hunter") && !text.contains("104, 117"), "{text}");
