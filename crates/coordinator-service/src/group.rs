@@ -118,7 +118,7 @@ impl GroupHandle {
     fn update_topics(&self, delta: &ImageDelta, image: &SharedImage) {
         let topics: Arc<dyn Topics> = Arc::new(topics::ImageTopics(image.clone()));
         self.shards.context().topics.store(Arc::new(topics.clone()));
-        let (changed, created) = topics::changed(delta);
+        let (changed, created) = topics::changed_topics(delta);
         for shard in self.shards.shards() {
             shard.update(|groups, _| groups.topics_changed(topics.clone(), &changed, created));
         }

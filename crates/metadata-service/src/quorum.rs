@@ -277,9 +277,9 @@ impl QuorumDriver {
                 self.quorum.peer_ended(now, node);
             }
             Command::SnapshotFetched(id, Some(control)) => {
-                self.acknowledge(Input::SnapshotFetched { id, control });
+                self.notify_quorum(Input::SnapshotFetched { id, control });
             }
-            Command::SnapshotFetched(id, None) => self.acknowledge(Input::SnapshotFailed(id)),
+            Command::SnapshotFetched(id, None) => self.notify_quorum(Input::SnapshotFailed(id)),
             Command::ChangeVoters(request, responder) => {
                 self.propose_decisions();
                 self.handle_voter_request(request, responder);
@@ -444,7 +444,7 @@ impl QuorumDriver {
         match output {
             Output::Persist(persist) => {
                 exit_on_error("persisting the quorum state", self.disk.persist(&persist));
-                self.acknowledge(Input::Persisted(persist.number));
+                self.notify_quorum(Input::Persisted(persist.number));
             }
             Output::Append(committed) => self.append(&committed),
             Output::Send { to, message } => self.peers.send(to.node, message),
@@ -475,7 +475,7 @@ impl QuorumDriver {
             Output::VoterChangeDone(outcome) => self.voter_changes.done(outcome),
             Output::SyncLog(up_to) => {
                 exit_on_error("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
-                self.acknowledge(Input::LogSynced(up_to));
+                self.notify_quorum(Input::LogSynced(up_to));
             }
             Output::SnapshotNeeded => self.snapshot(),
             Output::FetchSnapshot { from, id } => self.fetch_snapshot(from, id),
@@ -501,7 +501,7 @@ impl QuorumDriver {
         });
     }
 
-    fn acknowledge(&mut self, input: Input) {
+    fn notify_quorum(&mut self, input: Input) {
         let now = self.now();
         if let Err(error) = self.quorum.handle(now, input) {
             tracing::error!(%error, "the quorum rejected a local acknowledgement");
@@ -537,7 +537,7 @@ impl QuorumDriver {
     fn snapshot(&mut self) {
         let now = self.now();
         if let Some(id) = write_snapshot(&mut self.disk, now, self.quorum.control()) {
-            self.acknowledge(Input::SnapshotWritten(id));
+            self.notify_quorum(Input::SnapshotWritten(id));
         }
     }
 }

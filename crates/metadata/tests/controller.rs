@@ -29,39 +29,39 @@ activate 1
 }
 
 #[test]
-fn broker_lifecycle() {
+fn broker_lifecycle_matches_golden_file() {
     check_golden("broker_life", &run(include_str!("testdata/broker_life.script")));
 }
 
 #[test]
-fn topics() {
+fn topic_requests_match_golden_file() {
     check_golden("topics", &run(include_str!("testdata/topics.script")));
 }
 
 #[test]
-fn mutation_quota() {
+fn mutation_quota_matches_golden_file() {
     check_golden("mutation_quota", &run(include_str!("testdata/mutation_quota.script")));
 }
 
 #[test]
-fn elections_with_elr() {
+fn elections_with_elr_match_golden_file() {
     check_golden("elections_with_elr", &run(include_str!("testdata/elections_with_elr.script")));
 }
 
 #[test]
-fn elections_without_elr() {
+fn elections_without_elr_match_golden_file() {
     let levels = BTreeMap::from([("eligible.leader.replicas.version".to_owned(), 0)]);
     let script = include_str!("testdata/elections_without_elr.script");
     check_golden("elections_without_elr", &run_with(script, &levels));
 }
 
 #[test]
-fn reassignments() {
+fn reassignments_match_golden_file() {
     check_golden("reassignments", &run(include_str!("testdata/reassignments.script")));
 }
 
 #[test]
-fn periodic_elections() {
+fn periodic_elections_match_golden_file() {
     check_golden("periodic_elections", &run(include_str!("testdata/periodic_elections.script")));
 }
 
@@ -92,27 +92,27 @@ fn removed_last_known_leader_is_not_elected() {
 }
 
 #[test]
-fn controlled_shutdown() {
+fn controlled_shutdown_matches_golden_file() {
     check_golden("controlled_shutdown", &run(include_str!("testdata/controlled_shutdown.script")));
 }
 
 #[test]
-fn configs_quotas_features_and_producer_ids() {
+fn config_quota_feature_and_producer_id_requests_match_golden_file() {
     check_golden("configs", &run(include_str!("testdata/configs.script")));
 }
 
 #[test]
-fn acls() {
+fn acl_requests_match_golden_file() {
     check_golden("acls", &run(include_str!("testdata/acls.script")));
 }
 
 #[test]
-fn scram_credentials() {
+fn scram_requests_match_golden_file() {
     check_golden("scram", &run(include_str!("testdata/scram.script")));
 }
 
 #[test]
-fn delegation_tokens() {
+fn delegation_token_requests_match_golden_file() {
     check_golden("tokens", &run(include_str!("testdata/tokens.script")));
 }
 
@@ -130,7 +130,7 @@ fn old_clusters_have_no_credentials_and_no_tokens() {
 /// Upgrades a Kafka 3.6 cluster: brokers report their directories once the controller can store them, and no feature
 /// level is raised until every controller has registered its support.
 #[test]
-fn upgrade_from_old_metadata_version() {
+fn upgrade_from_old_metadata_version_matches_golden_file() {
     let script = include_str!("testdata/upgrade.script");
     check_golden(
         "upgrade",
@@ -139,7 +139,7 @@ fn upgrade_from_old_metadata_version() {
 }
 
 #[test]
-fn leadership_and_commits() {
+fn leadership_and_commits_match_golden_file() {
     check_golden("leadership", &run(include_str!("testdata/leadership.script")));
 }
 

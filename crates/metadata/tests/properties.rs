@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use script::ScriptRunner;
 
 /// Generates a script line for three brokers and three topics.
-fn line() -> impl Strategy<Value = String> {
+fn any_script_line() -> impl Strategy<Value = String> {
     let broker = 1u32..4;
     let topic = prop::sample::select(vec!["a", "b.c", "d"]);
     prop_oneof![
@@ -152,7 +152,7 @@ fn check_snapshot(image: &ClusterImage) {
     assert_eq!(read.snapshot(), records);
 }
 
-fn levels(elr: bool) -> BTreeMap<String, i16> {
+fn elr_feature_levels(elr: bool) -> BTreeMap<String, i16> {
     BTreeMap::from([("eligible.leader.replicas.version".to_owned(), i16::from(elr))])
 }
 
@@ -162,9 +162,9 @@ proptest! {
     #[test]
     fn random_requests_keep_the_invariants(
         elr in any::<bool>(),
-        lines in prop::collection::vec(line(), 1..120),
+        lines in prop::collection::vec(any_script_line(), 1..120),
     ) {
-        let mut runner = ScriptRunner::new(&levels(elr));
+        let mut runner = ScriptRunner::new(&elr_feature_levels(elr));
         runner.run_line("activate 1");
         for id in 1..4 {
             runner.run_line(&format!("register {id} dirs={0}0,{0}1", id));
@@ -187,11 +187,11 @@ proptest! {
 
     #[test]
     fn losing_leadership_drops_uncommitted_changes(
-        before in prop::collection::vec(line(), 0..40),
-        lost in prop::collection::vec(line(), 1..20),
-        after in prop::collection::vec(line(), 1..20),
+        before in prop::collection::vec(any_script_line(), 0..40),
+        lost in prop::collection::vec(any_script_line(), 1..20),
+        after in prop::collection::vec(any_script_line(), 1..20),
     ) {
-        let mut runner = ScriptRunner::new(&levels(true));
+        let mut runner = ScriptRunner::new(&elr_feature_levels(true));
         runner.run_line("activate 1");
         for id in 1..4 {
             runner.run_line(&format!("register {id} dirs={0}0,{0}1", id));
@@ -218,7 +218,7 @@ proptest! {
         byte in any::<u8>(),
         cut in any::<prop::sample::Index>(),
     ) {
-        let mut runner = ScriptRunner::new(&levels(true));
+        let mut runner = ScriptRunner::new(&elr_feature_levels(true));
         for line in ["activate 1", "register 1 dirs=10,11", "heartbeat 1", "create a", "ids 1"] {
             runner.run_line(line);
         }

@@ -38,7 +38,7 @@ const FOLLOWER_JITTER_DIVISOR: usize = 5;
 /// After the leader's process exits, followers start an election within `election_backoff_max` divided by this value.
 const LEADER_LOST_BACKOFF_DIVISOR: u32 = 4;
 /// Maximum number of times that the election timeout is doubled.
-const DOUBLINGS_MAX: u32 = 3;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 const MESSAGE_BYTES: u64 = 1 << 20;
 const INFLIGHT_MESSAGES: usize = 64;
 
@@ -117,7 +117,7 @@ impl Timing {
         let candidate_ticks = ticks(config.election_timeout).max(1);
         let jitter_ticks = ticks(config.election_backoff_max);
         let election_trigger_ticks =
-            follower_ticks.max(candidate_ticks << DOUBLINGS_MAX) + jitter_ticks;
+            follower_ticks.max(candidate_ticks << TIMEOUT_DOUBLINGS_MAX) + jitter_ticks;
         let mut timing = Self {
             tick,
             follower_ticks,
@@ -138,8 +138,8 @@ impl Timing {
     // the timeout, every candidate would time out before its votes arrive, so each failed election doubles the timeout.
     fn election_ticks(&self, term: u64) -> usize {
         let failed = u32::try_from(term.saturating_sub(self.last_term_with_leader + 1))
-            .unwrap_or(DOUBLINGS_MAX);
-        self.candidate_ticks << failed.min(DOUBLINGS_MAX)
+            .unwrap_or(TIMEOUT_DOUBLINGS_MAX);
+        self.candidate_ticks << failed.min(TIMEOUT_DOUBLINGS_MAX)
     }
 
     fn resample_jitter(&mut self) {

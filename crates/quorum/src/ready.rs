@@ -245,7 +245,7 @@ impl Quorum {
 
     pub(crate) fn on_snapshot_written(&mut self, id: SnapshotId) {
         self.snapshot_requested = false;
-        let Some(point) = self.raw.store().point_at(id.end) else { return };
+        let Some(point) = self.raw.store().point_ending_at(id.end) else { return };
         let voters = self.voter_history.range(..=point.index).next_back().map(|(_, set)| set);
         let ids = voters.into_iter().flat_map(|set| set.keys());
         let voters = ids.filter_map(|key| self.state.ids.find(key)).collect();

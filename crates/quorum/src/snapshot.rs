@@ -280,7 +280,7 @@ mod tests {
         builder.finish()
     }
 
-    fn dynamic() -> ControlState {
+    fn dynamic_control_state() -> ControlState {
         let key = ReplicaKey::new(NodeId(1), DirectoryId(Uuid::from_parts(1, 2)));
         let voters = VoterSet::new([Voter::new(key, Vec::new())]);
         let kraft_version = KRaftVersion::Dynamic;
@@ -298,7 +298,9 @@ mod tests {
 
     #[test]
     fn snapshot_round_trips() {
-        for control in [ControlState { in_log: false, ..ControlState::default() }, dynamic()] {
+        for control in
+            [ControlState { in_log: false, ..ControlState::default() }, dynamic_control_state()]
+        {
             let read = Snapshot::read(id(), snapshot(&control)).unwrap();
             assert_eq!((read.last_timestamp, &read.control), (Timestamp(77), &control));
             let offsets =
@@ -312,26 +314,26 @@ mod tests {
     #[test]
     fn chunked_output_equals_unchunked_output() {
         let now = WallTime::from_millis(1_700_000_000_000);
-        let mut builder = SnapshotBuilder::new(id(), now, Timestamp(77), &dynamic());
+        let mut builder = SnapshotBuilder::new(id(), now, Timestamp(77), &dynamic_control_state());
         let mut pieces = vec![builder.take()];
         assert!(builder.is_empty());
         builder.push([b"one".as_slice(), b"two"]).unwrap();
         pieces.push(builder.take());
         builder.push([b"three".as_slice()]).unwrap();
         pieces.push(builder.finish());
-        assert_eq!(pieces.concat(), snapshot(&dynamic()));
+        assert_eq!(pieces.concat(), snapshot(&dynamic_control_state()));
     }
 
     #[test]
     fn data_after_footer_is_rejected() {
-        let complete = snapshot(&dynamic());
+        let complete = snapshot(&dynamic_control_state());
         let twice = [complete.clone(), complete].concat();
         assert!(matches!(Snapshot::read(id(), twice.into()), Err(SnapshotError::NoFooter)));
     }
 
     #[test]
     fn truncated_or_corrupt_snapshot_is_rejected() {
-        let complete = snapshot(&dynamic());
+        let complete = snapshot(&dynamic_control_state());
         for cut in 0..complete.len() {
             assert!(Snapshot::read(id(), complete.slice(..cut)).is_err(), "truncated at {cut}");
         }
@@ -347,8 +349,11 @@ mod tests {
     fn bootstrap_checkpoint_voters_are_not_in_log() {
         let now = WallTime::from_millis(0);
         let id = SnapshotId::BOOTSTRAP;
-        let bytes = SnapshotBuilder::new(id, now, Timestamp(0), &dynamic()).finish();
+        let bytes = SnapshotBuilder::new(id, now, Timestamp(0), &dynamic_control_state()).finish();
         let read = Snapshot::read(id, bytes).unwrap();
-        assert_eq!((read.control.in_log, read.control.voters), (false, dynamic().voters));
+        assert_eq!(
+            (read.control.in_log, read.control.voters),
+            (false, dynamic_control_state().voters)
+        );
     }
 }

@@ -99,7 +99,7 @@ impl RaftStore {
     }
 
     /// The position after the entry whose batch ends at `end`.
-    pub(crate) fn point_at(&self, end: Offset) -> Option<LogPoint> {
+    pub(crate) fn point_ending_at(&self, end: Offset) -> Option<LogPoint> {
         if end == self.trimmed.end {
             return Some(self.trimmed);
         }

@@ -49,7 +49,7 @@ impl Topics for ImageTopics {
 }
 
 /// Topics that were created, changed or deleted, and whether any was created.
-pub(super) fn changed(delta: &ImageDelta) -> (Vec<Topic>, bool) {
+pub(super) fn changed_topics(delta: &ImageDelta) -> (Vec<Topic>, bool) {
     let mut names: BTreeSet<&str> = BTreeSet::new();
     let created_or_deleted = delta.topics_created.iter().chain(&delta.topics_deleted);
     names.extend(created_or_deleted.map(|topic| topic.name.as_str()));

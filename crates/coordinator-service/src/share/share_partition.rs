@@ -122,7 +122,7 @@ impl SharePartitionHandle {
     /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.record_fetch();
-        let next = self.with_core(|core| core.wanted(&rules(config), 1))??;
+        let next = self.with_core(|core| core.wanted(&share_partition_config(config), 1))??;
         // A member acquires only a few hundred records, however many bytes it allows.
         self.partition.uncached_range(next.start, max_bytes.min(MAX_READ_AHEAD))
     }
@@ -139,12 +139,13 @@ impl SharePartitionHandle {
     ) -> Result<Delivery, Rejection> {
         let mut state = self.state.lock();
         let Some(core) = state.active()? else { return Ok(Delivery::default()) };
-        let (rules, before) = (rules(request.config), (core.poll_timeout(), core.has_unsaved()));
+        let (rules, before) =
+            (share_partition_config(request.config), (core.poll_timeout(), core.has_unsaved()));
         let read = |range| {
             self.partition.read_offset_range(
                 range,
                 request.max_bytes,
-                read_limit(request.config),
+                fetch_isolation(request.config),
                 buffers,
             )
         };
@@ -198,7 +199,7 @@ impl SharePartitionHandle {
         member: &Member,
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, Rejection> {
-        let (mut state, rules) = (self.state.lock(), rules(config));
+        let (mut state, rules) = (self.state.lock(), share_partition_config(config));
         let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotHeld))?;
         let was_full = !core.has_room(&rules);
         let result = core.acknowledge(now, &rules, member, acks);
@@ -243,7 +244,7 @@ impl SharePartitionHandle {
         let mut state = self.state.lock();
         let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotInFlight))?;
         self.wakeup.notify_one();
-        core.overrule(&rules(config), offsets, reject).map_err(share_rejection)
+        core.overrule(&share_partition_config(config), offsets, reject).map_err(share_rejection)
     }
 
     /// Waits until the share coordinator has persisted `revision`.
@@ -266,7 +267,8 @@ impl SharePartitionHandle {
         config: &ShareGroupConfig,
         member: &Member,
     ) -> Option<Revision> {
-        let revision = self.with_core(|core| core.release_all(&rules(config), member));
+        let revision =
+            self.with_core(|core| core.release_all(&share_partition_config(config), member));
         self.wakeup.notify_one();
         revision
     }
@@ -290,7 +292,7 @@ impl SharePartitionHandle {
     }
 }
 
-pub(super) fn rules(config: &ShareGroupConfig) -> SharePartitionConfig {
+pub(super) fn share_partition_config(config: &ShareGroupConfig) -> SharePartitionConfig {
     let mut rules = SharePartitionConfig::default();
     (rules.lock, rules.renews) = (config.lock, config.renews);
     (rules.deliveries_max, rules.in_flight_max) = (config.deliveries_max, config.in_flight_max);
@@ -298,7 +300,7 @@ pub(super) fn rules(config: &ShareGroupConfig) -> SharePartitionConfig {
     rules
 }
 
-pub(super) fn read_limit(config: &ShareGroupConfig) -> FetchIsolation {
+pub(super) fn fetch_isolation(config: &ShareGroupConfig) -> FetchIsolation {
     if config.read_committed { FetchIsolation::LastStable } else { FetchIsolation::HighWatermark }
 }
 

@@ -17,7 +17,7 @@ use ottla_types::{ErrorCode, Offset};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::share_partition::{Phase, read_limit, rules};
+use super::share_partition::{Phase, fetch_isolation, share_partition_config};
 use super::store::{MAX_BACKOFF, MIN_BACKOFF, is_retriable};
 use super::{SharePartitionHandle, SharePartitionManager, dead_letters};
 use crate::error_code::member_rejection;
@@ -47,7 +47,7 @@ impl SharePartitionTask {
     async fn persist_changes(&self, epoch: StateEpoch) -> Result<Infallible, Rejection> {
         let (handle, clock) = (&self.handle, self.manager.replicas.node.clock);
         loop {
-            let rules = rules(&self.manager.config(&handle.key.group));
+            let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let (expired, unsaved, expiry) = {
                 let mut state = handle.state.lock();
                 let core = state.active()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
@@ -90,7 +90,7 @@ impl SharePartitionTask {
     async fn write_dead_letters(&self) -> Result<Infallible, Rejection> {
         let (handle, mut backoff) = (&self.handle, MIN_BACKOFF);
         loop {
-            let rules = rules(&self.manager.config(&handle.key.group));
+            let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let pending = handle.with_core(|core| core.dead_letters(&rules)).unwrap_or_default();
             if pending.is_empty() {
                 self.dead_letters_ready.notified().await;
@@ -166,7 +166,7 @@ impl SharePartitionTask {
             Ok(self
                 .handle
                 .partition
-                .list_offset(seek, read_limit(&config), -1)?
+                .list_offset(seek, fetch_isolation(&config), -1)?
                 .and_then(|it| it.offset))
         };
         loop {

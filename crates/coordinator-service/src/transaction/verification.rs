@@ -77,20 +77,20 @@ impl PartitionVerification {
     async fn call_coordinator(&self, verifier: &TransactionVerifier) -> PartitionErrors {
         let node = verifier.node();
         let Some(coordinator) = find_coordinator(node, &self.id) else {
-            return self.same_for_all(ErrorCode::CoordinatorNotAvailable);
+            return self.error_for_all_partitions(ErrorCode::CoordinatorNotAvailable);
         };
         if coordinator == node.id() {
             let local_response = verifier.transactions.submit(self.local_request()).wait().await;
             return match local_response {
                 Some(local_response) => outcomes(&self.partitions, local_response),
-                None => self.same_for_all(ErrorCode::NotCoordinator),
+                None => self.error_for_all_partitions(ErrorCode::NotCoordinator),
             };
         }
         match verifier.links.send(coordinator, &self.wire_request()).await {
             Ok(response) => self.parse_response(response),
             Err(error) => {
                 tracing::debug!(%coordinator, %error, "verification request to the transaction coordinator failed");
-                self.same_for_all(ErrorCode::NetworkException)
+                self.error_for_all_partitions(ErrorCode::NetworkException)
             }
         }
     }
@@ -112,7 +112,7 @@ impl PartitionVerification {
         }
     }
 
-    fn same_for_all(&self, code: ErrorCode) -> PartitionErrors {
+    fn error_for_all_partitions(&self, code: ErrorCode) -> PartitionErrors {
         self.partitions.iter().map(|partition| (partition.clone(), code)).collect()
     }
 
@@ -155,11 +155,11 @@ impl PartitionVerification {
             ErrorCode::None => {}
             // The coordinator denied this broker, not the client.
             ErrorCode::ClusterAuthorizationFailed => {
-                return self.same_for_all(ErrorCode::InvalidTxnState);
+                return self.error_for_all_partitions(ErrorCode::InvalidTxnState);
             }
-            error => return self.same_for_all(error),
+            error => return self.error_for_all_partitions(error),
         }
-        let mut outcomes = self.same_for_all(ErrorCode::UnknownServerError);
+        let mut outcomes = self.error_for_all_partitions(ErrorCode::UnknownServerError);
         for topic in response.results_by_transaction.iter().flat_map(|result| &result.topic_results)
         {
             for partition in &topic.results_by_partition {

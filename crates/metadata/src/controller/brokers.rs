@@ -219,7 +219,7 @@ impl Op<'_> {
         {
             self.handle_cordoned_directories(node, request.epoch, cordoned);
         }
-        self.recover_reported();
+        self.run_unclean_recovery();
         let in_controlled_shutdown = next == BrokerState::ControlledShutdown;
         if in_controlled_shutdown {
             let end = self.base_offset.plus(self.records.len() as u64);

@@ -178,7 +178,7 @@ impl Op<'_> {
         }
         if election == Election::Unclean
             && !state.has_eligible_replica()
-            && self.elect_longest((topic.id, index))
+            && self.elect_longest_log((topic.id, index))
         {
             return Ok(());
         }
@@ -194,7 +194,7 @@ impl Op<'_> {
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
             // The election above treats incomplete logs as lost, but they may be the only logs on live brokers.
-            (None, Election::Unclean) if self.elect_longest((topic.id, index)) => Ok(()),
+            (None, Election::Unclean) if self.elect_longest_log((topic.id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";
                 Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text))

@@ -168,20 +168,20 @@ struct RecoveryCandidate {
 
 impl Op<'_> {
     /// Elects leaders for newly reported partitions that have enough reports.
-    pub(super) fn recover_reported(&mut self) {
+    pub(super) fn run_unclean_recovery(&mut self) {
         for key in std::mem::take(&mut self.recoveries.pending) {
             if let Some(candidate) = self.choose_leader(key) {
-                self.elect_reported(key, &candidate);
+                self.elect_candidate(key, &candidate);
             }
         }
     }
 
     /// Elects the live replica with the longest reported log, without waiting for other reports; returns whether one
     /// was elected.
-    pub(super) fn elect_longest(&mut self, key: PartitionKey) -> bool {
+    pub(super) fn elect_longest_log(&mut self, key: PartitionKey) -> bool {
         let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
         let candidate = state.and_then(|state| self.longest_log(key, state, |_| true));
-        candidate.is_some_and(|candidate| self.elect_reported(key, &candidate))
+        candidate.is_some_and(|candidate| self.elect_candidate(key, &candidate))
     }
 
     fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
@@ -265,7 +265,7 @@ impl Op<'_> {
         })
     }
 
-    fn elect_reported(&mut self, key: PartitionKey, candidate: &RecoveryCandidate) -> bool {
+    fn elect_candidate(&mut self, key: PartitionKey, candidate: &RecoveryCandidate) -> bool {
         let Some(topic) = self.image.topic_by_id(key.0).cloned() else { return false };
         let Some(state) = topic.partitions.get(&key.1) else { return false };
         let mut change = PartitionChangeBuilder::new(state, key.0, key.1);

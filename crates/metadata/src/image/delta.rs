@@ -81,7 +81,7 @@ impl ImageDelta {
             tokens: changes(old.delegation_tokens().diff(new.delegation_tokens())),
             ..Self::default()
         }
-        .with_kept();
+        .with_security_keys();
         for item in old.topics.diff(&new.topics) {
             match item {
                 DiffItem::Add(_, topic) => {

@@ -125,7 +125,7 @@ fn topic_request(verb: &str, name: &str, args: &ScriptArgs<'_>, image: &ClusterI
             }],
             validate_only: args.has("dry"),
         }),
-        "isr" => Request::AlterPartition(isr(name, args, image)),
+        "isr" => Request::AlterPartition(alter_partition_request(name, args, image)),
         "move" => {
             let (topic, partition) = name.rsplit_once('-').unwrap();
             let partition = (partition.parse().unwrap(), args.numbers("to"));
@@ -246,7 +246,11 @@ fn selector(name: &str, image: &ClusterImage) -> TopicSelector {
     }
 }
 
-fn isr(name: &str, args: &ScriptArgs<'_>, image: &ClusterImage) -> AlterPartition {
+fn alter_partition_request(
+    name: &str,
+    args: &ScriptArgs<'_>,
+    image: &ClusterImage,
+) -> AlterPartition {
     let (topic, partition) = name.rsplit_once('-').unwrap();
     let partition: i32 = partition.parse().unwrap();
     let found = image.topic(topic);

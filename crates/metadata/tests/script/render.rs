@@ -127,17 +127,17 @@ pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
             reply.caught_up, reply.fenced, reply.in_controlled_shutdown, reply.should_shut_down
         )],
         Response::Done => vec!["done".to_owned()],
-        Response::TopicsCreated(topics) => topics.iter().map(created).collect(),
+        Response::TopicsCreated(topics) => topics.iter().map(created_topic).collect(),
         Response::TopicsDeleted(topics) => {
             let name =
                 |topic: &DeletedTopic| topic.name.clone().unwrap_or_else(|| "null".to_owned());
             topics.iter().map(|t| format!("{} {}", name(t), outcome(&t.result))).collect()
         }
-        Response::PartitionsCreated(topics) => named(topics),
+        Response::PartitionsCreated(topics) => named_outcomes(topics),
         Response::PartitionsAltered(partitions) => partitions
             .iter()
             .map(|(id, partition, result)| {
-                format!("{}-{partition} {}", topic_name(id.0, image), altered(result))
+                format!("{}-{partition} {}", topic_name(id.0, image), altered_partition(result))
             })
             .collect(),
         Response::LeadersElected(topics) => topics
@@ -166,8 +166,8 @@ pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
                 format!("{}-{partition} {}", topic_name(id.0, image), code.name())
             })
             .collect(),
-        Response::ConfigsAltered(resources) => named(resources),
-        Response::QuotasAltered(entities) => named(entities),
+        Response::ConfigsAltered(resources) => named_outcomes(resources),
+        Response::QuotasAltered(entities) => named_outcomes(entities),
         Response::FeaturesUpdated(result) => vec![outcome(result)],
         Response::ProducerIds { first, len } => vec![format!("{len} ids from {first}")],
         other => security::response(other),
@@ -175,11 +175,11 @@ pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
     parts.join("; ")
 }
 
-fn named<T: std::fmt::Display>(results: &[(T, Outcome)]) -> Vec<String> {
+fn named_outcomes<T: std::fmt::Display>(results: &[(T, Outcome)]) -> Vec<String> {
     results.iter().map(|(name, result)| format!("{name} {}", outcome(result))).collect()
 }
 
-fn created(topic: &CreatedTopic) -> String {
+fn created_topic(topic: &CreatedTopic) -> String {
     match &topic.result {
         Ok(info) => format!(
             "{} partitions={} rf={} configs={}",
@@ -198,7 +198,7 @@ fn reassignment(topic: &str, r: &Reassignment) -> String {
     format!("{topic}-{} {replicas:?} adding {adding:?} removing {removing:?}", r.partition)
 }
 
-fn altered(result: &Result<AlteredPartition, ErrorCode>) -> String {
+fn altered_partition(result: &Result<AlteredPartition, ErrorCode>) -> String {
     match result {
         Ok(p) => format!(
             "leader={:?} epoch={} isr={:?} partition_epoch={}",

@@ -30,14 +30,14 @@ fn batches(bytes: &Bytes) -> Vec<Batch> {
     Batches::new(bytes.clone()).map(Result::unwrap).collect()
 }
 
-fn written_at(batch: &Batch) -> WallTime {
+fn batch_timestamp(batch: &Batch) -> WallTime {
     WallTime::from_millis(batch.header().base_timestamp.0)
 }
 
 // Returns a new node's first batch and `quorum-state`, with the clock set to the time when Kafka wrote its own.
 fn first_epoch_files(mut node: TestNode, kafka_batch: &'static [u8]) -> (Bytes, Bytes) {
     let batch = Batch::parse_checked(Bytes::from_static(kafka_batch)).unwrap();
-    node.now = Now { wall: written_at(&batch), ..node.now };
+    node.now = Now { wall: batch_timestamp(&batch), ..node.now };
     node.run("start");
     (node.files.log[0].clone(), node.files.quorum_state.unwrap())
 }
@@ -72,7 +72,7 @@ fn kafka_checkpoints_round_trip_byte_for_byte() {
         let kafka_batches = batches(&bytes);
         for (at, batch) in kafka_batches.iter().enumerate() {
             // Each batch has its own creation time.
-            let rebuilt = rebuild(id, written_at(batch), &snapshot, control);
+            let rebuilt = rebuild(id, batch_timestamp(batch), &snapshot, control);
             assert_eq!(batches(&rebuilt)[at].bytes(), batch.bytes(), "{} batch {at}", checkpoint.0);
         }
     }

@@ -85,12 +85,12 @@ fn assert_rejected(message: &PeerMessage, expected: &str) {
     let mut quorum = follower();
     assert_eq!(deliver(&mut quorum, message).unwrap_err(), expected);
     // The state is unchanged: the leader's messages are still accepted.
-    let good = PeerMessage { commit: 4, ..message_after(4) };
+    let good = PeerMessage { commit: 4, ..append_request_after(4) };
     deliver(&mut quorum, &good).unwrap();
     assert_eq!(quorum.high_watermark(), Offset(3));
 }
 
-fn message_after(index: u64) -> PeerMessage {
+fn append_request_after(index: u64) -> PeerMessage {
     PeerMessage { index, log_term: 2, ..message(APPEND) }
 }
 
@@ -124,7 +124,7 @@ fn indexes_beyond_log_end_are_rejected() {
 
 #[test]
 fn inconsistent_entries_are_rejected() {
-    let after = |entry| PeerMessage { entries: vec![entry], ..message_after(4) };
+    let after = |entry| PeerMessage { entries: vec![entry], ..append_request_after(4) };
     assert_rejected(
         &after(entry(6, 2, 3)),
         "quorum message contradicts the local log: entry 6 does not follow 4",

@@ -25,7 +25,7 @@ fn at(millis: u64) -> Now {
 }
 
 /// Number of syncs for a write: replacing a file needs two, one for the file and one for its directory.
-fn syncs(write: &FileWrite) -> u64 {
+fn sync_count(write: &FileWrite) -> u64 {
     if matches!(write, FileWrite::Wal(_)) { 1 } else { 2 }
 }
 
@@ -55,7 +55,7 @@ impl SlowDiskNode {
             match output {
                 Output::Send { to, message } => sent.push((to.node, message)),
                 Output::Persist(persist) => {
-                    let syncs: u64 = persist.writes.iter().map(syncs).sum();
+                    let syncs: u64 = persist.writes.iter().map(sync_count).sum();
                     self.writes = Some((now + syncs * self.sync_ms, persist));
                     return sent;
                 }

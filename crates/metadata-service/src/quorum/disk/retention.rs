@@ -102,7 +102,7 @@ mod tests {
     }
 
     /// Appends a single-record batch at each of `times`, and writes a snapshot after each.
-    fn fill(disk: &mut MetadataDisk, times: &[i64]) {
+    fn append_and_snapshot(disk: &mut MetadataDisk, times: &[i64]) {
         for &time in times {
             let wall = WallTime::from_millis(time);
             let base = disk.image.end();
@@ -122,7 +122,7 @@ mod tests {
         }
     }
 
-    fn retained(disk: &MetadataDisk) -> (Vec<u64>, u64) {
+    fn snapshot_ends_and_log_start(disk: &MetadataDisk) -> (Vec<u64>, u64) {
         let snapshots = snapshot::list(&disk.storage, &disk.directory).unwrap();
         let start = disk.log.shared.lock().log_start_offset();
         (snapshots.iter().map(|(id, _)| id.end.0).collect(), start.0)
@@ -133,14 +133,14 @@ mod tests {
         let dir = TempDir::new("metadata-retention").unwrap();
         let retention = Retention { bytes: None, age: Some(Duration::from_millis(100)) };
         let mut disk = open(dir.path(), retention);
-        fill(&mut disk, &[1_000, 2_000, 3_000, 3_050]);
+        append_and_snapshot(&mut disk, &[1_000, 2_000, 3_000, 3_050]);
         disk.enforce_retention(WallTime::from_millis(1_050)).unwrap();
-        assert_eq!(retained(&disk), (vec![1, 2, 3, 4], 0));
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![1, 2, 3, 4], 0));
         disk.enforce_retention(WallTime::from_millis(3_100)).unwrap();
-        assert_eq!(retained(&disk), (vec![3, 4], 3));
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![3, 4], 3));
         // The last snapshot is retained regardless of age.
         disk.enforce_retention(WallTime::from_millis(9_000)).unwrap();
-        assert_eq!(retained(&disk), (vec![4], 4));
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![4], 4));
         drop(disk);
         let disk = open(dir.path(), retention);
         assert_eq!(disk.image.end(), Offset(4));
@@ -150,12 +150,12 @@ mod tests {
     fn size_limit_includes_snapshots() {
         let dir = TempDir::new("metadata-retention").unwrap();
         let mut disk = open(dir.path(), Retention { bytes: Some(1), age: None });
-        fill(&mut disk, &[1_000, 2_000, 3_000]);
+        append_and_snapshot(&mut disk, &[1_000, 2_000, 3_000]);
         disk.enforce_retention(WallTime::from_millis(3_000)).unwrap();
-        assert_eq!(retained(&disk), (vec![3], 3));
-        fill(&mut disk, &[4_000]);
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![3], 3));
+        append_and_snapshot(&mut disk, &[4_000]);
         disk.retention = Retention::default();
         disk.enforce_retention(WallTime::from_millis(9_000)).unwrap();
-        assert_eq!(retained(&disk), (vec![3, 4], 3));
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![3, 4], 3));
     }
 }

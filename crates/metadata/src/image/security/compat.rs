@@ -66,7 +66,7 @@ impl ClusterImage {
 }
 
 impl ImageDelta {
-    pub(crate) fn with_kept(mut self) -> Self {
+    pub(crate) fn with_security_keys(mut self) -> Self {
         let acls = self.acls.iter().map(|(id, _)| KeptKey::Acl(*id));
         let users = self
             .scram
