@@ -270,7 +270,7 @@ fn adopt(
     let voted = quorum_state.map(|state| state.epoch);
     let newest = epoch.max(voted).map_or(0, |epoch| u64::from(epoch.0));
     let last_term = epoch.map_or(0, |epoch| u64::from(epoch.0));
-    // Start above all indexes of the obsolete write-ahead log, so that none is reused.
+    // The new generation invalidates the old write-ahead log. The trim point never moves backwards.
     let index = old.trimmed.index.max(end.0);
     let trimmed = LogPoint { index, term: last_term, end, epoch };
     let state = StateFile {

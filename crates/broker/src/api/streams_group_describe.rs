@@ -60,31 +60,35 @@ async fn describe(
     })
 }
 
-fn subtopology_to_wire(it: Subtopology) -> described::Subtopology {
-    let topic = |it: TopicInfo| described::TopicInfo {
-        name: it.name,
-        partitions: it.partitions,
-        replication_factor: it.replication_factor,
-        topic_configs: it
+fn subtopology_to_wire(subtopology: Subtopology) -> described::Subtopology {
+    let topic = |topic: TopicInfo| described::TopicInfo {
+        name: topic.name,
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs: topic
             .topic_configs
             .into_iter()
             .map(|it| KeyValue { key: it.key, value: it.value })
             .collect(),
     };
     described::Subtopology {
-        subtopology_id: it.subtopology_id,
-        source_topics: it.source_topics,
-        repartition_sink_topics: it.repartition_sink_topics,
-        state_changelog_topics: it.state_changelog_topics.into_iter().map(topic).collect(),
-        repartition_source_topics: it.repartition_source_topics.into_iter().map(topic).collect(),
+        subtopology_id: subtopology.subtopology_id,
+        source_topics: subtopology.source_topics,
+        repartition_sink_topics: subtopology.repartition_sink_topics,
+        state_changelog_topics: subtopology.state_changelog_topics.into_iter().map(topic).collect(),
+        repartition_source_topics: subtopology
+            .repartition_source_topics
+            .into_iter()
+            .map(topic)
+            .collect(),
     }
 }
 
-fn member_to_wire(it: StreamsMember) -> described::Member {
-    let metadata = it.metadata;
+fn member_to_wire(member: StreamsMember) -> described::Member {
+    let metadata = member.metadata;
     described::Member {
-        member_id: Str::from(it.member.as_str()),
-        member_epoch: it.epoch.0,
+        member_id: Str::from(member.member.as_str()),
+        member_epoch: member.epoch.0,
         instance_id: metadata.instance_id,
         rack_id: metadata.rack_id,
         client_id: metadata.client_id,
@@ -99,8 +103,8 @@ fn member_to_wire(it: StreamsMember) -> described::Member {
             .into_iter()
             .map(|it| KeyValue { key: it.key, value: it.value })
             .collect(),
-        assignment: assignment_to_wire(&it.tasks),
-        target_assignment: assignment_to_wire(&it.target),
+        assignment: assignment_to_wire(&member.tasks),
+        target_assignment: assignment_to_wire(&member.target),
         ..Default::default()
     }
 }

@@ -100,35 +100,35 @@ fn check_topics(ctx: &RequestContext, topology: &Topology) -> Result<(), Rejecti
 }
 
 /// Runs the validations that need no group state.
-fn validate_request(it: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Rejection> {
-    let lists = [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks];
-    let mut subtopologies = it.topology.iter().flat_map(|it| &it.subtopologies);
-    let message = match it.member_epoch {
-        _ if it.instance_id.is_some() => {
+fn validate_request(request: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Rejection> {
+    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
+    let message = match request.member_epoch {
+        _ if request.instance_id.is_some() => {
             "Streams groups do not support static membership; unset group.instance.id."
         }
         _ if version < TASK_OFFSETS_VERSION
-            && (it.task_offsets.is_some() || it.task_end_offsets.is_some()) =>
+            && (request.task_offsets.is_some() || request.task_end_offsets.is_some()) =>
         {
             "Task offsets require request version 1 or later."
         }
         _ if subtopologies.any(|it| !it.source_topic_regex.is_empty()) => {
             "Source topic patterns require group.protocol=classic."
         }
-        _ if it.member_id.trim().is_empty() => "MemberId can't be empty.",
-        _ if it.group_id.trim().is_empty() => "GroupId can't be empty.",
-        _ if it.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) => {
+        _ if request.member_id.trim().is_empty() => "MemberId can't be empty.",
+        _ if request.group_id.trim().is_empty() => "GroupId can't be empty.",
+        _ if request.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) => {
             "RackId can't be empty."
         }
-        0 if it.rebalance_timeout_ms == -1 => "RebalanceTimeoutMs must be set when joining.",
+        0 if request.rebalance_timeout_ms == -1 => "RebalanceTimeoutMs must be set when joining.",
         0 if !lists.iter().all(|list| list.as_ref().is_some_and(Vec::is_empty)) => {
             "ActiveTasks, StandbyTasks and WarmupTasks must be empty lists when joining."
         }
-        0 if it.topology.is_none() => "Topology must be set when joining.",
+        0 if request.topology.is_none() => "Topology must be set when joining.",
         0 => return Ok(()),
         ..=-2 => "MemberEpoch is invalid.",
-        _ if it.topology.is_some() => "Topology may only be set when joining.",
-        _ if lists.iter().any(|list| list.is_some() != it.active_tasks.is_some()) => {
+        _ if request.topology.is_some() => "Topology may only be set when joining.",
+        _ if lists.iter().any(|list| list.is_some() != request.active_tasks.is_some()) => {
             "ActiveTasks, StandbyTasks and WarmupTasks must be all null or all non-null."
         }
         _ => return Ok(()),
@@ -141,69 +141,79 @@ fn copy_str(text: &Str) -> Str {
     Str::from(text.as_str())
 }
 
-fn to_heartbeat(ctx: &RequestContext, it: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
-    let lists =
-        TaskRole::ALL.into_iter().zip([&it.active_tasks, &it.standby_tasks, &it.warmup_tasks]);
+fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
+    let lists = TaskRole::ALL.into_iter().zip([
+        &request.active_tasks,
+        &request.standby_tasks,
+        &request.warmup_tasks,
+    ]);
     let owned = lists.flat_map(|(role, list)| {
         list.iter().flatten().flat_map(move |ids| role.of(&ids.subtopology_id, &ids.partitions))
     });
-    let task_offset = |it: &wire_request::TaskOffset| {
-        (Task { subtopology: it.subtopology_id.clone(), partition: it.partition }, it.offset)
+    let task_offset = |entry: &wire_request::TaskOffset| {
+        (
+            Task { subtopology: entry.subtopology_id.clone(), partition: entry.partition },
+            entry.offset,
+        )
     };
-    let [reached, ends] = [&it.task_offsets, &it.task_end_offsets]
+    let [reached, ends] = [&request.task_offsets, &request.task_end_offsets]
         .map(|all| all.as_ref().map(|all| all.iter().map(task_offset).collect()));
     let tag = |tag: &wire_request::KeyValue| KeyValue {
         key: copy_str(&tag.key),
         value: copy_str(&tag.value),
     };
     StreamsHeartbeat {
-        member: it.member_id.as_str().into(),
-        epoch: Epoch(it.member_epoch),
-        rack: it.rack_id.as_ref().map(copy_str),
-        rebalance_timeout_ms: Some(it.rebalance_timeout_ms).filter(|millis| *millis != -1),
-        topology: it.topology.as_ref().map(|it| Topology {
-            epoch: it.epoch,
-            subtopologies: it.subtopologies.iter().map(copy_subtopology).collect(),
+        member: request.member_id.as_str().into(),
+        epoch: Epoch(request.member_epoch),
+        rack: request.rack_id.as_ref().map(copy_str),
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|millis| *millis != -1),
+        topology: request.topology.as_ref().map(|topology| Topology {
+            epoch: topology.epoch,
+            subtopologies: topology.subtopologies.iter().map(copy_subtopology).collect(),
         }),
-        owned: it.active_tasks.is_some().then(|| owned.collect()),
+        owned: request.active_tasks.is_some().then(|| owned.collect()),
         offsets: (TASK_OFFSETS_VERSION <= ctx.version).then_some(TaskOffsets { reached, ends }),
-        process: it.process_id.as_ref().map(copy_str),
-        endpoint: it
+        process: request.process_id.as_ref().map(copy_str),
+        endpoint: request
             .user_endpoint
             .as_ref()
             .map(|it| Endpoint { host: copy_str(&it.host), port: it.port }),
-        tags: it.client_tags.as_ref().map(|tags| tags.iter().map(tag).collect()),
-        endpoints_epoch: it.endpoint_information_epoch,
-        shuts_down: it.shutdown_application,
+        tags: request.client_tags.as_ref().map(|tags| tags.iter().map(tag).collect()),
+        endpoints_epoch: request.endpoint_information_epoch,
+        shuts_down: request.shutdown_application,
         client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
     }
 }
 
-fn copy_subtopology(it: &wire_request::Subtopology) -> Subtopology {
-    let config = |it: &wire_request::KeyValue| TopicConfig {
-        key: copy_str(&it.key),
-        value: copy_str(&it.value),
+fn copy_subtopology(subtopology: &wire_request::Subtopology) -> Subtopology {
+    let config = |config: &wire_request::KeyValue| TopicConfig {
+        key: copy_str(&config.key),
+        value: copy_str(&config.value),
     };
-    let topic = |it: &wire_request::TopicInfo| TopicInfo {
-        name: copy_str(&it.name),
-        partitions: it.partitions,
-        replication_factor: it.replication_factor,
-        topic_configs: it.topic_configs.iter().map(config).collect(),
+    let topic = |topic: &wire_request::TopicInfo| TopicInfo {
+        name: copy_str(&topic.name),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs: topic.topic_configs.iter().map(config).collect(),
     };
-    let copartition_group = |it: &wire_request::CopartitionGroup| CopartitionGroup {
-        source_topics: it.source_topics.clone(),
-        source_topic_regex: it.source_topic_regex.clone(),
-        repartition_source_topics: it.repartition_source_topics.clone(),
+    let copartition_group = |group: &wire_request::CopartitionGroup| CopartitionGroup {
+        source_topics: group.source_topics.clone(),
+        source_topic_regex: group.source_topic_regex.clone(),
+        repartition_source_topics: group.repartition_source_topics.clone(),
     };
     Subtopology {
-        subtopology_id: copy_str(&it.subtopology_id),
-        source_topics: it.source_topics.iter().map(copy_str).collect(),
+        subtopology_id: copy_str(&subtopology.subtopology_id),
+        source_topics: subtopology.source_topics.iter().map(copy_str).collect(),
         source_topic_regex: Vec::new(),
-        state_changelog_topics: it.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: it.repartition_sink_topics.iter().map(copy_str).collect(),
-        repartition_source_topics: it.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: it.copartition_groups.iter().map(copartition_group).collect(),
+        state_changelog_topics: subtopology.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: subtopology.repartition_sink_topics.iter().map(copy_str).collect(),
+        repartition_source_topics: subtopology
+            .repartition_source_topics
+            .iter()
+            .map(topic)
+            .collect(),
+        copartition_groups: subtopology.copartition_groups.iter().map(copartition_group).collect(),
     }
 }
 
@@ -247,12 +257,15 @@ async fn create_topics(
 
 fn to_response(
     member_id: Str,
-    it: StreamsAssignment,
+    assigned: StreamsAssignment,
     version: i16,
 ) -> StreamsGroupHeartbeatResponse {
     let ids = |(subtopology_id, partitions)| wire_response::TaskIds { subtopology_id, partitions };
     let list = |role: TaskRole| {
-        it.tasks.as_ref().map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
+        assigned
+            .tasks
+            .as_ref()
+            .map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
     };
     let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(list);
     // The detail may contain client-supplied strings, and must fit in a protocol string.
@@ -263,32 +276,32 @@ fn to_response(
     let warmup_fields = match version < TASK_OFFSETS_VERSION {
         true => StreamsGroupHeartbeatResponse::default(),
         false => StreamsGroupHeartbeatResponse {
-            acceptable_recovery_lag: it.recovery_lag,
-            task_offset_interval_ms: to_wire_millis(it.offsets_interval),
+            acceptable_recovery_lag: assigned.recovery_lag,
+            task_offset_interval_ms: to_wire_millis(assigned.offsets_interval),
             ..Default::default()
         },
     };
     StreamsGroupHeartbeatResponse {
         member_id,
-        member_epoch: it.epoch.0,
-        heartbeat_interval_ms: to_wire_millis(it.interval),
-        status: Some(it.status.into_iter().map(status).collect()),
+        member_epoch: assigned.epoch.0,
+        heartbeat_interval_ms: to_wire_millis(assigned.interval),
+        status: Some(assigned.status.into_iter().map(status).collect()),
         active_tasks,
         standby_tasks,
         warmup_tasks,
-        endpoint_information_epoch: it.endpoints_epoch,
-        partitions_by_user_endpoint: it
+        endpoint_information_epoch: assigned.endpoints_epoch,
+        partitions_by_user_endpoint: assigned
             .endpoints
             .map(|all| all.iter().map(endpoint_to_wire).collect()),
         ..warmup_fields
     }
 }
 
-fn endpoint_to_wire(it: &EndpointPartitions) -> wire_response::EndpointToPartitions {
+fn endpoint_to_wire(entry: &EndpointPartitions) -> wire_response::EndpointToPartitions {
     let topic = |(topic, partitions)| wire_response::TopicPartition { topic, partitions };
     wire_response::EndpointToPartitions {
-        user_endpoint: wire_response::Endpoint { host: it.host.clone(), port: it.port },
-        active_partitions: it.active.iter().cloned().map(topic).collect(),
-        standby_partitions: it.standby.iter().cloned().map(topic).collect(),
+        user_endpoint: wire_response::Endpoint { host: entry.host.clone(), port: entry.port },
+        active_partitions: entry.active.iter().cloned().map(topic).collect(),
+        standby_partitions: entry.standby.iter().cloned().map(topic).collect(),
     }
 }

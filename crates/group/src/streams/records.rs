@@ -41,13 +41,13 @@ fn write_target(tasks: &Tasks) -> Bytes {
     encode_value(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
 }
 
-fn write_current(it: &CurrentAssignment) -> Bytes {
-    let [active_tasks, standby_tasks, warmup_tasks] = write_held(&it.assigned);
-    let [active, standby, warmup] = write_held(&it.revoking);
+fn write_current(current: &CurrentAssignment) -> Bytes {
+    let [active_tasks, standby_tasks, warmup_tasks] = write_held(&current.assigned);
+    let [active, standby, warmup] = write_held(&current.revoking);
     encode_value(&CurrentValue {
-        member_epoch: it.epoch.0,
-        previous_member_epoch: it.previous_epoch.0,
-        state: it.state as i8,
+        member_epoch: current.epoch.0,
+        previous_member_epoch: current.previous_epoch.0,
+        state: current.state as i8,
         active_tasks,
         standby_tasks,
         warmup_tasks,
@@ -88,17 +88,17 @@ pub(crate) fn read(
     Ok((group, change))
 }
 
-fn read_target(it: TargetValue) -> Tasks {
+fn read_target(value: TargetValue) -> Tasks {
     let mut tasks = Tasks::new();
-    let lists = [it.active_tasks, it.standby_tasks, it.warmup_tasks];
+    let lists = [value.active_tasks, value.standby_tasks, value.warmup_tasks];
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
         tasks.extend(list.iter().flat_map(|ids| role.of(&ids.subtopology_id, &ids.partitions)));
     }
     tasks
 }
 
-fn read_current(it: CurrentValue) -> CurrentAssignment {
-    let epoch = Epoch(it.member_epoch);
+fn read_current(value: CurrentValue) -> CurrentAssignment {
+    let epoch = Epoch(value.member_epoch);
     let held = |lists: [Vec<current::TaskIds>; 3]| {
         let mut held = AssignedTasks::new();
         for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
@@ -113,18 +113,18 @@ fn read_current(it: CurrentValue) -> CurrentAssignment {
     };
     CurrentAssignment {
         epoch,
-        previous_epoch: Epoch(it.previous_member_epoch),
+        previous_epoch: Epoch(value.previous_member_epoch),
         // Treat a state from a newer Kafka version as unreleased, so that the member is reconciled again.
-        state: match it.state {
+        state: match value.state {
             1 => MemberState::Stable,
             2 => MemberState::Unrevoked,
             _ => MemberState::Unreleased,
         },
-        assigned: held([it.active_tasks, it.standby_tasks, it.warmup_tasks]),
+        assigned: held([value.active_tasks, value.standby_tasks, value.warmup_tasks]),
         revoking: held([
-            it.active_tasks_pending_revocation,
-            it.standby_tasks_pending_revocation,
-            it.warmup_tasks_pending_revocation,
+            value.active_tasks_pending_revocation,
+            value.standby_tasks_pending_revocation,
+            value.warmup_tasks_pending_revocation,
         ]),
     }
 }

@@ -33,12 +33,15 @@ pub(crate) struct ResolvedTopology {
 }
 
 /// The topics that a subtopology reads.
-pub(super) fn input_topics(it: &Subtopology) -> impl Iterator<Item = &Str> {
-    it.source_topics.iter().chain(it.repartition_source_topics.iter().map(|topic| &topic.name))
+pub(super) fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
+    subtopology
+        .source_topics
+        .iter()
+        .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
 }
 
-fn internal_topics(it: &Subtopology) -> impl Iterator<Item = &TopicInfo> {
-    it.repartition_source_topics.iter().chain(&it.state_changelog_topics)
+fn internal_topics(subtopology: &Subtopology) -> impl Iterator<Item = &TopicInfo> {
+    subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
 }
 
 pub(super) fn partition_count(topics: &dyn Topics, name: &str) -> Option<i32> {
@@ -47,8 +50,9 @@ pub(super) fn partition_count(topics: &dyn Topics, name: &str) -> Option<i32> {
 
 /// Whether two topologies differ only in the order of their subtopologies.
 pub(super) fn topologies_equal(one: &Topology, other: &Topology) -> bool {
-    fn by_id(it: &Topology) -> BTreeMap<&Str, &Subtopology> {
-        it.subtopologies
+    fn by_id(topology: &Topology) -> BTreeMap<&Str, &Subtopology> {
+        topology
+            .subtopologies
             .iter()
             .map(|subtopology| (&subtopology.subtopology_id, subtopology))
             .collect()

@@ -88,32 +88,35 @@ impl Harness {
 
 #[test]
 fn members_are_assigned_only_initialized_partitions() {
-    let mut it = share_harness();
-    assert_eq!(it.heartbeat_and_complete("a", 1), Err(GroupError::GroupIdNotFound));
-    assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
-    assert_eq!(it.heartbeat_and_complete("a", 2), Ok((3, vec![0, 1])));
-    assert_eq!(it.heartbeat_and_complete("b", 0), Ok((4, vec![1])));
+    let mut harness = share_harness();
+    assert_eq!(harness.heartbeat_and_complete("a", 1), Err(GroupError::GroupIdNotFound));
+    assert_eq!(harness.heartbeat_and_complete("a", 0), Ok((2, vec![])));
+    assert_eq!(harness.heartbeat_and_complete("a", 2), Ok((3, vec![0, 1])));
+    assert_eq!(harness.heartbeat_and_complete("b", 0), Ok((4, vec![1])));
     assert_eq!(
-        it.heartbeat_and_complete("a", 2),
+        harness.heartbeat_and_complete("a", 2),
         Ok((4, vec![0])),
         "the previous epoch is accepted after a lost response"
     );
-    assert_eq!(it.heartbeat_and_complete("a", 2), Err(GroupError::FencedMemberEpoch));
-    assert_eq!(it.heartbeat_and_complete("c", 4), Err(GroupError::UnknownMemberId));
-    assert_eq!(it.heartbeat_and_complete("c", 0), Err(GroupError::GroupMaxSizeReached));
-    let records = it.log.len();
-    assert_eq!((it.heartbeat_and_complete("a", 4), it.log.len()), (Ok((4, vec![0])), records));
-    it.set_topic("t", 3);
-    assert_eq!(it.heartbeat_and_complete("a", 4), Ok((5, vec![0])));
-    assert_eq!(it.heartbeat_and_complete("a", 5), Ok((6, vec![0, 2])));
+    assert_eq!(harness.heartbeat_and_complete("a", 2), Err(GroupError::FencedMemberEpoch));
+    assert_eq!(harness.heartbeat_and_complete("c", 4), Err(GroupError::UnknownMemberId));
+    assert_eq!(harness.heartbeat_and_complete("c", 0), Err(GroupError::GroupMaxSizeReached));
+    let records = harness.log.len();
+    assert_eq!(
+        (harness.heartbeat_and_complete("a", 4), harness.log.len()),
+        (Ok((4, vec![0])), records)
+    );
+    harness.set_topic("t", 3);
+    assert_eq!(harness.heartbeat_and_complete("a", 4), Ok((5, vec![0])));
+    assert_eq!(harness.heartbeat_and_complete("a", 5), Ok((6, vec![0, 2])));
 }
 
 #[test]
 fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscription() {
-    let mut it = share_harness();
-    assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
+    let mut harness = share_harness();
+    assert_eq!(harness.heartbeat_and_complete("a", 0), Ok((2, vec![])));
     assert_eq!(
-        it.heartbeat_and_complete("a", 2),
+        harness.heartbeat_and_complete("a", 2),
         Ok((3, vec![0, 1])),
         "the response that the member will miss"
     );
@@ -122,8 +125,8 @@ fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscrip
             ("a".into(), Epoch(epoch), Default::default());
         let heartbeat =
             ShareHeartbeat { member, epoch, rack: None, topics: None, client_id, client_host };
-        let response = it.send_share_request(ShareRequest::Heartbeat(Box::new(heartbeat)));
-        matches!(response, Ok(ShareResponse::Heartbeat(it, _)) if it.assignment.is_some())
+        let response = harness.send_share_request(ShareRequest::Heartbeat(Box::new(heartbeat)));
+        matches!(response, Ok(ShareResponse::Heartbeat(harness, _)) if harness.assignment.is_some())
     };
     assert_eq!([has_assignment(2), has_assignment(3)], [true, false]);
 }
@@ -132,103 +135,111 @@ fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscrip
 fn overlapping_initializations_make_partitions_assignable_only_with_the_latest() {
     let causes: [fn(&mut Harness); 3] = [
         |it| {
-            it.advance_time(GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000)
+            harness.advance_time(
+                GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000,
+            )
         },
         |it| *it = it.successor(),
         |it| {
-            it.fail_appends = true;
-            it.heartbeat("b", 0).expect_err("the append should fail");
-            it.fail_appends = false;
+            harness.fail_appends = true;
+            harness.heartbeat("b", 0).expect_err("the append should fail");
+            harness.fail_appends = false;
         },
     ];
     for trigger_retry in causes {
-        let mut it = share_harness();
-        let (_, first) = it.heartbeat("a", 0).unwrap();
-        trigger_retry(&mut it);
-        let (_, second) = it.heartbeat("b", 0).unwrap();
+        let mut harness = share_harness();
+        let (_, first) = harness.heartbeat("a", 0).unwrap();
+        trigger_retry(&mut harness);
+        let (_, second) = harness.heartbeat("b", 0).unwrap();
         assert!(first.epoch < second.epoch && first.partitions == second.partitions);
 
-        assert_eq!(it.complete(&first).as_ref(), Ok(&first.partitions));
+        assert_eq!(harness.complete(&first).as_ref(), Ok(&first.partitions));
         assert_eq!(
-            it.initialized(),
+            harness.initialized(),
             PartitionSet::new(),
             "the second initialization may still discard the state"
         );
         assert_eq!(
-            it.heartbeat("a", 2).unwrap().1,
+            harness.heartbeat("a", 2).unwrap().1,
             StateWork::default(),
             "no third initialization should start"
         );
-        assert_eq!(it.complete(&second), Ok(PartitionSet::new()));
-        assert_eq!(it.initialized(), second.partitions);
+        assert_eq!(harness.complete(&second), Ok(PartitionSet::new()));
+        assert_eq!(harness.initialized(), second.partitions);
     }
 }
 
 #[test]
 fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_superseded() {
-    let mut it = share_harness();
-    let (_, first) = it.heartbeat("a", 0).unwrap();
-    it.advance_time(30_000);
-    let (_, second) = it.heartbeat("b", 0).unwrap();
-    let mut it = it.successor();
-    assert_eq!(it.complete(&first), Ok(first.partitions));
-    assert_eq!(it.initialized(), PartitionSet::new());
-    assert_eq!(it.complete(&second), Ok(PartitionSet::new()));
-    assert_eq!(it.initialized(), second.partitions);
+    let mut harness = share_harness();
+    let (_, first) = harness.heartbeat("a", 0).unwrap();
+    harness.advance_time(30_000);
+    let (_, second) = harness.heartbeat("b", 0).unwrap();
+    let mut harness = harness.successor();
+    assert_eq!(harness.complete(&first), Ok(first.partitions));
+    assert_eq!(harness.initialized(), PartitionSet::new());
+    assert_eq!(harness.complete(&second), Ok(PartitionSet::new()));
+    assert_eq!(harness.initialized(), second.partitions);
 }
 
 #[test]
 fn concurrent_resets_of_different_partitions_both_complete() {
-    let mut it = share_harness();
+    let mut harness = share_harness();
     let resets = [0, 1].map(|index| {
         let partitions = [(topic_id("t"), [PartitionIndex(index)].into())].into();
-        it.request_work(ShareRequest::Reset(partitions)).unwrap()
+        harness.request_work(ShareRequest::Reset(partitions)).unwrap()
     });
-    assert_eq!(it.complete(&resets[0]), Ok(PartitionSet::new()));
+    assert_eq!(harness.complete(&resets[0]), Ok(PartitionSet::new()));
     let partitions = &resets[1].partitions;
-    it.request_work(ShareRequest::Initialized {
-        asked: partitions.clone(),
-        done: partitions.clone(),
-    })
-    .unwrap();
-    assert_eq!(it.initialized()[&topic_id("t")].len(), 2);
+    harness
+        .request_work(ShareRequest::Initialized {
+            asked: partitions.clone(),
+            done: partitions.clone(),
+        })
+        .unwrap();
+    assert_eq!(harness.initialized()[&topic_id("t")].len(), 2);
 }
 
 #[test]
 fn group_state_matches_log_until_deletion() {
-    let mut it = share_harness();
+    let mut harness = share_harness();
     for (member, epoch) in [("a", 0), ("a", 2), ("b", 0), ("b", -1), ("b", 0)] {
-        let before = it.send_share_request(ShareRequest::Describe);
-        it.fail_appends = true;
+        let before = harness.send_share_request(ShareRequest::Describe);
+        harness.fail_appends = true;
         assert_eq!(
-            it.heartbeat_and_complete(member, epoch),
+            harness.heartbeat_and_complete(member, epoch),
             Err(GroupError::CoordinatorNotAvailable)
         );
-        assert_eq!(it.send_share_request(ShareRequest::Describe), before);
-        it.fail_appends = false;
-        it.heartbeat_and_complete(member, epoch).expect("the heartbeat should succeed");
+        assert_eq!(harness.send_share_request(ShareRequest::Describe), before);
+        harness.fail_appends = false;
+        harness.heartbeat_and_complete(member, epoch).expect("the heartbeat should succeed");
         assert_eq!(
-            it.successor().send_share_request(ShareRequest::Describe),
-            it.send_share_request(ShareRequest::Describe)
+            harness.successor().send_share_request(ShareRequest::Describe),
+            harness.send_share_request(ShareRequest::Describe)
         );
     }
-    let mut it = it.successor();
-    assert_eq!(it.send_share_request(ShareRequest::Delete(None)), Err(GroupError::NonEmptyGroup));
-    it.advance_time(45_000);
+    let mut harness = harness.successor();
     assert_eq!(
-        it.delete_group(),
+        harness.send_share_request(ShareRequest::Delete(None)),
+        Err(GroupError::NonEmptyGroup)
+    );
+    harness.advance_time(45_000);
+    assert_eq!(
+        harness.delete_group(),
         Some(Err(GroupError::NonEmptyGroup)),
         "the group's partitions still have state"
     );
-    let Ok(ShareResponse::Work(work)) = it.send_share_request(ShareRequest::Delete(None)) else {
+    let Ok(ShareResponse::Work(work)) = harness.send_share_request(ShareRequest::Delete(None))
+    else {
         panic!("all members should have expired")
     };
     assert_eq!(work.partitions.values().flatten().count(), 2);
-    it.send_share_request(ShareRequest::Deleted(vec![topic_id("t")]))
+    harness
+        .send_share_request(ShareRequest::Deleted(vec![topic_id("t")]))
         .expect("completing the deletion should succeed");
-    assert_eq!(it.delete_group(), Some(Ok(())));
+    assert_eq!(harness.delete_group(), Some(Ok(())));
     assert_eq!(
-        it.successor().send_share_request(ShareRequest::Describe),
+        harness.successor().send_share_request(ShareRequest::Describe),
         Err(GroupError::GroupIdNotFound)
     );
 }
@@ -237,18 +248,19 @@ fn group_state_matches_log_until_deletion() {
 fn ten_thousand_members_join_and_leave() {
     let mut config = GroupConfig::default();
     config.share_group_size_max = 200;
-    let mut it = Harness::new(config);
+    let mut harness = Harness::new(config);
     for member in 0..10_200_u32 {
         if let Some(old) = member.checked_sub(200) {
-            it.heartbeat_and_complete(&old.to_string(), -1)
+            harness
+                .heartbeat_and_complete(&old.to_string(), -1)
                 .expect("the member should be able to leave");
         }
         if member < 10_000 {
-            it.heartbeat_and_complete(&member.to_string(), 0).expect("room");
+            harness.heartbeat_and_complete(&member.to_string(), 0).expect("room");
         }
-        it.advance_time(20);
+        harness.advance_time(20);
     }
-    let stats = it.successor().shard.stats();
-    assert_eq!((stats.members, stats.share_groups_empty, it.shard.stats().timers), (0, 1, 1));
-    assert!(it.log.len() < 10 * 10_000, "the log has too many records: {}", it.log.len());
+    let stats = harness.successor().shard.stats();
+    assert_eq!((stats.members, stats.share_groups_empty, harness.shard.stats().timers), (0, 1, 1));
+    assert!(harness.log.len() < 10 * 10_000, "the log has too many records: {}", harness.log.len());
 }

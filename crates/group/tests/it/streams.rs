@@ -76,9 +76,9 @@ impl World {
     fn new(partitions: u32, standbys: usize) -> Self {
         let mut config = GroupConfig::default();
         config.streams.standbys = standbys;
-        let mut it = Harness::new(config);
-        it.set_topic("t", partitions);
-        Self { harness: it, members: BTreeMap::new() }
+        let mut harness = Harness::new(config);
+        harness.set_topic("t", partitions);
+        Self { harness: harness, members: BTreeMap::new() }
     }
 
     fn request(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {

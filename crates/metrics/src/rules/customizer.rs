@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::config::{CustomizerConfig, ExtraMetric, YamlScalar};
-use super::{Bean, Filter, format_value, key};
+use super::{Bean, Filter, cache_key, format_value};
 use crate::snapshot::Series;
 
 /// A compiled customizer.
@@ -99,7 +99,7 @@ pub(super) fn labels(
         else {
             continue;
         };
-        let (key, length) = key(entry);
+        let (key, length) = cache_key(entry);
         let labels = added.entry(key[..length].to_owned()).or_default();
         for (attribute, value) in entry.attributes() {
             if customizer.labels.iter().any(|name| name == attribute)

@@ -82,29 +82,29 @@ fn dead_letter(value: &str, offset: u64, deliveries: u16, cause: &str) -> String
 
 #[test]
 fn dead_letters_wait_for_their_topic_and_survive_leader_failover() -> Result<()> {
-    let it = Fixture::start(&format!("a\nb\n{}\nd\n", "large".repeat(400)))?;
-    it.cluster.kill9(3)?;
-    it.runtime.block_on(async {
-        let mut consumer = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
+    let fixture = Fixture::start(&format!("a\nb\n{}\nd\n", "large".repeat(400)))?;
+    fixture.cluster.kill9(3)?;
+    fixture.runtime.block_on(async {
+        let mut consumer = share_consumer(fixture.cluster.bootstrap(), "jobs", 10)?;
         let records = expect_poll(&mut consumer, "0x1 1x1 2x1 3x1").await?;
         records
             .iter()
             .zip([Reject, Release, Reject, Accept])
-            .for_each(|(it, ack)| consumer.acknowledge(it, ack));
+            .for_each(|(fixture, ack)| consumer.acknowledge(fixture, ack));
         consumer.commit().await?;
         let redelivered = expect_poll(&mut consumer, "1x2").await?;
         consumer.acknowledge(&redelivered[0], Release);
         anyhow::Ok(consumer.close().await?)
     })?;
-    it.wait_for_description("jobs 0 0 4 3")?;
+    fixture.wait_for_description("jobs 0 0 4 3")?;
     // Kill every broker that holds the pending dead letters in memory. Describing the group makes the next leader load
     // the state.
     for node in [1, 2] {
-        it.cluster.kill9(node)?;
+        fixture.cluster.kill9(node)?;
     }
-    (1..=3).try_for_each(|node| it.cluster.start_node(node))?;
-    it.cluster.wait_ready()?;
-    it.wait_for_description("jobs 0 4 4 0")?;
+    (1..=3).try_for_each(|node| fixture.cluster.start_node(node))?;
+    fixture.cluster.wait_ready()?;
+    fixture.wait_for_description("jobs 0 4 4 0")?;
     let (rejected, exceeded) = ("rejected by client", "delivery count exceeded the threshold");
     let expected = [
         dead_letter("a", 0, 1, rejected),
@@ -112,7 +112,7 @@ fn dead_letters_wait_for_their_topic_and_survive_leader_failover() -> Result<()>
         dead_letter("", 2, 1, rejected),
     ];
     assert_eq!(
-        it.ottla("consume dlq.jobs --from-beginning --exit-at-end --format [%s]%h\\n")?,
+        fixture.ottla("consume dlq.jobs --from-beginning --exit-at-end --format [%s]%h\\n")?,
         expected.join(" ")
     );
     Ok(())
@@ -120,62 +120,66 @@ fn dead_letters_wait_for_their_topic_and_survive_leader_failover() -> Result<()>
 
 #[test]
 fn administrator_inspects_releases_and_archives_a_record() -> Result<()> {
-    let it = Fixture::start("a\nb\nc\n")?;
-    let _guard = it.runtime.enter();
-    let mut hung = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
-    let records = it.runtime.block_on(expect_poll(&mut hung, "0x1 1x1 2x1"))?;
+    let fixture = Fixture::start("a\nb\nc\n")?;
+    let _guard = fixture.runtime.enter();
+    let mut hung = share_consumer(fixture.cluster.bootstrap(), "jobs", 10)?;
+    let records = fixture.runtime.block_on(expect_poll(&mut hung, "0x1 1x1 2x1"))?;
     hung.acknowledge(&records[1], Accept);
-    it.runtime.block_on(hung.commit())?;
-    it.wait_for_description("IN FLIGHT OLDEST DELIVERIES CLIENT MEMBER jobs 0 2 0 1 ottla")?;
+    fixture.runtime.block_on(hung.commit())?;
+    fixture.wait_for_description("IN FLIGHT OLDEST DELIVERIES CLIENT MEMBER jobs 0 2 0 1 ottla")?;
     ensure!(
-        it.ottla("group archive jobs jobs 0 1 --yes").is_err(),
+        fixture.ottla("group archive jobs jobs 0 1 --yes").is_err(),
         "an accepted record was archived"
     );
-    it.ottla("group release jobs jobs 0 0 --yes")?;
-    it.wait_for_description("MEMBER jobs 0 2 0 1 - -")?;
-    it.runtime.block_on(expect_poll(&mut hung, "0x2"))?;
-    it.ottla("group archive jobs jobs 0 0 --yes")?;
-    it.runtime.block_on(hung.close())?;
-    it.wait_for_description("MEMBER jobs 0 1 2 1 - -")?;
-    assert!(it.ottla("consume dlq.jobs --from-beginning --exit-at-end")? == "a");
+    fixture.ottla("group release jobs jobs 0 0 --yes")?;
+    fixture.wait_for_description("MEMBER jobs 0 2 0 1 - -")?;
+    fixture.runtime.block_on(expect_poll(&mut hung, "0x2"))?;
+    fixture.ottla("group archive jobs jobs 0 0 --yes")?;
+    fixture.runtime.block_on(hung.close())?;
+    fixture.wait_for_description("MEMBER jobs 0 1 2 1 - -")?;
+    assert!(fixture.ottla("consume dlq.jobs --from-beginning --exit-at-end")? == "a");
 
     // As in Kafka, a topic that does not accept dead letters does not block the share-partition.
-    it.ottla("config alter topic dlq.jobs --set errors.deadletterqueue.group.enable=false")?;
-    let leader = it.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
+    fixture.ottla("config alter topic dlq.jobs --set errors.deadletterqueue.group.enable=false")?;
+    let leader = fixture.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
     let config = || {
-        ottla_at(it.cluster.bootstrap_of(leader), &["config", "describe", "topic", "dlq.jobs"], "")
+        ottla_at(
+            fixture.cluster.bootstrap_of(leader),
+            &["config", "describe", "topic", "dlq.jobs"],
+            "",
+        )
     };
     wait_until("the leader to apply the config", TIMEOUT, || {
         config().is_ok_and(|it| it.contains("false"))
     })?;
-    it.ottla("group archive jobs jobs 0 2 --yes")?;
-    it.wait_for_description("jobs 0 3 3 0")?;
-    let metrics = it.cluster.http_get(leader, "/metrics")?;
+    fixture.ottla("group archive jobs jobs 0 2 --yes")?;
+    fixture.wait_for_description("jobs 0 3 3 0")?;
+    let metrics = fixture.cluster.http_get(leader, "/metrics")?;
     let written = "deadletterqueuerecordcount_total{group=\"jobs\"} 1";
     ensure!(
         metrics.contains("ottla_dead_letters_lost_total 1") && metrics.contains(written),
         metrics
     );
 
-    run_kafka_script(&it.cluster, "features", "downgrade --feature share.version=0")?;
-    it.wait_for_description(
+    run_kafka_script(&fixture.cluster, "features", "downgrade --feature share.version=0")?;
+    fixture.wait_for_description(
         "jobs is a share group, but that group type is disabled in this cluster",
     )
 }
 
 #[test]
 fn metrics_show_records_held_by_an_unresponsive_member() -> Result<()> {
-    let it = Fixture::start("a\nb\nc\n")?;
-    it.ottla("config alter group jobs --set share.record.lock.duration.ms=1000")?;
-    let leader = it.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
+    let fixture = Fixture::start("a\nb\nc\n")?;
+    fixture.ottla("config alter group jobs --set share.record.lock.duration.ms=1000")?;
+    let leader = fixture.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
     let line = ["config", "describe", "group", "jobs"];
-    let config = || ottla_at(it.cluster.bootstrap_of(leader), &line, "");
+    let config = || ottla_at(fixture.cluster.bootstrap_of(leader), &line, "");
     wait_until("the leader to apply the config", TIMEOUT, || {
         config().is_ok_and(|it| it.contains("lock.duration"))
     })?;
-    let _guard = it.runtime.enter();
-    let mut silent = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
-    it.runtime.block_on(expect_poll(&mut silent, "0x1 1x1 2x1"))?;
+    let _guard = fixture.runtime.enter();
+    let mut silent = share_consumer(fixture.cluster.bootstrap(), "jobs", 10)?;
+    fixture.runtime.block_on(expect_poll(&mut silent, "0x1 1x1 2x1"))?;
     for name in [
         "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total{",
         "kafka_server_sharepartitionmetrics_inflightmessagecount{",
@@ -183,7 +187,9 @@ fn metrics_show_records_held_by_an_unresponsive_member() -> Result<()> {
     ] {
         let has_value =
             |text: String| text.lines().any(|it| it.starts_with(name) && it.ends_with(" 3"));
-        wait_until(name, TIMEOUT, || it.cluster.http_get(leader, "/metrics").is_ok_and(has_value))?;
+        wait_until(name, TIMEOUT, || {
+            fixture.cluster.http_get(leader, "/metrics").is_ok_and(has_value)
+        })?;
     }
     Ok(())
 }
