@@ -76,7 +76,7 @@ impl fmt::Display for Decision<'_> {
 
 /// The reasons why an action is denied; empty if it is allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Obstacles<'a> {
+pub struct DenialReasons<'a> {
     /// The DENY ACLs that would have to be deleted.
     pub denials: Vec<&'a Acl>,
     /// The narrowest ACL that would allow the action, if no existing ACL does.
@@ -247,9 +247,9 @@ impl Authorizer {
     }
 
     /// Returns the ACL changes needed for `client` to be allowed to perform `action`.
-    pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> Obstacles<'_> {
+    pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> DenialReasons<'_> {
         if self.authorize(client, action).is_allowed() {
-            return Obstacles::default();
+            return DenialReasons::default();
         }
         let tables = self.tables(client.principal, action.resource_type);
         let (allowing, denials): (Vec<_>, Vec<_>) = tables
@@ -264,7 +264,7 @@ impl Authorizer {
                 action.name,
             )
         });
-        Obstacles { denials, missing }
+        DenialReasons { denials, missing }
     }
 
     /// The tables that apply to a principal: its own and that of `User:*`.

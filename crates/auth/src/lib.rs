@@ -17,13 +17,13 @@ pub use acl::{
     Acl, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission, ResourceType,
     UnknownName, WILDCARD, host_name,
 };
-pub use authorizer::{Action, Authorizer, Client, Decision, Obstacles};
+pub use authorizer::{Action, Authorizer, Client, Decision, DenialReasons};
 pub use jaas::{JaasError, JaasModule};
 pub use mapping::{InvalidRule, KerberosRules, NoRule, TlsNameRules};
 pub use oauth::{
     AssertionClaims, AssertionRole, ClientCredentials, InvalidKeys, InvalidTemplate, JsonWebKeys,
     KeyRefresh, LoginRetry, OAuthError, OAuthMessage, OAuthToken, RefreshTimes, SignedTokens,
-    TokenLife, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
+    TokenLifetime, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
     unsecured_token,
 };
 /// Deprecated re-exports: import these from `ottla-quota`.
@@ -36,3 +36,11 @@ pub use scram::{
     MIN_SCRAM_ITERATIONS, NonceBytes, ScramChallenge, ScramClient, ScramCredential, ScramDecoy,
     ScramError, ScramMechanism, ScramServer, ScramVerifier,
 };
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `DenialReasons`")]
+#[doc(hidden)]
+pub use DenialReasons as Obstacles;
+#[deprecated(since = "0.1.2", note = "renamed to `TokenLifetime`")]
+#[doc(hidden)]
+pub use TokenLifetime as TokenLife;

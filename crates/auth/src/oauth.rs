@@ -22,7 +22,7 @@ pub use grant::{ClientCredentials, grant_refusal, granted_token};
 pub use keys::{InvalidKeys, JsonWebKeys};
 pub use message::OAuthMessage;
 pub use refresh::{KeyRefresh, RefreshTimes};
-pub use renewal::{LoginRetry, TokenLife, TokenRenewal};
+pub use renewal::{LoginRetry, TokenLifetime, TokenRenewal};
 pub use signed::SignedTokens;
 pub use unsecured::{UnsecuredTokens, unsecured_token};
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
 use ottla_metadata_service::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};
-use ottla_net::{Answer, ConnectionContext, Handled, Service};
+use ottla_net::{ConnectionContext, Handled, Service, ServiceResponse};
 use ottla_node_context::BrokerPhase;
 use ottla_protocol::{ApiKey, ProduceRequest, RequestHeader, ResponseHeader};
 use ottla_telemetry::{ClientConnection, RequestSender};
@@ -136,7 +136,7 @@ impl Service for Dispatcher {
             }
             Ok(ParsedHeader::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
             Ok(ParsedHeader::Response(response)) => Handled::Now(response),
-            Err(reason) => Handled::Now(Answer::Close(reason)),
+            Err(reason) => Handled::Now(ServiceResponse::Close(reason)),
         }
     }
 
@@ -187,7 +187,7 @@ fn is_raft_message(frame: &Bytes) -> bool {
 /// Result of decoding a header.
 enum ParsedHeader {
     Request(RequestContext, Reader),
-    Response(Answer),
+    Response(ServiceResponse),
 }
 
 fn handle(
@@ -227,11 +227,11 @@ impl Dispatcher {
     }
 
     /// Passes another controller's Raft message to the quorum; there is no response.
-    fn handle_raft_message(&self, session: &ClientSession, frame: Bytes) -> Answer {
+    fn handle_raft_message(&self, session: &ClientSession, frame: Bytes) -> ServiceResponse {
         let now = self.parts.node.clock.now();
         let identity = match session.auth_state.lock().valid_identity("a Raft message", now) {
             Ok(identity) => identity,
-            Err(reason) => return Answer::Close(reason),
+            Err(reason) => return ServiceResponse::Close(reason),
         };
         let permissions = self.parts.authorization.permissions(identity, "Raft", now);
         if permissions.awaits_acls() {
@@ -240,17 +240,17 @@ impl Dispatcher {
                 "{principal} sent a Raft message, which only super users may do until this controller has \
                  loaded its ACLs: add the controllers' principal to super.users"
             );
-            return Answer::Close(text.into());
+            return ServiceResponse::Close(text.into());
         }
         if !permissions.allows_on_cluster(Operation::ClusterAction) {
-            return Answer::Close(
+            return ServiceResponse::Close(
                 "Raft messages require the ClusterAction permission on the cluster".into(),
             );
         }
         let mut body = Reader::new(frame);
         let header = match RequestHeader::decode(&mut body, PEER_HEADER_VERSION) {
             Ok(header) => header,
-            Err(error) => return Answer::Close(header_error(&error)),
+            Err(error) => return ServiceResponse::Close(header_error(&error)),
         };
         match header.request_api_version {
             HELLO_VERSION => self.parts.quorum.peer_hello(body.rest()),
@@ -260,10 +260,10 @@ impl Dispatcher {
                     "a controller sent a Raft message of version {newer}, but this release supports only \
                      versions up to {HELLO_VERSION}: upgrade this node"
                 );
-                return Answer::Close(text.into());
+                return ServiceResponse::Close(text.into());
             }
         }
-        Answer::Nothing
+        ServiceResponse::Nothing
     }
 
     /// Handles several Produce requests together; `None` if one of them must be handled alone.
@@ -379,7 +379,7 @@ where
         Err(error) => {
             let text =
                 format!("failed to decode {} version {}: {error}", ctx.api.name(), ctx.version);
-            return Handled::Now(Answer::Close(text.into()));
+            return Handled::Now(ServiceResponse::Close(text.into()));
         }
     };
     drop(body);
@@ -408,18 +408,18 @@ fn finish_reply<R: Message>(
     ctx: &RequestContext,
     reply: Reply<R>,
     mut timer: RequestTimer,
-) -> Answer {
+) -> ServiceResponse {
     match reply {
         Reply::Now(response) => encode_response(ctx, response, timer),
         Reply::Nothing => {
             timer.set_throttle_time(apply_quotas(ctx, &timer, None));
             timer.finish(None);
-            Answer::Nothing
+            ServiceResponse::Nothing
         }
-        Reply::Close(reason) => Answer::Close(reason),
-        Reply::Later(_) => {
-            Answer::Close(Cow::Borrowed("internal error: a deferred reply was deferred again"))
-        }
+        Reply::Close(reason) => ServiceResponse::Close(reason),
+        Reply::Later(_) => ServiceResponse::Close(Cow::Borrowed(
+            "internal error: a deferred reply was deferred again",
+        )),
     }
 }
 
@@ -463,7 +463,7 @@ pub(crate) fn encode_response<R: Message>(
     ctx: &RequestContext,
     mut response: R,
     mut timer: RequestTimer,
-) -> Answer {
+) -> ServiceResponse {
     timer.set_throttle_time(apply_quotas(ctx, &timer, response.throttle_time_ms()));
     let header_version = ctx.api.response_header_version(ctx.version);
     let header = ResponseHeader { correlation_id: ctx.correlation_id };
@@ -473,9 +473,13 @@ pub(crate) fn encode_response<R: Message>(
         .and_then(|()| response.encode(ctx.version, &mut writer));
     timer.finish(Some(writer.errors()));
     match encoded {
-        Ok(()) if writer.len() <= MAX_RESPONSE_SIZE => Answer::Send(writer.into_parts()),
-        Ok(()) => Answer::Close(Cow::Borrowed("the response exceeds the maximum frame size")),
-        Err(error) => Answer::Close(format!("failed to encode {}: {error}", R::NAME).into()),
+        Ok(()) if writer.len() <= MAX_RESPONSE_SIZE => ServiceResponse::Send(writer.into_parts()),
+        Ok(()) => {
+            ServiceResponse::Close(Cow::Borrowed("the response exceeds the maximum frame size"))
+        }
+        Err(error) => {
+            ServiceResponse::Close(format!("failed to encode {}: {error}", R::NAME).into())
+        }
     }
 }
 

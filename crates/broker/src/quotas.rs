@@ -16,7 +16,7 @@ use ottla_config::{QuotaConfig, QuotaWindow};
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::Allowance;
 use ottla_metadata_service::quorum::MutationQuota;
-use ottla_metrics::Recent;
+use ottla_metrics::WindowedStats;
 use ottla_partitions::quota_window;
 use ottla_protocol::ApiKey;
 use ottla_quota::{ClientRate, Quota, QuotaKind, QuotaTable, TokenBucket, Window};
@@ -53,7 +53,7 @@ type QuotaKey = (QuotaKind, Box<str>, Box<str>);
 struct QuotaSensor {
     meter: Mutex<UsageMeter>,
     /// Recent throttle times, in milliseconds.
-    throttled: Recent,
+    throttled: WindowedStats,
 }
 
 impl QuotaSensor {

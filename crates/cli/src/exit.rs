@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ottla_client::{ClientError, Refusal};
+use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
 
 /// Exit codes; scripts rely on them.
@@ -104,8 +104,8 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(rejection: Refusal) -> Self {
+impl From<BrokerError> for Failure {
+    fn from(rejection: BrokerError) -> Self {
         Self::from(ClientError::from(rejection))
     }
 }
@@ -152,7 +152,7 @@ mod tests {
     fn errors_map_to_exit_codes() {
         let exit_of = |code| {
             let what = "topic a".to_owned();
-            Failure::from(Refusal { what, code, message: None }).exit
+            Failure::from(BrokerError { what, code, message: None }).exit
         };
         assert_eq!(exit_of(ErrorCode::UnknownTopicOrPartition), Exit::NotFound);
         assert_eq!(exit_of(ErrorCode::TopicAlreadyExists), Exit::Conflict);
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn failure_keeps_client_error_hint() {
         let code = ErrorCode::UnknownTopicOrPartition;
-        let rejection = Refusal { what: "topic a".to_owned(), code, message: None };
+        let rejection = BrokerError { what: "topic a".to_owned(), code, message: None };
         assert!(Failure::from(rejection).hint.unwrap().contains("ottla topic list"));
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::connect::ConnectionMode;
 use crate::connection::{Connection, ConnectionOptions};
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::{ClusterMetadata, Node, TopicMetadata};
 use crate::waits::{WaitRegistry, Waits};
 
@@ -131,7 +131,7 @@ impl Client {
             ..MetadataRequest::default()
         };
         let response = self.any(&request).await?;
-        Refusal::check(response.error_code, None, || "metadata".to_owned())?;
+        BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
         let metadata = ClusterMetadata::from_wire(response);
         if !metadata.brokers.is_empty() {
             // A broker that is missing from the response is gone and must no longer be contacted.
@@ -246,7 +246,7 @@ impl Client {
         let cached = self.shared_topic(topic, false).await?;
         let what = || format!("{topic}-{partition}");
         let found = cached.partitions.iter().find(|it| it.index == partition);
-        let found = found.ok_or_else(|| Refusal {
+        let found = found.ok_or_else(|| BrokerError {
             what: what(),
             code: ErrorCode::UnknownTopicOrPartition,
             message: Some(partition_range_message(topic, cached.partitions.len())),
@@ -254,7 +254,7 @@ impl Client {
         let no_leader = || {
             // There is no leader during an election; the next attempt must fetch new metadata.
             self.forget_topic(topic);
-            Refusal { what: what(), code: ErrorCode::LeaderNotAvailable, message: None }
+            BrokerError { what: what(), code: ErrorCode::LeaderNotAvailable, message: None }
         };
         Ok(found.leader.ok_or_else(no_leader)?)
     }
@@ -307,16 +307,16 @@ impl Client {
             let response = connection.send(&request).await?;
             let node = match response.coordinators.first() {
                 Some(found) => {
-                    Refusal::check(found.error_code, found.error_message.as_deref(), what)?;
+                    BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
                     found.node_id
                 }
                 None => {
                     let message = response.error_message.as_deref();
-                    Refusal::check(response.error_code, message, what)?;
+                    BrokerError::check(response.error_code, message, what)?;
                     response.node_id
                 }
             };
-            let unavailable = || Refusal {
+            let unavailable = || BrokerError {
                 what: what(),
                 code: ErrorCode::CoordinatorNotAvailable,
                 message: None,
@@ -368,7 +368,7 @@ pub(crate) fn partition_range_message(topic: &str, partitions: usize) -> String 
     }
 }
 
-fn unknown_topic_error(topic: &str) -> Refusal {
+fn unknown_topic_error(topic: &str) -> BrokerError {
     let code = ErrorCode::UnknownTopicOrPartition;
-    Refusal { what: format!("topic {topic}"), code, message: None }
+    BrokerError { what: format!("topic {topic}"), code, message: None }
 }

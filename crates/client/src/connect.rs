@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::api::Request;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// Whether a connection is shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Client {
             None => {
                 let metadata = self.metadata(Some(&[]), false).await?;
                 let node = metadata.broker(id).map(|node| node.address.clone());
-                node.ok_or_else(|| Refusal {
+                node.ok_or_else(|| BrokerError {
                     what: format!("broker {id}"),
                     code: ErrorCode::BrokerNotAvailable,
                     message: None,

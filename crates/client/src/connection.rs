@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::api::Request;
 use crate::connect::first_success;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::login::{Login, authenticate};
 use crate::waits::{WaitGuard, WaitRegistry};
 
@@ -350,7 +350,7 @@ impl Connection {
                 }
             };
             let what = || format!("ApiVersions request to {}", self.address);
-            Refusal::check(response.error_code, None, what)?;
+            BrokerError::check(response.error_code, None, what)?;
             return Ok(response);
         }
     }

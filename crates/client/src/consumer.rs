@@ -142,7 +142,7 @@ type PartitionKey = (Arc<str>, PartitionIndex);
 
 /// The end offsets of the partitions at the time of [`Consumer::ends`].
 #[derive(Clone, Debug)]
-pub struct Ends(BTreeMap<PartitionKey, Offset>);
+pub struct EndOffsets(BTreeMap<PartitionKey, Offset>);
 
 #[derive(Clone, Copy, Debug)]
 struct FetchPosition {
@@ -297,17 +297,17 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if a lookup fails.
-    pub async fn ends(&self) -> Result<Ends, ClientError> {
+    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
         let mut ends = BTreeMap::new();
         for key in self.positions.keys().filter(|_| !self.options.read_committed) {
             let end = look_up_offset(&self.client, &key.0, key.1, OffsetSpec::Latest).await?;
             ends.insert(key.clone(), end);
         }
-        Ok(Ends(ends))
+        Ok(EndOffsets(ends))
     }
 
     /// Whether everything before `ends` has been read, and no records are left according to the latest responses.
-    pub fn is_past(&self, ends: &Ends) -> bool {
+    pub fn is_past(&self, ends: &EndOffsets) -> bool {
         let past = |(key, position): (_, &FetchPosition)| {
             ends.0.get(key).is_none_or(|end| *end <= position.next)
         };

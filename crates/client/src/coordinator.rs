@@ -8,7 +8,7 @@ use crate::api::Request;
 use crate::client::{Client, CoordinatorType};
 use crate::connect::ConnectionMode;
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
 
 #[derive(Clone, Debug)]
@@ -40,12 +40,14 @@ impl Coordinator {
     }
 
     /// Checks an error code in a response, and disconnects if the coordinator has changed.
-    pub(crate) fn check(&self, code: i16, message: Option<&str>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, code: i16, message: Option<&str>) -> Result<(), BrokerError> {
         let moved = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable];
         if moved.iter().any(|moved| moved.code() == code) {
             self.disconnect();
         }
-        Refusal::check(code, message, || format!("{} {}", self.coordinator_type.name(), self.key))
+        BrokerError::check(code, message, || {
+            format!("{} {}", self.coordinator_type.name(), self.key)
+        })
     }
 
     /// Drops the connection, so that the next request rediscovers the coordinator.

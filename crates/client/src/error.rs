@@ -67,7 +67,7 @@ pub enum ClientError {
     },
     /// The broker rejected the request.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] BrokerError),
     /// Authentication failed on the client side, or the client does not trust the broker's response.
     #[error("failed authentication with {peer}: {reason}")]
     Login {
@@ -103,7 +103,7 @@ pub enum ClientError {
 
 /// A broker's error for one item of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct BrokerError {
     /// The item: `topic orders`, `group billing`.
     pub what: String,
     /// The Kafka error code.
@@ -112,7 +112,7 @@ pub struct Refusal {
     pub message: Option<String>,
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for BrokerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let broker_message = self.message.as_deref().filter(|text| !text.is_empty());
         let message = broker_message.unwrap_or_else(|| self.code.message());
@@ -120,9 +120,9 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for BrokerError {}
 
-impl Refusal {
+impl BrokerError {
     /// Converts an error code in a response; `Ok` for 0.
     pub(crate) fn check(
         raw_code: i16,
@@ -409,17 +409,18 @@ mod tests {
 
     #[test]
     fn rejection_message_includes_item_reason_and_code() {
-        let rejection = |message| Refusal::check(36, message, || "topic a".to_owned()).unwrap_err();
+        let rejection =
+            |message| BrokerError::check(36, message, || "topic a".to_owned()).unwrap_err();
         assert_eq!(
             rejection(Some("Topic 'a' already exists.")).to_string(),
             "topic a: Topic 'a' already exists (TOPIC_ALREADY_EXISTS)"
         );
         assert!(rejection(None).to_string().ends_with("(TOPIC_ALREADY_EXISTS)"));
         assert_eq!(
-            Refusal::check(12_345, None, || "x".to_owned()).unwrap_err().to_string(),
+            BrokerError::check(12_345, None, || "x".to_owned()).unwrap_err().to_string(),
             "x: unknown error code 12345 (UNKNOWN_SERVER_ERROR)"
         );
-        assert_eq!(Refusal::check(0, None, || "x".to_owned()), Ok(()));
+        assert_eq!(BrokerError::check(0, None, || "x".to_owned()), Ok(()));
     }
 
     #[test]
@@ -431,7 +432,7 @@ mod tests {
         };
         let closed = || ClientError::from(CallError::Closed { peer });
         let code = ErrorCode::SaslAuthenticationFailed;
-        let rejected = Refusal { what: "user ada".to_owned(), code, message: None };
+        let rejected = BrokerError { what: "user ada".to_owned(), code, message: None };
         let hint = |errors: Vec<ClientError>| {
             let attempt = |error| (HostPort::new("a", 9092), Box::new(error));
             ClientError::NoBroker { tried: errors.into_iter().map(attempt).collect() }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::admin::OffsetSpec;
 use crate::client::{Client, CoordinatorType};
-use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, Ends};
+use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
 use crate::coordinator::Coordinator;
 use crate::error::ClientError;
 use crate::retry::{Retrier, RetryPolicy};
@@ -192,12 +192,12 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// See [`Consumer::ends`].
-    pub async fn ends(&self) -> Result<Ends, ClientError> {
+    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
         self.consumer.ends().await
     }
 
     /// Like [`Consumer::is_past`]; false while this client is not a member.
-    pub fn is_past(&self, ends: &Ends) -> bool {
+    pub fn is_past(&self, ends: &EndOffsets) -> bool {
         self.is_consuming() && self.consumer.is_past(ends)
     }
 

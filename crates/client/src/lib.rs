@@ -41,8 +41,8 @@ pub use admin::{
 pub use api::Request;
 pub use client::{Client, ClientOptions};
 pub use connection::{Connection, ConnectionOptions};
-pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, Ends};
-pub use error::{ClientError, Refusal, hint};
+pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
+pub use error::{BrokerError, ClientError, hint};
 pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol};
 pub use login::{KerberosLogin, Login, LoginError};
 pub use metadata::{ClusterMetadata, PartitionMetadata, TopicMetadata};
@@ -58,3 +58,11 @@ pub use settings::{SettingError, Settings};
 pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;
 pub use waits::{Waiting, Waits};
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `BrokerError`")]
+#[doc(hidden)]
+pub use BrokerError as Refusal;
+#[deprecated(since = "0.1.2", note = "renamed to `EndOffsets`")]
+#[doc(hidden)]
+pub use EndOffsets as Ends;

@@ -15,7 +15,7 @@ use ottla_protocol::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use ottla_types::Secret;
 
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::tokens::{AccessTokens, SettingLookup, now};
 
 pub use kerberos::KerberosLogin;
@@ -206,11 +206,11 @@ pub(crate) async fn authenticate(
         let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
         format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
     };
-    Refusal::check(response.error_code, None, describe_mechanisms)?;
+    BrokerError::check(response.error_code, None, describe_mechanisms)?;
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
         let response = connection.send(&request).await?;
-        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|time| 0 < *time);
         let lifetime = lifetime.map(Duration::from_millis);
         let scram_failed = |error: ScramError| failed(error.to_string());

@@ -4,7 +4,7 @@ use ottla_codec::Str;
 use ottla_protocol::{MetadataResponse, metadata_response};
 use ottla_types::{HostPort, LeaderEpoch, NodeId, PartitionIndex, Uuid};
 
-use crate::error::Refusal;
+use crate::error::BrokerError;
 
 /// A Metadata response.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +43,7 @@ pub struct TopicMetadata {
     /// The topic id; zero from brokers older than 2.8.
     pub id: Uuid,
     /// The error, if the broker returned no metadata for the topic.
-    pub error: Option<Refusal>,
+    pub error: Option<BrokerError>,
     /// Whether this is an internal topic.
     pub internal: bool,
     /// The partitions, sorted by index.
@@ -105,7 +105,7 @@ impl TopicMetadata {
     fn from_wire(topic: metadata_response::MetadataResponseTopic) -> Self {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
         let what = || format!("topic {name}");
-        let error = Refusal::check(topic.error_code, None, what).err();
+        let error = BrokerError::check(topic.error_code, None, what).err();
         let mut partitions: Vec<_> =
             topic.partitions.iter().filter_map(PartitionMetadata::from_wire).collect();
         partitions.sort_by_key(|partition| partition.index);

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, CoordinatorType, partition_range_message};
 use crate::coordinator::Coordinator;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
 use crate::partitioner::partition_for_key;
 use crate::retry::{Retrier, RetryPolicy};
@@ -357,11 +357,11 @@ impl TopicRoute {
         bytes: usize,
         state: &mut State,
         options: &Arc<ProducerOptions>,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, BrokerError> {
         let (Some(partition), Some(slot)) =
             (self.metadata.partitions.get(index), self.queues.get_mut(index))
         else {
-            return Err(Refusal {
+            return Err(BrokerError {
                 what: format!("{}-{index}", self.name),
                 code: ErrorCode::UnknownTopicOrPartition,
                 message: Some(partition_range_message(&self.name, self.metadata.partitions.len())),

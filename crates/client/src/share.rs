@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::client::{Client, CoordinatorType};
 use crate::consumer::ConsumedRecord;
 use crate::coordinator::Coordinator;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::group::new_member_id;
 use heartbeat::Assignment;
 use session::{Outcome, PendingAcks, ShareSession, TopicIdPartition};
@@ -249,7 +249,7 @@ impl Member {
         Str::from(&*self.coordinator.key)
     }
 
-    fn check(&self, code: i16, message: Option<&Str>) -> Result<(), Refusal> {
+    fn check(&self, code: i16, message: Option<&Str>) -> Result<(), BrokerError> {
         self.coordinator.check(code, message.map(Str::as_str))
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_auth::{
-    JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLife, TokenRenewal, grant_refusal,
+    JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLifetime, TokenRenewal, grant_refusal,
     granted_token,
 };
 use ottla_net::{Endpoint, FetchError};
@@ -43,7 +43,7 @@ struct TokenSource {
 
 #[derive(Default)]
 struct CachedToken {
-    token: Option<(Secret, TokenLife)>,
+    token: Option<(Secret, TokenLifetime)>,
     refresh_task: Option<AbortHandle>,
 }
 
@@ -193,13 +193,13 @@ impl TokenSource {
     }
 
     /// Caches a token. Returns the delay until the next refresh.
-    fn store(&self, token: Secret, lifetime: TokenLife) -> Duration {
+    fn store(&self, token: Secret, lifetime: TokenLifetime) -> Duration {
         self.cached().token = Some((token, lifetime));
         let random = f64::from(u32::from_be_bytes(ottla_sys::random_bytes()));
         self.renewal.wait(lifetime, now(), random / f64::from(u32::MAX))
     }
 
-    async fn fetch(&self) -> Result<(Secret, TokenLife), TokenError> {
+    async fn fetch(&self) -> Result<(Secret, TokenLifetime), TokenError> {
         let (start, mut failures) = (Instant::now(), 0);
         let token = loop {
             let error = match self.request_token().await {
@@ -213,7 +213,8 @@ impl TokenSource {
                 None => return Err(error),
             }
         };
-        let lifetime = TokenLife::of(&token).map_err(|error| self.unusable_token_error(error))?;
+        let lifetime =
+            TokenLifetime::of(&token).map_err(|error| self.unusable_token_error(error))?;
         Ok((token, lifetime))
     }
 

@@ -5,7 +5,7 @@ use crate::jaas_file;
 use crate::java_options::SystemProperties;
 use crate::provider::{Lookup, Providers};
 use crate::revocation::RevocationConfig;
-use crate::settings::Texts;
+use crate::settings::RawConfigs;
 
 /// Resolves config provider references. A SASL client without `sasl.jaas.config` uses the `KafkaClient` section of the
 /// JAAS file named in `KAFKA_OPTS`. Java's `checkRevocation` option in `KAFKA_OPTS` enables CRL fetching.
@@ -13,9 +13,9 @@ use crate::settings::Texts;
 /// # Errors
 /// Fails if a reference cannot be resolved or the JAAS file is unusable.
 pub fn complete_client_settings(
-    mut texts: Texts,
+    mut texts: RawConfigs,
     lookup: &dyn Lookup,
-) -> Result<Texts, ConfigError> {
+) -> Result<RawConfigs, ConfigError> {
     let java = SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup);
     let providers = Providers::read(&texts)?;
     let resolve = |name: &str, text: &mut String| {

@@ -8,7 +8,7 @@ use crate::{
     broker::{effective_topic_texts, inherited_value},
     dynamic::Layers,
     key::{Key, Kind, Scope},
-    settings::{Texts, is_sensitive},
+    settings::{RawConfigs, is_sensitive},
     table,
 };
 
@@ -75,7 +75,7 @@ pub struct ConfigSynonym {
 
 impl Layers {
     /// Describes the configs of a topic with these overrides.
-    pub fn describe_topic(&self, overrides: &Texts) -> Vec<ConfigEntry> {
+    pub fn describe_topic(&self, overrides: &RawConfigs) -> Vec<ConfigEntry> {
         let effective = effective_topic_texts(self.texts(), overrides);
         let is_visible = |key: &&Key| !key.internal || overrides.contains_key(key.name);
         let describe = |key: &'static Key| {
@@ -94,7 +94,7 @@ impl Layers {
     }
 
     /// Describes the configs of a group with these overrides.
-    pub fn describe_group(&self, configs: &Texts) -> Vec<ConfigEntry> {
+    pub fn describe_group(&self, configs: &RawConfigs) -> Vec<ConfigEntry> {
         let describe = |key: &'static Key| {
             let group_value = configs.get(key.name).cloned();
             let text = group_value.clone().or_else(|| inherited_value(key, self.texts()));
@@ -214,7 +214,7 @@ impl Layers {
 }
 
 /// Describes a client metrics subscription with these configs (KIP-714).
-pub fn describe_client_metrics(configs: &Texts) -> Vec<ConfigEntry> {
+pub fn describe_client_metrics(configs: &RawConfigs) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| {
         let configured = configs.get(key.name);
         let text = configured.map(String::as_str).or_else(|| key.default_text());
@@ -265,7 +265,7 @@ fn canonical(key: &Key, text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn texts(properties: &str) -> Texts {
+    fn texts(properties: &str) -> RawConfigs {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
         properties.split(';').filter_map(pair).collect()
     }

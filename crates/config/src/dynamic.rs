@@ -15,7 +15,7 @@ use crate::{
     provider::{Lookup, Providers},
     revocation::RevocationConfig,
     security_checks,
-    settings::{Texts, is_sensitive},
+    settings::{RawConfigs, is_sensitive},
     table,
     value::split_list,
 };
@@ -32,10 +32,10 @@ pub enum Target {
 /// Static settings and dynamic configs of one broker.
 #[derive(Clone)]
 pub struct Layers {
-    pub(crate) static_config: Arc<Texts>,
-    pub(crate) cluster: Arc<Texts>,
-    pub(crate) broker: Arc<Texts>,
-    merged: Arc<Texts>,
+    pub(crate) static_config: Arc<RawConfigs>,
+    pub(crate) cluster: Arc<RawConfigs>,
+    pub(crate) broker: Arc<RawConfigs>,
+    merged: Arc<RawConfigs>,
     /// A stored security config that was ignored along with the rest of its target's configs.
     lost_security_config: Option<String>,
 }
@@ -53,9 +53,9 @@ impl std::fmt::Debug for Layers {
 
 impl Layers {
     /// Creates layers with only the static settings.
-    pub fn new(static_config: Texts) -> Self {
+    pub fn new(static_config: RawConfigs) -> Self {
         let static_config = Arc::new(with_node_id(&static_config));
-        let empty = Arc::new(Texts::new());
+        let empty = Arc::new(RawConfigs::new());
         Self {
             merged: static_config.clone(),
             static_config,
@@ -71,12 +71,16 @@ impl Layers {
     /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored first. If that
     /// is not enough, the cluster-wide defaults or, as a last resort, the per-broker configs are ignored. If this drops
     /// a security config, [`Self::resolved`] fails.
-    pub fn with_dynamic(&self, cluster: &Texts, broker: &Texts) -> (Self, Vec<ConfigError>) {
+    pub fn with_dynamic(
+        &self,
+        cluster: &RawConfigs,
+        broker: &RawConfigs,
+    ) -> (Self, Vec<ConfigError>) {
         let mut ignored = Vec::new();
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
         let broker = valid_configs(broker, Target::Broker, &mut ignored);
         let (empty, without_new_listeners) =
-            (Texts::new(), dynamic_listeners::without_additions(&self.static_config, &broker));
+            (RawConfigs::new(), dynamic_listeners::without_additions(&self.static_config, &broker));
         let mut only_listeners = without_new_listeners.clone();
         only_listeners.retain(|name, _| is_listener_config(name));
         let mut candidates = vec![
@@ -102,7 +106,7 @@ impl Layers {
                  dynamic configs again, or delete them"
             ));
         }
-        let first_lost = |stored: &Texts, applied: &Texts| {
+        let first_lost = |stored: &RawConfigs, applied: &RawConfigs| {
             stored
                 .keys()
                 .find(|it| !applied.contains_key(*it) && security_checks::is_security_config(it))
@@ -125,7 +129,7 @@ impl Layers {
         Ok(config)
     }
 
-    fn with_layers(&self, cluster: &Texts, broker: &Texts) -> Self {
+    fn with_layers(&self, cluster: &RawConfigs, broker: &RawConfigs) -> Self {
         let mut merged = (*self.static_config).clone();
         overlay(&mut merged, cluster);
         overlay(&mut merged, broker);
@@ -142,7 +146,7 @@ impl Layers {
     }
 
     /// The effective raw values across all layers, including sensitive ones.
-    pub fn texts(&self) -> &Texts {
+    pub fn texts(&self) -> &RawConfigs {
         &self.merged
     }
 
@@ -168,7 +172,7 @@ impl Layers {
     ///
     /// # Errors
     /// Fails if a reference cannot be resolved, the result is invalid, or a stored security config was ignored.
-    pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, Texts), ConfigError> {
+    pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, RawConfigs), ConfigError> {
         if let Some(name) = &self.lost_security_config {
             return Err(ConfigError::rule(format!(
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
@@ -228,7 +232,7 @@ impl Layers {
 
     /// Returns a copy in which `configs` replaces the dynamic configs of `target`.
     #[must_use]
-    pub fn with_target(&self, target: Target, configs: &Texts) -> Self {
+    pub fn with_target(&self, target: Target, configs: &RawConfigs) -> Self {
         match target {
             Target::ClusterDefault => self.with_layers(configs, &self.broker),
             Target::Broker => self.with_layers(&self.cluster, configs),
@@ -243,7 +247,7 @@ impl Layers {
     }
 
     /// The effective configs of a topic with these overrides, and the errors of any ignored overrides.
-    pub fn topic_config(&self, overrides: &Texts) -> (TopicConfig, Vec<ConfigError>) {
+    pub fn topic_config(&self, overrides: &RawConfigs) -> (TopicConfig, Vec<ConfigError>) {
         TopicConfig::resolve(&self.merged, overrides)
     }
 
@@ -252,7 +256,7 @@ impl Layers {
     /// # Errors
     /// Fails if a key cannot be updated dynamically for this target, a value is invalid, or the result violates a
     /// cross-key rule.
-    pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
+    pub fn validate_change(&self, target: Target, configs: &RawConfigs) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
         // A key that is already stored must not block other changes.
         for name in configs.keys().filter(|name| !self.merged.contains_key(*name)) {
@@ -331,7 +335,7 @@ pub fn is_list(resource: i8, name: &str) -> bool {
     key.is_some_and(|key| key.kind == crate::key::Kind::List)
 }
 
-fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
+fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigError> {
     let select = |predicate: &dyn Fn(&str) -> bool| -> Vec<&str> {
         configs.keys().map(String::as_str).filter(|name| predicate(name)).collect()
     };
@@ -376,10 +380,14 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
 }
 
 /// Returns the stored configs that are valid for `target`.
-fn valid_configs(configs: &Texts, target: Target, ignored: &mut Vec<ConfigError>) -> Texts {
-    let mut valid_configs = Texts::new();
+fn valid_configs(
+    configs: &RawConfigs,
+    target: Target,
+    ignored: &mut Vec<ConfigError>,
+) -> RawConfigs {
+    let mut valid_configs = RawConfigs::new();
     for (name, text) in configs {
-        let single = Texts::from([(name.clone(), text.clone())]);
+        let single = RawConfigs::from([(name.clone(), text.clone())]);
         match validate_names(target, &single) {
             Ok(()) => valid_configs.extend(single),
             Err(error) => ignored.push(error),
@@ -388,7 +396,7 @@ fn valid_configs(configs: &Texts, target: Target, ignored: &mut Vec<ConfigError>
     valid_configs
 }
 
-fn overlay(texts: &mut Texts, overrides: &Texts) {
+fn overlay(texts: &mut RawConfigs, overrides: &RawConfigs) {
     for (name, text) in overrides {
         for synonym in table::broker_synonyms(name) {
             if !name.starts_with("listener.name.") {
@@ -400,7 +408,7 @@ fn overlay(texts: &mut Texts, overrides: &Texts) {
 }
 
 /// Clamps a dynamic duration to its statically configured bounds.
-fn clamp(texts: &mut Texts, name: &str) {
+fn clamp(texts: &mut RawConfigs, name: &str) {
     let number = |name: &str| -> Option<i64> {
         let text = texts.get(name).map(String::as_str);
         text.or_else(|| table::broker_key(name)?.default_text())?.trim().parse().ok()
@@ -451,7 +459,7 @@ const SSL_STORE_KEYS: [&str; 10] = [
 mod tests {
     use super::*;
 
-    fn texts(properties: &str) -> Texts {
+    fn texts(properties: &str) -> RawConfigs {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
         properties.split(';').filter_map(pair).collect()
     }
@@ -529,7 +537,7 @@ mod tests {
             assert!(outcome.contains(expected), "{properties}: {outcome}");
             // If invalid listeners are stored without validation, only the listener configs are ignored.
             let stored = texts(&format!("{properties};ssl.client.auth=required"));
-            let (layers, ignored) = node().with_dynamic(&Texts::new(), &stored);
+            let (layers, ignored) = node().with_dynamic(&RawConfigs::new(), &stored);
             assert_eq!(ignored.is_empty(), expected == "fine", "{properties}");
             assert_eq!(layers.texts()["listeners"] == static_listeners, expected != "fine");
             assert!(layers.resolved(&crate::NoLookup).unwrap().1.contains_key("ssl.client.auth"));
@@ -553,7 +561,7 @@ mod tests {
         ] {
             let stored = texts(&format!("listeners={static_listeners}{old};{map}:{protocol}"));
             let (layers, ignored) =
-                Layers::new(static_config.clone()).with_dynamic(&Texts::new(), &stored);
+                Layers::new(static_config.clone()).with_dynamic(&RawConfigs::new(), &stored);
             let listeners = &layers.texts()["listeners"];
             assert_eq!(
                 (listeners.contains("OLD"), listeners.contains("NEW")),
@@ -570,8 +578,8 @@ mod tests {
         }
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
         for stored in [format!("{map}:SSL"), format!("listeners={static_listeners};{invalid}")] {
-            let (layers, _) =
-                Layers::new(static_config.clone()).with_dynamic(&Texts::new(), &texts(&stored));
+            let (layers, _) = Layers::new(static_config.clone())
+                .with_dynamic(&RawConfigs::new(), &texts(&stored));
             assert!(!layers.texts()["listeners"].contains("OLD"), "{stored}");
         }
     }
@@ -581,7 +589,7 @@ mod tests {
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
         let resolved = |extra| {
             let (layers, _) =
-                node().with_dynamic(&Texts::new(), &texts(&format!("{invalid};{extra}")));
+                node().with_dynamic(&RawConfigs::new(), &texts(&format!("{invalid};{extra}")));
             layers.resolved_config(&crate::NoLookup).map_err(|error| error.to_string())
         };
         assert!(resolved("log.retention.ms=7").is_ok());
@@ -594,7 +602,7 @@ mod tests {
         let age = |cluster, broker| {
             let (layers, ignored) = node().with_dynamic(&texts(cluster), &texts(broker));
             assert!(ignored.is_empty(), "{ignored:?}");
-            let (topic, _) = layers.topic_config(&Texts::new());
+            let (topic, _) = layers.topic_config(&RawConfigs::new());
             topic.retention_age.unwrap().as_millis()
         };
         assert_eq!(age("", ""), 5);
@@ -605,7 +613,7 @@ mod tests {
     #[test]
     fn invalid_stored_configs_are_ignored() {
         let cluster = texts("node.id=9;log.segment.bytes=x;log.retention.ms=6");
-        let (layers, ignored) = node().with_dynamic(&cluster, &Texts::new());
+        let (layers, ignored) = node().with_dynamic(&cluster, &RawConfigs::new());
         assert_eq!(ignored.len(), 2);
         assert_eq!(layers.texts().get("log.retention.ms").map(String::as_str), Some("6"));
         assert_eq!(layers.config().unwrap().node_id.0, 1);

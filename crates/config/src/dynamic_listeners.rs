@@ -3,7 +3,7 @@
 use crate::address::{SecurityProtocol, endpoint};
 use crate::broker::{BrokerConfig, Listeners};
 use crate::error::ConfigError;
-use crate::settings::Texts;
+use crate::settings::RawConfigs;
 use crate::value::split_list;
 
 /// The dynamic configs that define listeners.
@@ -17,7 +17,7 @@ pub fn is_listener_config(name: &str) -> bool {
 
 /// The dynamic configs to fall back to when a broker's dynamic listeners are invalid. The broker then uses its static
 /// listeners, except for any that the dynamic configs validly removed or replaced.
-pub(crate) fn without_additions(static_config: &Texts, dynamic: &Texts) -> Texts {
+pub(crate) fn without_additions(static_config: &RawConfigs, dynamic: &RawConfigs) -> RawConfigs {
     let mut fallback = dynamic.clone();
     fallback.retain(|name, _| !is_listener_config(name));
     if fallback.len() == dynamic.len() {

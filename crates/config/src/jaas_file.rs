@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::{java_options::SystemProperties, provider::Lookup, settings::Texts};
+use crate::{java_options::SystemProperties, provider::Lookup, settings::RawConfigs};
 
 const CLIENT_SECTION: &str = "KafkaClient";
 const SERVER_SECTION: &str = "KafkaServer";
@@ -42,7 +42,7 @@ pub(crate) fn settings(
     path: &str,
     java: &SystemProperties,
     lookup: &dyn Lookup,
-    texts: &Texts,
+    texts: &RawConfigs,
 ) -> Result<Vec<JaasSetting>, String> {
     let sections = sections(&lookup.file(path)?, java)?;
     let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();

@@ -68,13 +68,18 @@ pub use ottla_types::HostPort;
 pub use provider::{Lookup, NoLookup};
 pub use revocation::RevocationConfig;
 pub use security_checks::is_security_config;
-pub use settings::{Origin, Setting, Settings, Texts, is_sensitive};
+pub use settings::{Origin, RawConfigs, Setting, Settings, is_sensitive};
 pub use suggest::nearest;
 pub use topic::{
     validate_client_metrics_configs, validate_group_configs, validate_topic_config,
     validate_topic_configs,
 };
 pub use value::{HIDDEN, Secret, Value, split_list};
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `RawConfigs`")]
+#[doc(hidden)]
+pub use RawConfigs as Texts;
 
 /// Deprecated alias of [`ConfigSynonym`].
 #[deprecated(since = "0.1.2", note = "renamed to `ConfigSynonym`")]

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use crate::{error::ConfigError, properties, settings::Texts, value::split_list};
+use crate::{error::ConfigError, properties, settings::RawConfigs, value::split_list};
 
 /// Access to environment variables and files for references in values; implemented by the caller.
 pub trait Lookup {
@@ -61,7 +61,7 @@ pub(crate) struct Providers {
 
 impl Providers {
     /// Reads `config.providers` and its related keys.
-    pub(crate) fn read(texts: &Texts) -> Result<Self, ConfigError> {
+    pub(crate) fn read(texts: &RawConfigs) -> Result<Self, ConfigError> {
         let unrestricted =
             |kind| Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
         let mut all = Self::declared(texts)?;
@@ -72,7 +72,7 @@ impl Providers {
     }
 
     /// Like [`Self::read`], without the implicit `env` and `file` providers.
-    pub(crate) fn declared(texts: &Texts) -> Result<Self, ConfigError> {
+    pub(crate) fn declared(texts: &RawConfigs) -> Result<Self, ConfigError> {
         let mut by_name = BTreeMap::new();
         let declared = texts.get("config.providers").map_or("", String::as_str);
         for name in split_list(declared) {
@@ -153,7 +153,7 @@ impl Provider {
     }
 }
 
-fn kind_of(name: &str, texts: &Texts) -> Result<ProviderKind, ConfigError> {
+fn kind_of(name: &str, texts: &RawConfigs) -> Result<ProviderKind, ConfigError> {
     let key = format!("config.providers.{name}.class");
     let class = texts.get(&key).ok_or_else(|| ConfigError::Missing { name: key.clone() })?;
     match class.rsplit('.').next() {
@@ -174,7 +174,7 @@ fn kind_of(name: &str, texts: &Texts) -> Result<ProviderKind, ConfigError> {
 fn read_provider_params(
     name: &str,
     kind: ProviderKind,
-    texts: &Texts,
+    texts: &RawConfigs,
 ) -> Result<Provider, ConfigError> {
     let prefix = format!("config.providers.{name}.param.");
     let mut provider = Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };

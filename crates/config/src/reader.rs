@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use crate::{error::ConfigError, key::Fallback, settings::Texts, table, value::Value};
+use crate::{error::ConfigError, key::Fallback, settings::RawConfigs, table, value::Value};
 
 /// Reads broker keys. All keys are checked when the reader is created, so the getters return the
 /// default for an invalid value, whose error is already recorded.
 pub(crate) struct Reader<'a> {
-    texts: &'a Texts,
+    texts: &'a RawConfigs,
     pub(crate) problems: Vec<ConfigError>,
 }
 
 impl<'a> Reader<'a> {
     /// Validates every known key in `texts`.
-    pub(crate) fn new(texts: &'a Texts) -> Self {
+    pub(crate) fn new(texts: &'a RawConfigs) -> Self {
         let mut problems = Vec::new();
         for key in table::broker_keys() {
             match texts.get(key.name) {
@@ -31,7 +31,7 @@ impl<'a> Reader<'a> {
         Self { texts, problems }
     }
 
-    pub(crate) fn texts(&self) -> &'a Texts {
+    pub(crate) fn texts(&self) -> &'a RawConfigs {
         self.texts
     }
 

@@ -3,7 +3,7 @@
 use crate::error::ConfigError;
 use crate::java_options::SystemProperties;
 use crate::provider::Lookup;
-use crate::settings::Texts;
+use crate::settings::RawConfigs;
 use crate::table;
 
 /// Where a node or client gets certificate revocation lists (CRLs). Without any source, revocation is not checked.
@@ -24,7 +24,7 @@ impl RevocationConfig {
 
     /// Reads the settings for a listener and connections to it from a node's validated settings. An empty
     /// listener-prefixed path disables the file.
-    pub fn of_listener(texts: &Texts, listener: &str) -> Self {
+    pub fn of_listener(texts: &RawConfigs, listener: &str) -> Self {
         let prefixed = format!("listener.name.{}.{}", listener.to_lowercase(), Self::FILE_KEY);
         let file = texts.get(&prefixed).or_else(|| texts.get(Self::FILE_KEY));
         Self {

@@ -8,7 +8,7 @@ use crate::{
     broker::SecurityConfig,
     key::{Key, Status},
     revocation::RevocationConfig,
-    settings::Texts,
+    settings::RawConfigs,
     suggest, table,
     value::Value,
 };
@@ -33,7 +33,7 @@ pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
 }
 
 /// Finds a listener- or mechanism-specific key that overrides `name`.
-pub(crate) fn overriding_key<'a>(name: &str, texts: &'a Texts) -> Option<&'a str> {
+pub(crate) fn overriding_key<'a>(name: &str, texts: &'a RawConfigs) -> Option<&'a str> {
     let base = table::listener_base(name).unwrap_or(name);
     let prefix = name.strip_suffix(base)?;
     let is_narrower = |it: &&String| {
@@ -63,7 +63,7 @@ pub(crate) fn is_unused(name: &str, text: &str, config: &SecurityConfig) -> bool
 }
 
 /// The reason a security setting has no effect on a node that has TLS or SASL listeners.
-pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> Option<String> {
+pub(crate) fn why_inert(name: &str, texts: &RawConfigs, config: &SecurityConfig) -> Option<String> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     if config.listeners.is_empty()
         || !key.is_of_secure_listeners()

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use crate::{security_checks::AUTHORIZER_KEYS, table, value::HIDDEN};
 
 /// Raw config values by key name, as stored in files, dynamic configs and topic configs.
-pub type Texts = BTreeMap<String, String>;
+pub type RawConfigs = BTreeMap<String, String>;
 
 /// The origin of a setting. Later variants take precedence over earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Settings {
     }
 
     /// The raw values by name. Includes sensitive values, so never display the result.
-    pub fn texts(&self) -> Texts {
+    pub fn texts(&self) -> RawConfigs {
         let pair = |(name, setting): (&String, &Setting)| (name.clone(), setting.text.clone());
         self.entries.iter().map(pair).collect()
     }

@@ -4,7 +4,7 @@
 
 use crate::DEAD_LETTER_TOPIC;
 use crate::{
-    broker::effective_topic_texts, error::ConfigError, key::Key, settings::Texts, table,
+    broker::effective_topic_texts, error::ConfigError, key::Key, settings::RawConfigs, table,
     value::Value,
 };
 
@@ -20,7 +20,10 @@ pub fn validate_topic_config(name: &str, value: &str) -> Result<(), ConfigError>
 ///
 /// # Errors
 /// Fails if a name is unknown, a value is invalid, or values conflict.
-pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), ConfigError> {
+pub fn validate_topic_configs(
+    overrides: &RawConfigs,
+    broker: &RawConfigs,
+) -> Result<(), ConfigError> {
     for name in overrides.keys() {
         require_known(table::topic_key(name), "topic", name)?;
     }
@@ -52,7 +55,10 @@ pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), C
 ///
 /// # Errors
 /// Fails if a name is unknown, a value is invalid or outside the broker's bounds, or values conflict.
-pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), ConfigError> {
+pub fn validate_group_configs(
+    configs: &RawConfigs,
+    broker: &RawConfigs,
+) -> Result<(), ConfigError> {
     for name in configs.keys() {
         require_known(table::group_key(name), "group", name)?;
     }
@@ -99,7 +105,7 @@ pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), Con
 ///
 /// # Errors
 /// Fails if a name is unknown or a value is invalid. Entries of `match` are only checked for the form `name=pattern`.
-pub fn validate_client_metrics_configs(configs: &Texts) -> Result<(), ConfigError> {
+pub fn validate_client_metrics_configs(configs: &RawConfigs) -> Result<(), ConfigError> {
     for name in configs.keys() {
         if table::client_metrics_key(name).is_none() {
             let text = format!("Unknown client metrics configuration: {name}");
@@ -137,7 +143,7 @@ fn require_known(
     key.ok_or_else(|| ConfigError::UnknownName { resource, name: name.to_owned() })
 }
 
-fn group_number(name: &str, configs: &Texts, broker: &Texts) -> Option<i64> {
+fn group_number(name: &str, configs: &RawConfigs, broker: &RawConfigs) -> Option<i64> {
     let key = table::group_key(name)?;
     let text = configs.get(name).cloned();
     let text = text.or_else(|| crate::broker::inherited_value(key, broker));
@@ -147,7 +153,7 @@ fn group_number(name: &str, configs: &Texts, broker: &Texts) -> Option<i64> {
     }
 }
 
-fn broker_number(name: &str, broker: &Texts) -> Option<i64> {
+fn broker_number(name: &str, broker: &RawConfigs) -> Option<i64> {
     let key = table::broker_key(name)?;
     let parsed = broker.get(name).and_then(|text| key.parse(text).ok());
     match parsed.unwrap_or_else(|| key.default_value()) {
@@ -176,7 +182,7 @@ fn is_valid_match_pattern(pattern: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn texts(properties: &str) -> Texts {
+    fn texts(properties: &str) -> RawConfigs {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
         properties.split(';').filter_map(pair).collect()
     }

@@ -1,8 +1,8 @@
 //! Checks that no security setting is silently ignored.
 
 use ottla_config::{
-    Check, Input, Key, Kind, Layers, Loaded, Lookup, NoLookup, Rejected, RevocationConfig, Target,
-    Texts, load, table,
+    Check, Input, Key, Kind, Layers, Loaded, Lookup, NoLookup, RawConfigs, Rejected,
+    RevocationConfig, Target, load, table,
 };
 
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
@@ -75,7 +75,7 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
 fn a_misspelt_crl_key_is_an_error_in_files_and_dynamic_configs() {
     let layers = Layers::new(load_with("").unwrap().settings.texts());
     for name in ["ottla.ssl.crl.locaton", "listener.name.a.ottla.ssl.crl", "ssl.crl.location"] {
-        let texts = Texts::from([(name.to_owned(), "a.crl".to_owned())]);
+        let texts = RawConfigs::from([(name.to_owned(), "a.crl".to_owned())]);
         assert!(load_with(&format!("{name}=a.crl")).is_err(), "{name}");
         assert!(layers.validate_change(Target::Broker, &texts).is_err(), "{name}");
     }

@@ -16,7 +16,7 @@ use dashmap::DashMap;
 pub(crate) use kind::{CoordinatorKind, Request, Response};
 use ottla_log::Admission;
 use ottla_metadata::ImageDelta;
-use ottla_metrics::Recent;
+use ottla_metrics::WindowedStats;
 use ottla_node_context::{Clock, NodeContext};
 use ottla_partitions::{Partition, ReplicaManager};
 use ottla_types::{LeaderEpoch, MonoTime, Now, PartitionIndex, TopicId, java_string_hash};
@@ -53,7 +53,7 @@ pub(crate) struct ShardEnv<K: CoordinatorKind> {
     runtime: Handle,
     timers: Timers,
     /// Recent partition load times, in milliseconds.
-    load_times: Recent,
+    load_times: WindowedStats,
     context: K,
 }
 
@@ -88,7 +88,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
             clock,
             runtime: Handle::current(),
             timers: Timers::default(),
-            load_times: Recent::default(),
+            load_times: WindowedStats::default(),
             context,
         });
         Self(Arc::new_cyclic(|inner| Inner {

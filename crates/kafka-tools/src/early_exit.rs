@@ -1,7 +1,7 @@
 //! Early exits of a tool: with a usage message, with a message and exit code, or with an exception that the tool
 //! reports in its own format.
 
-use ottla_client::{ClientError, Refusal};
+use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
 
 /// Why a tool exits early.
@@ -105,8 +105,8 @@ impl From<String> for EarlyExit {
     }
 }
 
-impl From<Refusal> for EarlyExit {
-    fn from(rejection: Refusal) -> Self {
+impl From<BrokerError> for EarlyExit {
+    fn from(rejection: BrokerError) -> Self {
         let broker_message = rejection.message.filter(|text| !text.is_empty());
         let message = broker_message.unwrap_or_else(|| default_message(rejection.code));
         Self::kafka(rejection.code, message)
@@ -138,7 +138,7 @@ pub(crate) fn check_error_code(code: i16, message: Option<&str>) -> ToolResult<(
         return Ok(());
     }
     let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-    let rejection = Refusal { what: String::new(), code, message: message.map(str::to_owned) };
+    let rejection = BrokerError { what: String::new(), code, message: message.map(str::to_owned) };
     Err(rejection.into())
 }
 

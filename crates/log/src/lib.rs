@@ -43,7 +43,7 @@ mod window;
 pub use checkpoint::{CleanShutdown, MetaProperties, Offsets};
 pub use compact::{
     Cleanable, CleanedSegments, CompactionError, CompactionJob, CompactionStats, MapSettings,
-    OffsetMap, Pace,
+    OffsetMap, ThrottleFn,
 };
 pub use config::{LogConfig, Validation};
 pub use directory::{
@@ -66,6 +66,11 @@ pub use verify::{
     Finding, Problem, Remedy, Verified, unclean_recovery_points, verify, verify_unflushed,
 };
 pub use window::{ReadBuffer, ReadBuffers};
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `ThrottleFn`")]
+#[doc(hidden)]
+pub use ThrottleFn as Pace;
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/storage.schema");

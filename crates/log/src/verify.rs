@@ -14,7 +14,7 @@ use ottla_record::{BatchError, BatchHeader};
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::checkpoint::{Offsets, parse_offsets};
-use crate::compact::Pace;
+use crate::compact::ThrottleFn;
 use crate::epochs::LeaderEpochs;
 use crate::format::{
     CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, RECOVERY_POINTS_FILE,
@@ -148,7 +148,7 @@ impl Problem {
 ///
 /// # Errors
 /// The disk failed. Corrupt files are findings, not errors.
-pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result<Verified> {
+pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: ThrottleFn<'_>) -> io::Result<Verified> {
     verify_unflushed(storage, dir, None, pace)
 }
 
@@ -177,7 +177,7 @@ pub fn verify_unflushed<S: Storage>(
     storage: &S,
     dir: &Path,
     recovery_point: Option<Offset>,
-    pace: Pace<'_>,
+    pace: ThrottleFn<'_>,
 ) -> io::Result<Verified> {
     let entries = storage.list(dir)?;
     let files_with_suffix = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
@@ -232,7 +232,7 @@ pub(crate) fn verify_segments<S: Storage>(
     dir: &Path,
     segments: &SegmentList<'_>,
     verified: &mut Verified,
-    pace: Pace<'_>,
+    pace: ThrottleFn<'_>,
 ) -> io::Result<Offset> {
     let mut state = ScanState::default();
     for (at, (base, len)) in segments.files.iter().enumerate() {
@@ -309,7 +309,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         &self,
         state: &mut ScanState,
         verified: &mut Verified,
-        pace: Pace<'_>,
+        pace: ThrottleFn<'_>,
     ) -> io::Result<ControlFlow<()>> {
         let path = self.path(LOG_SUFFIX);
         if self.base < state.end {

@@ -25,8 +25,8 @@ pub use bootstrap::{Bootstrap, BootstrapError, ScramArgumentError};
 pub use generated::MetadataRecord;
 pub use image::{
     Acl, AclFilter, ApplyError, BrokerRegistration, Changed, ClusterImage, ConfigKind,
-    ConfigResource, ControllerRegistration, DelegationToken, Elections, Endpoint, Figures,
-    ImageDelta, ImageHash, LeaderRecovery, PartitionDelta, PartitionState, PartitionView,
+    ConfigResource, ControllerRegistration, DelegationToken, Elections, Endpoint, ImageDelta,
+    ImageHash, ImageStats, LeaderRecovery, PartitionDelta, PartitionState, PartitionView,
     QuotaEntity, ReplicaProblem, ScramCredential, ScramKey, ScramMechanism, SecurityProtocol,
     SnapshotLoader, TokenHmac, TokenKey, TopicImage,
 };
@@ -36,3 +36,8 @@ pub use record::Record;
 pub const SCHEMA: &str = include_str!("../schemas/metadata.schema");
 #[allow(deprecated, reason = "kept for backward compatibility")]
 pub use image::KeptKey;
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `ImageStats`")]
+#[doc(hidden)]
+pub use ImageStats as Figures;

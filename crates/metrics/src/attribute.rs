@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::definition::{Definition, Shape};
+use crate::definition::{Definition, MetricType};
 use crate::instrument::{Distribution, Rates};
 use crate::snapshot::{Reading, Series};
 
@@ -33,7 +33,7 @@ impl Series {
                 }
                 all
             }
-            Reading::Gauge(ratio) if definition.shape == Shape::Share => {
+            Reading::Gauge(ratio) if definition.shape == MetricType::Share => {
                 let rates = Rates {
                     mean: *ratio,
                     one_minute: *ratio,

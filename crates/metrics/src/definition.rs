@@ -9,14 +9,14 @@ use std::{borrow::Cow, iter};
 /// The definition of a metric family. Declare it as a static, using the builder methods:
 ///
 /// ```
-/// use ottla_metrics::{Definition, Registry, Shape, labels};
+/// use ottla_metrics::{Definition, Registry, MetricType, labels};
 ///
 /// labels! {
 ///     /// Identifies a mail queue.
 ///     struct Queue { queue: "queue" }
 /// }
 /// static WAITING: Definition =
-///     Definition::new("mailer_waiting_mails", Shape::Gauge).tags(Queue::NAMES).doc("Number of queued mails.");
+///     Definition::new("mailer_waiting_mails", MetricType::Gauge).tags(Queue::NAMES).doc("Number of queued mails.");
 ///
 /// let registry = Registry::default();
 /// registry.gauge(&WAITING, &Queue { queue: "news" }.pairs()).set(3);
@@ -36,7 +36,7 @@ pub struct Definition {
     /// Names of the additional tags that a series may have, in object name order.
     pub tags: &'static [&'static str],
     /// The metric type.
-    pub shape: Shape,
+    pub shape: MetricType,
     /// For a counter that is an attribute: the name of the attribute that reports its rate per second.
     pub rate: Option<&'static str>,
     /// Factor from recorded to reported values, such as 0.001 to report microseconds as milliseconds.
@@ -47,7 +47,7 @@ pub struct Definition {
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum MetricType {
     /// An event count with moving average rates.
     Meter,
     /// A monotonically increasing value.
@@ -69,7 +69,7 @@ impl Definition {
     ///
     /// # Panics
     /// Panics if the name is invalid. In a static, this is a compile error.
-    pub const fn new(name: &'static str, shape: Shape) -> Self {
+    pub const fn new(name: &'static str, shape: MetricType) -> Self {
         assert!(
             is_valid_name(name),
             "a metric name must consist of letters, digits and underscores, and must not start with a digit"
@@ -83,7 +83,7 @@ impl Definition {
         domain: &'static str,
         kind: &'static str,
         name: &'static str,
-        shape: Shape,
+        shape: MetricType,
     ) -> Self {
         Self {
             domain,
@@ -115,7 +115,7 @@ impl Definition {
             other => other.to_owned(),
         };
         let name = match (self.shape, self.name) {
-            (Shape::Meter, name) => match name.strip_suffix("PerSec") {
+            (MetricType::Meter, name) => match name.strip_suffix("PerSec") {
                 Some(events) => format!("{events}_total"),
                 None => format!("{name}_total"),
             },
@@ -185,7 +185,7 @@ impl Definition {
 
     /// Sets the metric type.
     #[must_use]
-    pub const fn shape(mut self, shape: Shape) -> Self {
+    pub const fn shape(mut self, shape: MetricType) -> Self {
         self.shape = shape;
         self
     }
@@ -234,7 +234,7 @@ macro_rules! starters {
             kind: &'static str,
             name: &'static str,
         ) -> Definition {
-            Definition::of_object(domain, kind, name, Shape::$shape)
+            Definition::of_object(domain, kind, name, MetricType::$shape)
         })*
     };
 }

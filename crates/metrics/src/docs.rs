@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::{
-    definition::{Definition, Shape},
+    definition::{Definition, MetricType},
     table,
 };
 
@@ -33,11 +33,11 @@ pub fn page() -> String {
 
 fn type_name(definition: &Definition) -> &'static str {
     match definition.shape {
-        Shape::Meter => "meter",
-        Shape::Counter => "counter",
-        Shape::Gauge | Shape::Share => "gauge",
-        Shape::Histogram | Shape::Timer => "summary",
-        Shape::State => "state",
+        MetricType::Meter => "meter",
+        MetricType::Counter => "counter",
+        MetricType::Gauge | MetricType::Share => "gauge",
+        MetricType::Histogram | MetricType::Timer => "summary",
+        MetricType::State => "state",
     }
 }
 

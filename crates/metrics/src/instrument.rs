@@ -296,7 +296,7 @@ impl Histogram {
 
 /// Mean and maximum of infrequent values over the last 30 to 60 seconds, like Kafka's sampled sensors.
 #[derive(Debug, Default)]
-pub struct Recent {
+pub struct WindowedStats {
     /// The current sample and the previous one.
     samples: Mutex<[Sample; 2]>,
 }
@@ -309,7 +309,7 @@ struct Sample {
     max: f64,
 }
 
-impl Recent {
+impl WindowedStats {
     /// Records a value at `now`, measured from any fixed origin.
     pub fn record(&self, now: Duration, value: f64) {
         let mut samples = self.samples.lock();
@@ -449,7 +449,7 @@ mod tests {
 
     #[test]
     fn recent_values_expire_after_a_minute() {
-        let recent = Recent::default();
+        let recent = WindowedStats::default();
         let at = Duration::from_secs;
         assert_eq!(recent.read(at(100)), None);
         recent.record(at(100), 2.0);

@@ -33,21 +33,34 @@ pub mod table;
 mod text;
 mod topic;
 
-pub use definition::{Definition, Shape};
+pub use definition::{Definition, MetricType};
 pub use docs::page;
-pub use instrument::{Counter, Distribution, Gauge, Histogram, Meter, QUANTILES, Rates, Recent};
+pub use instrument::{
+    Counter, Distribution, Gauge, Histogram, Meter, QUANTILES, Rates, WindowedStats,
+};
 pub use jolokia::{Jolokia, JolokiaReply};
 pub use otlp::{
     OtlpError, Point, Span, collector_error, read_otlp, render_points, write_otlp,
     write_otlp_parts, write_points, write_spans,
 };
-pub use prometheus::{CONTENT_TYPE, Pieces, render};
+pub use prometheus::{CONTENT_TYPE, SnapshotChunks, render};
 pub use registry::Registry;
 pub use request::{Phases, RequestMetrics, RequestTypeMetrics};
 pub use rules::{MetricsRules, RulesError};
 pub use snapshot::{Columns, LabelTable, Labels, Reading, Row, Series};
 pub use text::Format;
 pub use topic::{TopicEvent, TopicMetrics};
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `MetricType`")]
+#[doc(hidden)]
+pub use MetricType as Shape;
+#[deprecated(since = "0.1.2", note = "renamed to `SnapshotChunks`")]
+#[doc(hidden)]
+pub use SnapshotChunks as Pieces;
+#[deprecated(since = "0.1.2", note = "renamed to `WindowedStats`")]
+#[doc(hidden)]
+pub use WindowedStats as Recent;
 
 /// Deprecated alias of [`collector_error`].
 #[deprecated(since = "0.1.2", note = "renamed to `collector_error`")]

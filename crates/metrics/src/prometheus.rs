@@ -6,7 +6,7 @@
 use std::{ptr, time::Duration, vec};
 
 use crate::{
-    definition::{Definition, Shape},
+    definition::{Definition, MetricType},
     instrument::QUANTILES,
     registry::Registry,
     snapshot::{Family, Reading, Series},
@@ -28,8 +28,8 @@ impl Format {
     }
 
     /// Like [`render`](Self::render), but in chunks of about 64 KiB, because the output is large with many partitions.
-    pub fn pieces(self, registry: &Registry, now: Duration) -> Pieces {
-        Pieces {
+    pub fn pieces(self, registry: &Registry, now: Duration) -> SnapshotChunks {
+        SnapshotChunks {
             families: registry.families(now),
             current: None,
             writer: Some(Writer::new(TextWriter::new(self))),
@@ -39,7 +39,7 @@ impl Format {
 
 /// An iterator that lazily renders a snapshot in chunks.
 #[derive(Debug)]
-pub struct Pieces {
+pub struct SnapshotChunks {
     families: vec::IntoIter<Family>,
     current: Option<Family>,
     /// `None` once everything has been rendered.
@@ -50,7 +50,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Extra capacity for the last series of a chunk and its family header.
 const CHUNK_HEADROOM: usize = 1 << 10;
 
-impl Iterator for Pieces {
+impl Iterator for SnapshotChunks {
     type Item = String;
 
     fn next(&mut self) -> Option<String> {
@@ -131,9 +131,9 @@ impl Writer {
 
 fn kind(definition: &Definition) -> Kind {
     match definition.shape {
-        Shape::Meter | Shape::Counter => Kind::Counter,
-        Shape::Gauge | Shape::Share | Shape::State => Kind::Gauge,
-        Shape::Histogram | Shape::Timer => Kind::Summary,
+        MetricType::Meter | MetricType::Counter => Kind::Counter,
+        MetricType::Gauge | MetricType::Share | MetricType::State => Kind::Gauge,
+        MetricType::Histogram | MetricType::Timer => Kind::Summary,
     }
 }
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration, vec};
 use parking_lot::RwLock;
 
 use crate::{
-    definition::{Definition, Shape},
+    definition::{Definition, MetricType},
     instrument::{Counter, Gauge, Histogram, Meter, MovingRates},
     snapshot::{self, Columns, Labels, Reading, Series, Snapshot},
     table,
@@ -96,7 +96,7 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Meter> {
-        assert_eq!(definition.shape, Shape::Meter, "{} is not a meter", definition.name);
+        assert_eq!(definition.shape, MetricType::Meter, "{} is not a meter", definition.name);
         let create = || {
             // A series without labels covers the whole node, so every request updates it.
             let count = if labels.is_empty() { Counter::hot() } else { Counter::small() };
@@ -114,7 +114,7 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Counter> {
-        assert_eq!(definition.shape, Shape::Counter, "{} is not a counter", definition.name);
+        assert_eq!(definition.shape, MetricType::Counter, "{} is not a counter", definition.name);
         let create = || Instrument::Counter(Arc::new(Counter::small()));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Counter(counter) => counter,
@@ -129,7 +129,7 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Gauge> {
-        assert_eq!(definition.shape, Shape::Gauge, "{} is not a gauge", definition.name);
+        assert_eq!(definition.shape, MetricType::Gauge, "{} is not a gauge", definition.name);
         let create = || Instrument::Gauge(Arc::new(Gauge::default()));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Gauge(gauge) => gauge,
@@ -144,7 +144,7 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Histogram> {
-        let has_valid_shape = matches!(definition.shape, Shape::Histogram | Shape::Timer);
+        let has_valid_shape = matches!(definition.shape, MetricType::Histogram | MetricType::Timer);
         assert!(has_valid_shape, "{} is not a histogram", definition.name);
         let create = || Instrument::Histogram(Arc::new(Histogram::default()));
         match self.get_or_insert(definition, labels, create) {
@@ -162,7 +162,7 @@ impl Registry {
         compute: impl Fn() -> f64 + Send + Sync + 'static,
     ) {
         let has_valid_shape =
-            matches!(definition.shape, Shape::Gauge | Shape::Share | Shape::Counter);
+            matches!(definition.shape, MetricType::Gauge | MetricType::Share | MetricType::Counter);
         assert!(has_valid_shape, "{} is not a gauge or a counter", definition.name);
         self.put(definition, labels, Instrument::Computed(Arc::new(compute)));
     }
@@ -175,7 +175,7 @@ impl Registry {
         labels: &[(&'static str, &str)],
         compute: impl Fn() -> String + Send + Sync + 'static,
     ) {
-        assert_eq!(definition.shape, Shape::State, "{} is not a state", definition.name);
+        assert_eq!(definition.shape, MetricType::State, "{} is not a state", definition.name);
         self.put(definition, labels, Instrument::State(Arc::new(compute)));
     }
 
@@ -187,7 +187,7 @@ impl Registry {
         read: impl Fn() -> Columns + Send + Sync + 'static,
     ) {
         for definition in definitions {
-            assert_eq!(definition.shape, Shape::Gauge, "{} is not a gauge", definition.name);
+            assert_eq!(definition.shape, MetricType::Gauge, "{} is not a gauge", definition.name);
         }
         self.shared.lists.write().push(Arc::new(SeriesList {
             definitions: definitions.to_vec(),
@@ -292,7 +292,7 @@ impl Registry {
             self.shared.dropped.add(1);
             return;
         }
-        let has_rates = definition.shape == Shape::Timer || definition.rate.is_some();
+        let has_rates = definition.shape == MetricType::Timer || definition.rate.is_some();
         family
             .series
             .insert(labels, Slot { instrument, moving_rates: has_rates.then(Arc::default) });
@@ -320,7 +320,7 @@ fn reading(definition: &Definition, instrument: &Instrument, now: Duration) -> R
         Instrument::Counter(counter) => Reading::Counter(counter.get() as f64 * definition.scale),
         Instrument::Gauge(gauge) => Reading::Gauge(gauge.get() as f64 * definition.scale),
         Instrument::Histogram(histogram) => Reading::Histogram(Box::new(histogram.read(now))),
-        Instrument::Computed(compute) if definition.shape == Shape::Counter => {
+        Instrument::Computed(compute) if definition.shape == MetricType::Counter => {
             Reading::Counter(compute() * definition.scale)
         }
         Instrument::Computed(compute) => Reading::Gauge(compute() * definition.scale),

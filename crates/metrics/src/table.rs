@@ -2,7 +2,7 @@
 //!
 //! Contains only data, grouped by area. Names, tags and units match Apache Kafka 4.3; the descriptions are Ottla's own.
 
-use crate::definition::{Definition, Shape, gauge, histogram, meter};
+use crate::definition::{Definition, MetricType, gauge, histogram, meter};
 use crate::label;
 
 /// A section of the table, used for documentation.
@@ -81,30 +81,30 @@ areas! {
     "Connections" {
         CONNECTION_COUNT = gauge("kafka.server", "socket-server-metrics", "connection-count").tags(label::Listener::NAMES).attribute(),
             "Number of open connections.";
-        CONNECTIONS_OPENED = gauge("kafka.server", "socket-server-metrics", "connection-creation-total").tags(label::Listener::NAMES).attribute().rate("connection-creation-rate").shape(Shape::Counter),
+        CONNECTIONS_OPENED = gauge("kafka.server", "socket-server-metrics", "connection-creation-total").tags(label::Listener::NAMES).attribute().rate("connection-creation-rate").shape(MetricType::Counter),
             "Total number of connections opened.";
-        CONNECTIONS_CLOSED = gauge("kafka.server", "socket-server-metrics", "connection-close-total").tags(label::Listener::NAMES).attribute().rate("connection-close-rate").shape(Shape::Counter),
+        CONNECTIONS_CLOSED = gauge("kafka.server", "socket-server-metrics", "connection-close-total").tags(label::Listener::NAMES).attribute().rate("connection-close-rate").shape(MetricType::Counter),
             "Total number of connections closed.";
-        CONNECTIONS_EXPIRED = gauge("kafka.server", "socket-server-metrics", "expired-connections-killed-count").tags(label::Listener::NAMES).attribute().shape(Shape::Counter),
+        CONNECTIONS_EXPIRED = gauge("kafka.server", "socket-server-metrics", "expired-connections-killed-count").tags(label::Listener::NAMES).attribute().shape(MetricType::Counter),
             "Total number of idle connections closed.";
-        SUCCESSFUL_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-authentication-total").tags(label::Listener::NAMES).attribute().rate("successful-authentication-rate").shape(Shape::Counter),
+        SUCCESSFUL_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-authentication-total").tags(label::Listener::NAMES).attribute().rate("successful-authentication-rate").shape(MetricType::Counter),
             "Total number of successfully authenticated connections; as in Kafka, this includes every \
              connection to a PLAINTEXT listener.";
-        FAILED_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-authentication-total").tags(label::Listener::NAMES).attribute().rate("failed-authentication-rate").shape(Shape::Counter),
+        FAILED_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-authentication-total").tags(label::Listener::NAMES).attribute().rate("failed-authentication-rate").shape(MetricType::Counter),
             "Total number of connections that failed SASL authentication or the TLS handshake.";
-        SUCCESSFUL_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("successful-reauthentication-rate").shape(Shape::Counter),
+        SUCCESSFUL_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("successful-reauthentication-rate").shape(MetricType::Counter),
             "Total number of successful re-authentications.";
-        FAILED_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("failed-reauthentication-rate").shape(Shape::Counter),
+        FAILED_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("failed-reauthentication-rate").shape(MetricType::Counter),
             "Total number of failed re-authentications.";
-        REQUESTS_RECEIVED = gauge("kafka.server", "socket-server-metrics", "request-total").tags(label::Listener::NAMES).attribute().rate("request-rate").shape(Shape::Counter),
+        REQUESTS_RECEIVED = gauge("kafka.server", "socket-server-metrics", "request-total").tags(label::Listener::NAMES).attribute().rate("request-rate").shape(MetricType::Counter),
             "Total number of requests received on all connections.";
-        BYTES_RECEIVED = gauge("kafka.server", "socket-server-metrics", "incoming-byte-total").tags(label::Listener::NAMES).attribute().rate("incoming-byte-rate").shape(Shape::Counter),
+        BYTES_RECEIVED = gauge("kafka.server", "socket-server-metrics", "incoming-byte-total").tags(label::Listener::NAMES).attribute().rate("incoming-byte-rate").shape(MetricType::Counter),
             "Total bytes received on all connections.";
-        BYTES_SENT = gauge("kafka.server", "socket-server-metrics", "outgoing-byte-total").tags(label::Listener::NAMES).attribute().rate("outgoing-byte-rate").shape(Shape::Counter),
+        BYTES_SENT = gauge("kafka.server", "socket-server-metrics", "outgoing-byte-total").tags(label::Listener::NAMES).attribute().rate("outgoing-byte-rate").shape(MetricType::Counter),
             "Total bytes sent on all connections.";
         CLIENT_SOFTWARE = gauge("kafka.server", "socket-server-metrics", "connections").tags(label::ClientSoftware::NAMES).attribute(),
             "Number of open connections, by client software name and version (KIP-511).";
-        CERTIFICATE_EXPIRES = Definition::new("ottla_certificate_expiry_timestamp_seconds", Shape::Gauge).tags(label::ListenerName::NAMES),
+        CERTIFICATE_EXPIRES = Definition::new("ottla_certificate_expiry_timestamp_seconds", MetricType::Gauge).tags(label::ListenerName::NAMES),
             "Expiry time of the listener's certificate, in seconds since the Unix epoch; reported only for TLS \
              listeners.";
         EXPIRED_CONNECTIONS = gauge("kafka.network", "SocketServer", "ExpiredConnectionsKilledCount"),
@@ -119,7 +119,7 @@ areas! {
             "Bytes available in the request memory pool, which all connections share.";
         MEMORY_POOL_USED = gauge("kafka.network", "SocketServer", "MemoryPoolUsed"),
             "Bytes in use in the request memory pool, which all connections share.";
-        HANDLER_IDLE = gauge("kafka.server", "KafkaRequestHandlerPool", "RequestHandlerAvgIdlePercent").shape(Shape::Share),
+        HANDLER_IDLE = gauge("kafka.server", "KafkaRequestHandlerPool", "RequestHandlerAvgIdlePercent").shape(MetricType::Share),
             "Average fraction of time the worker threads were recently idle, from 0 to 1; equal to \
              NetworkProcessorAvgIdlePercent, because the same threads handle network I/O and requests.";
     }
@@ -169,10 +169,10 @@ areas! {
         PARTITION_STABLE_LAG = gauge("kafka.cluster", "Partition", "LastStableOffsetLag").tags(label::Partition::NAMES),
             "Number of records between the last stable offset and the high watermark, which open transactions \
              hide from read_committed consumers; 0 on followers.";
-        REPLICA_LAG_SECONDS = Definition::new("ottla_replica_lag_seconds", Shape::Gauge).tags(label::Partition::NAMES),
+        REPLICA_LAG_SECONDS = Definition::new("ottla_replica_lag_seconds", MetricType::Gauge).tags(label::Partition::NAMES),
             "Seconds since the partition's slowest follower was last caught up, reported by the leader; \
              followers that have never caught up are excluded.";
-        LEADERS_WITH_LOSSES = Definition::new("ottla_leaders_with_losses_total", Shape::Counter),
+        LEADERS_WITH_LOSSES = Definition::new("ottla_leaders_with_losses_total", MetricType::Counter),
             "Number of times this broker became the leader of a partition while possibly missing committed records.";
         LEADER_REPLICATION_RATE = gauge("kafka.server", "LeaderReplication", "byte-rate").attribute(),
             "Bytes per second of throttled replication traffic that this broker sends as a leader.";
@@ -200,9 +200,9 @@ areas! {
         REQUEST_TIME_EXEMPT = gauge("kafka.server", "Request", "exempt-request-time").attribute(),
             "Processing time of requests that are exempt from quotas, as a percentage of one thread; measured \
              only if quotas are configured.";
-        QUOTA_LIMIT = Definition::new("ottla_quota_limit", Shape::Gauge).tags(label::QuotaLimit::NAMES),
+        QUOTA_LIMIT = Definition::new("ottla_quota_limit", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
             "Quota limit per second, in the unit of the limited resource.";
-        QUOTA_USED = Definition::new("ottla_quota_used_ratio", Shape::Gauge).tags(label::QuotaLimit::NAMES),
+        QUOTA_USED = Definition::new("ottla_quota_used_ratio", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
             "Fraction of the quota in use; clients are throttled when it reaches 1.";
         REASSIGNING = gauge("kafka.server", "ReplicaManager", "ReassigningPartitions"),
             "Number of partitions led by this broker that are being reassigned.";
@@ -227,21 +227,21 @@ areas! {
             "Number of incremental fetch sessions evicted from the cache.";
     }
     "Logs" {
-        CURRENT_OFFSET = Definition::new("kafka_topic_partition_current_offset", Shape::Gauge).tags(label::Partition::NAMES),
+        CURRENT_OFFSET = Definition::new("kafka_topic_partition_current_offset", MetricType::Gauge).tags(label::Partition::NAMES),
             "High watermark of the partition, up to which consumers can read; reported by the leader.";
-        OLDEST_OFFSET = Definition::new("kafka_topic_partition_oldest_offset", Shape::Gauge).tags(label::Partition::NAMES),
+        OLDEST_OFFSET = Definition::new("kafka_topic_partition_oldest_offset", MetricType::Gauge).tags(label::Partition::NAMES),
             "Earliest readable offset of the partition; reported by the leader.";
-        EXPORTED_PARTITIONS = Definition::new("kafka_topic_partitions", Shape::Gauge).tags(label::Topic::NAMES),
+        EXPORTED_PARTITIONS = Definition::new("kafka_topic_partitions", MetricType::Gauge).tags(label::Topic::NAMES),
             "Number of partitions of the topic; reported by the leader of its first partition.";
-        EXPORTED_LEADER = Definition::new("kafka_topic_partition_leader", Shape::Gauge).tags(label::Partition::NAMES),
+        EXPORTED_LEADER = Definition::new("kafka_topic_partition_leader", MetricType::Gauge).tags(label::Partition::NAMES),
             "Broker ID of the partition's leader; reported by the leader.";
-        EXPORTED_REPLICAS = Definition::new("kafka_topic_partition_replicas", Shape::Gauge).tags(label::Partition::NAMES),
+        EXPORTED_REPLICAS = Definition::new("kafka_topic_partition_replicas", MetricType::Gauge).tags(label::Partition::NAMES),
             "Number of replicas of the partition; reported by the leader.";
-        EXPORTED_ISR = Definition::new("kafka_topic_partition_in_sync_replica", Shape::Gauge).tags(label::Partition::NAMES),
+        EXPORTED_ISR = Definition::new("kafka_topic_partition_in_sync_replica", MetricType::Gauge).tags(label::Partition::NAMES),
             "Number of in-sync replicas of the partition; reported by the leader.";
-        EXPORTED_UNDER_REPLICATED = Definition::new("kafka_topic_partition_under_replicated_partition", Shape::Gauge).tags(label::Partition::NAMES),
+        EXPORTED_UNDER_REPLICATED = Definition::new("kafka_topic_partition_under_replicated_partition", MetricType::Gauge).tags(label::Partition::NAMES),
             "1 if the partition's ISR is smaller than its replica set, otherwise 0; reported by the leader.";
-        EXPORTED_PREFERRED = Definition::new("kafka_topic_partition_leader_is_preferred", Shape::Gauge).tags(label::Partition::NAMES),
+        EXPORTED_PREFERRED = Definition::new("kafka_topic_partition_leader_is_preferred", MetricType::Gauge).tags(label::Partition::NAMES),
             "1 if the partition is led by its preferred replica, otherwise 0.";
         LOG_SIZE = gauge("kafka.log", "Log", "Size").tags(label::Partition::NAMES),
             "Size of the partition's log segments, in bytes.";
@@ -261,7 +261,7 @@ areas! {
             "Number of cordoned log directories, which receive no new replicas.";
         LOG_DIRECTORY_CORDONED = gauge("kafka.log", "LogManager", "LogDirectoryCordoned").tags(label::Directory::NAMES),
             "1 if the log directory is cordoned and receives no new replicas, otherwise 0.";
-        LOG_FLUSH_TIME = histogram("kafka.log", "LogFlushStats", "LogFlushRateAndTimeMs").shape(Shape::Timer).scale(0.001),
+        LOG_FLUSH_TIME = histogram("kafka.log", "LogFlushStats", "LogFlushRateAndTimeMs").shape(MetricType::Timer).scale(0.001),
             "Time taken to flush a log to disk (fsync), in milliseconds.";
     }
     "Log cleaner" {
@@ -300,7 +300,7 @@ areas! {
         SINCE_HEARTBEAT = gauge("kafka.controller", "KafkaController", "TimeSinceLastHeartbeatReceivedMs").tags(label::Broker::NAMES),
             "Milliseconds since the broker's last heartbeat, capped at the session timeout; reported only by \
              the active controller.";
-        EXPIRED_SESSIONS = gauge("kafka.controller", "KafkaController", "TimedOutBrokerHeartbeatCount").shape(Shape::Counter),
+        EXPIRED_SESSIONS = gauge("kafka.controller", "KafkaController", "TimedOutBrokerHeartbeatCount").shape(MetricType::Counter),
             "Number of times this controller fenced a broker because its heartbeats timed out.";
         GLOBAL_TOPICS = gauge("kafka.controller", "KafkaController", "GlobalTopicCount"),
             "Number of topics in the cluster.";
@@ -320,12 +320,12 @@ areas! {
              controller.";
         LAST_COMMITTED_OFFSET = gauge("kafka.controller", "KafkaController", "LastCommittedRecordOffset"),
             "Offset of the last committed metadata record.";
-        NEW_CONTROLLERS = gauge("kafka.controller", "KafkaController", "NewActiveControllersCount").shape(Shape::Counter),
+        NEW_CONTROLLERS = gauge("kafka.controller", "KafkaController", "NewActiveControllersCount").shape(MetricType::Counter),
             "Number of times this node has seen a new active controller.";
         IGNORED_STATIC_VOTERS = gauge("kafka.controller", "KafkaController", "IgnoredStaticVoters"),
             "1 if controller.quorum.voters is set but ignored because the voters are stored in the metadata \
              log, otherwise 0.";
-        CONTROLLER_REQUESTS = gauge("kafka.controller", "KafkaController", "EventQueueOperationsStartedCount").shape(Shape::Counter),
+        CONTROLLER_REQUESTS = gauge("kafka.controller", "KafkaController", "EventQueueOperationsStartedCount").shape(MetricType::Counter),
             "Number of requests received by this controller.";
         CONTROLLER_QUEUE_TIME = histogram("kafka.controller", "ControllerEventManager", "EventQueueTimeMs").scale(0.001),
             "Time a request waits in the controller's queue, in milliseconds.";
@@ -340,13 +340,13 @@ areas! {
             "Number of elections whose new leader was an eligible leader replica (ELR) outside the ISR.";
     }
     "Metadata quorum" {
-        RAFT_STATE = gauge("kafka.server", "raft-metrics", "current-state").attribute().shape(Shape::State),
+        RAFT_STATE = gauge("kafka.server", "raft-metrics", "current-state").attribute().shape(MetricType::State),
             "Role of this node in the metadata quorum.";
         RAFT_LEADER = gauge("kafka.server", "raft-metrics", "current-leader").attribute(),
             "Node ID of the metadata quorum's leader; -1 if there is none.";
         RAFT_VOTE = gauge("kafka.server", "raft-metrics", "current-vote").attribute(),
             "Node ID of the candidate that this node voted for; -1 if it has not voted.";
-        RAFT_VOTE_DIRECTORY = gauge("kafka.server", "raft-metrics", "current-vote-directory-id").attribute().shape(Shape::State),
+        RAFT_VOTE_DIRECTORY = gauge("kafka.server", "raft-metrics", "current-vote-directory-id").attribute().shape(MetricType::State),
             "Directory ID of the candidate that this node voted for; all zeros if it has not voted.";
         RAFT_EPOCH = gauge("kafka.server", "raft-metrics", "current-epoch").attribute(),
             "Current epoch of the metadata quorum.";
@@ -376,13 +376,13 @@ areas! {
             "Committed metadata records per second received from the leader, over about one minute.";
         RAFT_IDLE = gauge("kafka.server", "raft-metrics", "poll-idle-ratio-avg").attribute(),
             "Fraction of time the quorum thread was recently idle, from 0 to 1.";
-        RAFT_REQUESTS_SENT = gauge("kafka.server", "raft-channel-metrics", "request-total").attribute().rate("request-rate").shape(Shape::Counter),
+        RAFT_REQUESTS_SENT = gauge("kafka.server", "raft-channel-metrics", "request-total").attribute().rate("request-rate").shape(MetricType::Counter),
             "Total number of metadata quorum messages sent to other nodes.";
-        RAFT_RESPONSES = gauge("kafka.server", "raft-channel-metrics", "response-total").attribute().rate("response-rate").shape(Shape::Counter),
+        RAFT_RESPONSES = gauge("kafka.server", "raft-channel-metrics", "response-total").attribute().rate("response-rate").shape(MetricType::Counter),
             "Total number of metadata quorum messages received from other nodes.";
-        RAFT_BYTES_SENT = gauge("kafka.server", "raft-channel-metrics", "outgoing-byte-total").attribute().rate("outgoing-byte-rate").shape(Shape::Counter),
+        RAFT_BYTES_SENT = gauge("kafka.server", "raft-channel-metrics", "outgoing-byte-total").attribute().rate("outgoing-byte-rate").shape(MetricType::Counter),
             "Total bytes of messages that this controller sent to other controllers.";
-        RAFT_BYTES_RECEIVED = gauge("kafka.server", "raft-channel-metrics", "incoming-byte-total").attribute().rate("incoming-byte-rate").shape(Shape::Counter),
+        RAFT_BYTES_RECEIVED = gauge("kafka.server", "raft-channel-metrics", "incoming-byte-total").attribute().rate("incoming-byte-rate").shape(MetricType::Counter),
             "Total bytes of messages received from other controllers and of fetched metadata.";
         METADATA_APPLIED_OFFSET = gauge("kafka.server", "broker-metadata-metrics", "last-applied-record-offset").attribute(),
             "Offset of the last metadata record that this broker applied.";
@@ -411,7 +411,7 @@ areas! {
     "Share groups" {
         SHARE_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "share-group-count").tags(label::State::NAMES).attribute(),
             "Number of share groups, by state.";
-        SHARE_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "share-group-rebalance-count").attribute().rate("share-group-rebalance-rate").shape(Shape::Counter),
+        SHARE_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "share-group-rebalance-count").attribute().rate("share-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of share group rebalances (group epoch bumps).";
         SHARE_SESSIONS = gauge("kafka.server", "ShareSessionCache", "ShareSessionsCount"),
             "Number of share sessions on this broker.";
@@ -434,12 +434,12 @@ areas! {
         SHARE_IN_FLIGHT = gauge("kafka.server", "SharePartitionMetrics", "InFlightMessageCount").tags(label::SharePartition::NAMES),
             "Number of in-flight records of the share-partition, from the oldest unfinished record to the last \
              delivered one.";
-        SHARE_LAG = Definition::new("ottla_share_group_lag", Shape::Gauge).tags(label::GroupPartition::NAMES),
+        SHARE_LAG = Definition::new("ottla_share_group_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Number of records that the share group has not finished processing; reported by the partition \
              leader while the group has members.";
         DEAD_LETTERS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueRecordCount").tags(label::ShareGroup::NAMES),
             "Number of records written to the dead-letter topic.";
-        DEAD_LETTERS_LOST = Definition::new("ottla_dead_letters_lost_total", Shape::Counter),
+        DEAD_LETTERS_LOST = Definition::new("ottla_dead_letters_lost_total", MetricType::Counter),
             "Number of records archived without a dead-letter record, because the dead-letter topic is missing \
              or rejected the write.";
         SHARE_COORDINATOR_PARTITIONS = gauge("kafka.server", "share-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
@@ -470,52 +470,52 @@ areas! {
             "Number of committed offsets currently stored.";
         COORDINATOR_PARTITIONS = gauge("kafka.server", "group-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
             "Number of offsets topic partitions, by coordinator state.";
-        OFFSET_COMMITS = gauge("kafka.server", "group-coordinator-metrics", "offset-commit-count").attribute().rate("offset-commit-rate").shape(Shape::Counter),
+        OFFSET_COMMITS = gauge("kafka.server", "group-coordinator-metrics", "offset-commit-count").attribute().rate("offset-commit-rate").shape(MetricType::Counter),
             "Total number of offsets committed.";
-        OFFSET_EXPIRATIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-expiration-count").attribute().rate("offset-expiration-rate").shape(Shape::Counter),
+        OFFSET_EXPIRATIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-expiration-count").attribute().rate("offset-expiration-rate").shape(MetricType::Counter),
             "Total number of offsets expired.";
-        OFFSET_DELETIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-deletion-count").attribute().rate("offset-deletion-rate").shape(Shape::Counter),
+        OFFSET_DELETIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-deletion-count").attribute().rate("offset-deletion-rate").shape(MetricType::Counter),
             "Total number of offsets deleted.";
-        GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "group-completed-rebalance-count").attribute().rate("group-completed-rebalance-rate").shape(Shape::Counter),
+        GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "group-completed-rebalance-count").attribute().rate("group-completed-rebalance-rate").shape(MetricType::Counter),
             "Total number of completed rebalances.";
-        CONSUMER_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-rebalance-count").attribute().rate("consumer-group-rebalance-rate").shape(Shape::Counter),
+        CONSUMER_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-rebalance-count").attribute().rate("consumer-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of consumer group rebalances (group epoch bumps).";
-        STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(Shape::Counter),
+        STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of streams group rebalances (group epoch bumps).";
         COORDINATOR_LOAD_AVG = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-avg").attribute(),
             "Average time to load a partition of the offsets topic, in milliseconds.";
         COORDINATOR_LOAD_MAX = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-max").attribute(),
             "Maximum time to load a partition of the offsets topic, in milliseconds.";
-        GROUP_OFFSET = Definition::new("kafka_consumergroup_current_offset", Shape::Gauge).tags(label::GroupPartition::NAMES),
+        GROUP_OFFSET = Definition::new("kafka_consumergroup_current_offset", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "The group's committed offset for the partition; reported by the group coordinator.";
-        GROUP_LAG = Definition::new("kafka_consumergroup_lag", Shape::Gauge).tags(label::GroupPartition::NAMES),
+        GROUP_LAG = Definition::new("kafka_consumergroup_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Consumer lag: the number of records after the group's committed offset; reported only if the \
              coordinator has a replica of the partition.";
-        GROUP_LAG_SECONDS = Definition::new("kafka_consumergroup_lag_seconds", Shape::Gauge).tags(label::GroupPartition::NAMES),
+        GROUP_LAG_SECONDS = Definition::new("kafka_consumergroup_lag_seconds", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Consumer lag in seconds: the age of the first unconsumed record, based on its timestamp; 0 if \
              there is no lag.";
-        GROUP_OFFSET_SUM = Definition::new("kafka_consumergroup_current_offset_sum", Shape::Gauge).tags(label::GroupTopic::NAMES),
+        GROUP_OFFSET_SUM = Definition::new("kafka_consumergroup_current_offset_sum", MetricType::Gauge).tags(label::GroupTopic::NAMES),
             "Sum of the group's committed offsets over the topic's partitions.";
-        GROUP_LAG_SUM = Definition::new("kafka_consumergroup_lag_sum", Shape::Gauge).tags(label::GroupTopic::NAMES),
+        GROUP_LAG_SUM = Definition::new("kafka_consumergroup_lag_sum", MetricType::Gauge).tags(label::GroupTopic::NAMES),
             "Sum of the group's lag over the topic's partitions.";
-        GROUP_MEMBERS = Definition::new("kafka_consumergroup_members", Shape::Gauge).tags(label::Group::NAMES),
+        GROUP_MEMBERS = Definition::new("kafka_consumergroup_members", MetricType::Gauge).tags(label::Group::NAMES),
             "Number of members in the group; reported by the group coordinator.";
     }
     "Clients" {
         CLIENT_INSTANCES = gauge("kafka.server", "client-metrics", "instance-count").attribute(),
             "Number of client instances that have requested a metrics subscription (KIP-714).";
-        CLIENT_THROTTLES = gauge("kafka.server", "client-metrics", "throttle-count").attribute().shape(Shape::Counter),
+        CLIENT_THROTTLES = gauge("kafka.server", "client-metrics", "throttle-count").attribute().shape(MetricType::Counter),
             "Number of client telemetry requests throttled because they arrived before the push interval had \
              elapsed.";
-        CLIENT_UNKNOWN_SUBSCRIPTIONS = gauge("kafka.server", "client-metrics", "unknown-subscription-request-count").attribute().rate("unknown-subscription-request-rate").shape(Shape::Counter),
+        CLIENT_UNKNOWN_SUBSCRIPTIONS = gauge("kafka.server", "client-metrics", "unknown-subscription-request-count").attribute().rate("unknown-subscription-request-rate").shape(MetricType::Counter),
             "Number of client metrics pushes rejected because the subscription had changed.";
-        CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(Shape::Counter),
+        CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes accepted; their metrics are listed after the broker's own.";
-        CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(Shape::Counter),
+        CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes rejected as invalid or too large.";
     }
     "Transactions" {
-        OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", Shape::Gauge),
+        OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
             "Longest time since an open transaction last wrote a record, over the partitions led by this \
              broker, in seconds; 0 if none is open.";
         LATE_TRANSACTIONS = gauge("kafka.server", "ReplicaManager", "PartitionsWithLateTransactionsCount"),
@@ -535,23 +535,23 @@ areas! {
             "Time the coordinator takes to verify that a transaction may write to a partition, in milliseconds.";
     }
     "Node and process" {
-        BROKERS = Definition::new("kafka_brokers", Shape::Gauge),
+        BROKERS = Definition::new("kafka_brokers", MetricType::Gauge),
             "Number of brokers serving clients; reported by the broker with the lowest ID.";
-        BROKER_INFO = Definition::new("kafka_broker_info", Shape::Gauge).tags(label::BrokerAddress::NAMES),
+        BROKER_INFO = Definition::new("kafka_broker_info", MetricType::Gauge).tags(label::BrokerAddress::NAMES),
             "Always 1; the labels contain this broker's ID and advertised address.";
-        DIRECTORY_FREE = Definition::new("ottla_log_directory_free_bytes", Shape::Gauge).tags(label::Directory::NAMES),
+        DIRECTORY_FREE = Definition::new("ottla_log_directory_free_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Free space available to the log directory, in bytes.";
-        DIRECTORY_TOTAL = Definition::new("ottla_log_directory_total_bytes", Shape::Gauge).tags(label::Directory::NAMES),
+        DIRECTORY_TOTAL = Definition::new("ottla_log_directory_total_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Total size of the log directory's file system, in bytes.";
-        DIRECTORY_FULL = Definition::new("ottla_log_directory_full", Shape::Gauge).tags(label::Directory::NAMES),
+        DIRECTORY_FULL = Definition::new("ottla_log_directory_full", MetricType::Gauge).tags(label::Directory::NAMES),
             "1 while the log directory rejects records because its disk is full or its disk quota is exhausted, \
              otherwise 0.";
-        DIRECTORY_OUT_OF_DESCRIPTORS = Definition::new("ottla_log_directory_out_of_descriptors", Shape::Gauge).tags(label::Directory::NAMES),
+        DIRECTORY_OUT_OF_DESCRIPTORS = Definition::new("ottla_log_directory_out_of_descriptors", MetricType::Gauge).tags(label::Directory::NAMES),
             "1 while files in the log directory cannot be opened because file descriptors are exhausted, \
              otherwise 0.";
-        DIRECTORY_RESERVED = Definition::new("ottla_log_directory_reserved_bytes", Shape::Gauge).tags(label::Directory::NAMES),
+        DIRECTORY_RESERVED = Definition::new("ottla_log_directory_reserved_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Remaining space reserved for metadata and checkpoints, in bytes; it decreases while the disk is full.";
-        DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", Shape::Counter).tags(label::Directory::NAMES),
+        DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", MetricType::Counter).tags(label::Directory::NAMES),
             "Number of appends rejected for lack of disk space or file descriptors.";
         BROKER_STATE = gauge("kafka.server", "KafkaServer", "BrokerState"),
             "State of the broker: 1 starting, 2 recovery, 3 running, 6 pending shutdown, 7 shutting down.";
@@ -559,34 +559,34 @@ areas! {
             "Total bytes that this process has read from disk.";
         DISK_WRITE_BYTES = gauge("kafka.server", "KafkaServer", "linux-disk-write-bytes"),
             "Total bytes that this process has written to disk.";
-        APP_INFO = gauge("kafka.server", "app-info", "version").tags(label::Commit::NAMES).attribute().shape(Shape::State),
+        APP_INFO = gauge("kafka.server", "app-info", "version").tags(label::Commit::NAMES).attribute().shape(MetricType::State),
             "The Ottla version.";
         APP_START = gauge("kafka.server", "app-info", "start-time-ms").attribute(),
             "Start time of this process, in milliseconds since the Unix epoch.";
-        CLUSTER_ID = gauge("kafka.server", "KafkaServer", "ClusterId").shape(Shape::State),
+        CLUSTER_ID = gauge("kafka.server", "KafkaServer", "ClusterId").shape(MetricType::State),
             "The cluster ID.";
-        PROCESS_CPU = Definition::new("process_cpu_seconds_total", Shape::Counter),
+        PROCESS_CPU = Definition::new("process_cpu_seconds_total", MetricType::Counter),
             "Total CPU time used by this process, in seconds.";
-        PROCESS_MEMORY = Definition::new("process_resident_memory_bytes", Shape::Gauge),
+        PROCESS_MEMORY = Definition::new("process_resident_memory_bytes", MetricType::Gauge),
             "Resident memory size of this process, in bytes.";
-        PROCESS_VIRTUAL_MEMORY = Definition::new("process_virtual_memory_bytes", Shape::Gauge),
+        PROCESS_VIRTUAL_MEMORY = Definition::new("process_virtual_memory_bytes", MetricType::Gauge),
             "Virtual memory size of this process, in bytes.";
-        PROCESS_OPEN_FDS = Definition::new("process_open_fds", Shape::Gauge),
+        PROCESS_OPEN_FDS = Definition::new("process_open_fds", MetricType::Gauge),
             "Number of open file descriptors, including sockets.";
-        PROCESS_MAX_FDS = Definition::new("process_max_fds", Shape::Gauge),
+        PROCESS_MAX_FDS = Definition::new("process_max_fds", MetricType::Gauge),
             "Maximum number of open file descriptors, including sockets.";
-        PROCESS_THREADS = Definition::new("process_threads", Shape::Gauge), "Number of threads in this process.";
-        PROCESS_START_TIME = Definition::new("process_start_time_seconds", Shape::Gauge),
+        PROCESS_THREADS = Definition::new("process_threads", MetricType::Gauge), "Number of threads in this process.";
+        PROCESS_START_TIME = Definition::new("process_start_time_seconds", MetricType::Gauge),
             "Start time of this process, in seconds since the Unix epoch.";
-        METADATA_HASH = Definition::new("ottla_metadata_hash", Shape::Gauge),
+        METADATA_HASH = Definition::new("ottla_metadata_hash", MetricType::Gauge),
             "Hash of the published metadata; equal on nodes that have applied the same records.";
-        SCRUB_BYTES = Definition::new("ottla_scrub_bytes_total", Shape::Counter),
+        SCRUB_BYTES = Definition::new("ottla_scrub_bytes_total", MetricType::Counter),
             "Total bytes of closed segments verified by the background scrubber.";
-        SCRUB_PASSES = Definition::new("ottla_scrub_passes_total", Shape::Counter),
+        SCRUB_PASSES = Definition::new("ottla_scrub_passes_total", MetricType::Counter),
             "Number of completed scrub passes over all logs.";
-        SCRUB_DAMAGED = Definition::new("ottla_scrub_damaged_partitions", Shape::Gauge),
+        SCRUB_DAMAGED = Definition::new("ottla_scrub_damaged_partitions", MetricType::Gauge),
             "Number of partitions in which the last scrub found corruption; the broker log has the locations.";
-        DROPPED_SERIES = Definition::new("ottla_metrics_dropped_series_total", Shape::Counter),
+        DROPPED_SERIES = Definition::new("ottla_metrics_dropped_series_total", MetricType::Counter),
             "Number of series not exported because their metric reached the series limit.";
     }
 }

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_codec::{Part, Parts};
 use ottla_net::{
-    Answer, BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions,
-    Service,
+    BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions, Service,
+    ServiceResponse,
 };
 use ottla_tls::rustls::client::Resumption;
 use ottla_tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -42,7 +42,7 @@ impl Service for Echo {
     fn open(&self, _: &Arc<ConnectionContext>) {}
 
     fn call(&self, _: &mut (), _: &Arc<ConnectionContext>, frame: Bytes) -> Handled {
-        Answer::Send(Parts::from(vec![Part::Bytes(frame)])).into()
+        ServiceResponse::Send(Parts::from(vec![Part::Bytes(frame)])).into()
     }
 }
 

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_codec::{FileRange, Part, Parts};
 use ottla_net::{
-    Answer, BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions,
-    Service,
+    BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions, Service,
+    ServiceResponse,
 };
 use ottla_tls::rustls::{ClientConnection, Connection, ServerConnection};
 use ottla_tls::{ServerTls, StoreType, TlsSettings, cipher_suite_name};
@@ -46,7 +46,7 @@ impl Service for FileService {
     fn call(&self, _: &mut (), _: &Arc<ConnectionContext>, _: Bytes) -> Handled {
         self.cpu_time.store(thread_cpu_time(), Relaxed);
         let range = FileRange { file: Arc::clone(&self.file), position: 0, len: RESPONSE_LEN };
-        Answer::Send(Parts::from(vec![Part::File(range)])).into()
+        ServiceResponse::Send(Parts::from(vec![Part::File(range)])).into()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::buffer::BufferPool;
 use crate::frame::{FrameReader, ReadStep};
 use crate::linger;
 use crate::output::Output;
-use crate::service::{Answer, AnswerFuture, ConnectionContext, Handled, Service};
+use crate::service::{ConnectionContext, Handled, ResponseFuture, Service, ServiceResponse};
 use crate::stats::NetStats;
 use crate::transport::Transport;
 
@@ -117,8 +117,8 @@ struct Slot {
 }
 
 enum SlotState {
-    Pending { response: AnswerFuture, needs_poll: bool },
-    Done(Answer),
+    Pending { response: ResponseFuture, needs_poll: bool },
+    Done(ServiceResponse),
 }
 
 enum ReadOutcome {
@@ -294,10 +294,10 @@ impl<S: Service> Connection<S> {
                 return Ok(());
             };
             match response {
-                Answer::Send(parts) => self.enqueue(parts)?,
-                Answer::Nothing => {}
-                Answer::Close(reason) => self.closing = Some(reason.into_owned()),
-                Answer::SendAndClose(parts, reason) => {
+                ServiceResponse::Send(parts) => self.enqueue(parts)?,
+                ServiceResponse::Nothing => {}
+                ServiceResponse::Close(reason) => self.closing = Some(reason.into_owned()),
+                ServiceResponse::SendAndClose(parts, reason) => {
                     self.enqueue(parts)?;
                     self.closing = Some(reason.into_owned());
                 }
@@ -441,7 +441,7 @@ impl<S: Service> Connection<S> {
     }
 
     fn close_after_pending(&mut self, reason: String) {
-        let state = SlotState::Done(Answer::Close(reason.into()));
+        let state = SlotState::Done(ServiceResponse::Close(reason.into()));
         let _memory = MemoryPermit::none();
         self.slots.push_back(Slot { state, _memory });
     }

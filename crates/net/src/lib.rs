@@ -47,9 +47,17 @@ pub use listener::{
 pub use outbound::{CallError, ConnectError, Outbound, OutboundOptions};
 pub use quota::{ConnectionLimits, ListenerLimits};
 pub use server::{DrainReport, LimitsHandle, Server, ServerOptions};
-pub use service::{Answer, AnswerFuture, ConnectionContext, Handled, Service};
+pub use service::{ConnectionContext, Handled, ResponseFuture, Service, ServiceResponse};
 pub use stats::{NetStats, StatsSnapshot};
 pub use stream::TlsStream;
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `ResponseFuture`")]
+#[doc(hidden)]
+pub use ResponseFuture as AnswerFuture;
+#[deprecated(since = "0.1.2", note = "renamed to `ServiceResponse`")]
+#[doc(hidden)]
+pub use ServiceResponse as Answer;
 
 /// Deprecated alias of [`HttpResponse`].
 #[deprecated(since = "0.1.2", note = "renamed to `HttpResponse`")]

@@ -84,24 +84,24 @@ pub trait Service: Send + Sync + 'static {
 }
 
 /// A deferred response. It is dropped if the connection closes first.
-pub type AnswerFuture = Pin<Box<dyn Future<Output = Answer> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = ServiceResponse> + Send>>;
 
 /// The result of handling a frame.
 pub enum Handled {
     /// The response is available immediately.
-    Now(Answer),
+    Now(ServiceResponse),
     /// The request is waiting, for example for a disk, for replicas or for records.
-    Later(AnswerFuture),
+    Later(ResponseFuture),
 }
 
 impl Handled {
     /// Creates a deferred response.
-    pub fn later(wait: impl Future<Output = Answer> + Send + 'static) -> Self {
+    pub fn later(wait: impl Future<Output = ServiceResponse> + Send + 'static) -> Self {
         Self::Later(Box::pin(wait))
     }
 
     /// Waits for the response.
-    pub async fn answer(self) -> Answer {
+    pub async fn answer(self) -> ServiceResponse {
         match self {
             Self::Now(response) => response,
             Self::Later(wait) => wait.await,
@@ -110,19 +110,19 @@ impl Handled {
 
     /// Whether this result closes the connection.
     pub fn is_last(&self) -> bool {
-        matches!(self, Self::Now(Answer::Close(_) | Answer::SendAndClose(_, _)))
+        matches!(self, Self::Now(ServiceResponse::Close(_) | ServiceResponse::SendAndClose(_, _)))
     }
 }
 
-impl From<Answer> for Handled {
-    fn from(response: Answer) -> Self {
+impl From<ServiceResponse> for Handled {
+    fn from(response: ServiceResponse) -> Self {
         Self::Now(response)
     }
 }
 
 /// The response to a request.
 #[derive(Debug)]
-pub enum Answer {
+pub enum ServiceResponse {
     /// Response header and body, without the size.
     Send(Parts),
     /// Like `Send`, but then closes the connection and logs the reason.

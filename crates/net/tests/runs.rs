@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_codec::Part;
 use ottla_net::{
-    Answer, BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions,
-    Service,
+    BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions, Service,
+    ServiceResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -45,10 +45,11 @@ impl Service for PositionService {
 
 fn respond(frame: &Bytes, position: usize, count: usize) -> Handled {
     if frame.ends_with(b"x") {
-        return Answer::Close("closed by the test script".into()).into();
+        return ServiceResponse::Close("closed by the test script".into()).into();
     }
     let text = format!("{position}/{count}");
-    Answer::Send(vec![Part::Bytes(frame.slice(..4)), Part::Bytes(text.into())].into()).into()
+    ServiceResponse::Send(vec![Part::Bytes(frame.slice(..4)), Part::Bytes(text.into())].into())
+        .into()
 }
 
 /// Checks the responses to frames that are sent in one write; "closed" means that the connection was closed.

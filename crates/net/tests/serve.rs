@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_codec::{FileRange, Part, Parts};
 use ottla_net::{
-    Answer, BoundListener, CallError, ConnectionContext, ConnectionLimits, Handled,
-    ListenerOptions, MemoryBudget, Outbound, OutboundOptions, Server, ServerOptions, Service,
+    BoundListener, CallError, ConnectionContext, ConnectionLimits, Handled, ListenerOptions,
+    MemoryBudget, Outbound, OutboundOptions, Server, ServerOptions, Service, ServiceResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -48,19 +48,22 @@ impl Service for ScriptedService {
                 let gate = self.gates.lock().unwrap().remove(args[1]).unwrap();
                 Handled::later(async move {
                     let _ = gate.await;
-                    Answer::Send(echo.into())
+                    ServiceResponse::Send(echo.into())
                 })
             }
-            "nothing" => Answer::Nothing.into(),
+            "nothing" => ServiceResponse::Nothing.into(),
             "pause" => {
                 connection.pause(Duration::from_millis(args[1].parse().unwrap()));
-                Answer::Send(echo.into()).into()
+                ServiceResponse::Send(echo.into()).into()
             }
-            "bad" => Answer::Close("closed by the test script".into()).into(),
-            "last" => Answer::SendAndClose(echo.into(), "closed by the test script".into()).into(),
+            "bad" => ServiceResponse::Close("closed by the test script".into()).into(),
+            "last" => {
+                ServiceResponse::SendAndClose(echo.into(), "closed by the test script".into())
+                    .into()
+            }
             "big" => {
                 let body = Bytes::from(vec![7; args[1].parse().unwrap()]);
-                Answer::Send(vec![Part::Bytes(id), Part::Bytes(body)].into()).into()
+                ServiceResponse::Send(vec![Part::Bytes(id), Part::Bytes(body)].into()).into()
             }
             "file" => {
                 let range = |position, len| {
@@ -68,9 +71,12 @@ impl Service for ScriptedService {
                 };
                 let len = args[1].parse().unwrap();
                 let tail = Part::Bytes(Bytes::from_static(b"tail"));
-                Answer::Send(vec![Part::Bytes(id), range(10, len), tail, range(0, 1)].into()).into()
+                ServiceResponse::Send(
+                    vec![Part::Bytes(id), range(10, len), tail, range(0, 1)].into(),
+                )
+                .into()
             }
-            _ => Answer::Send(echo.into()).into(),
+            _ => ServiceResponse::Send(echo.into()).into(),
         }
     }
 

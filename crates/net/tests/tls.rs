@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_codec::{FileRange, Part, Parts};
 use ottla_net::{
-    Answer, BoundListener, ConnectError, ConnectionContext, Handled, ListenerOptions, NetStats,
-    Outbound, OutboundOptions, Server, ServerOptions, Service,
+    BoundListener, ConnectError, ConnectionContext, Handled, ListenerOptions, NetStats, Outbound,
+    OutboundOptions, Server, ServerOptions, Service, ServiceResponse,
 };
 use ottla_tls::{ClientAuth, ClientTls, ServerTls, StoreType, TlsSettings};
 use ottla_types::WallTime;
@@ -45,7 +45,7 @@ impl Service for ScriptedService {
         } else {
             vec![id, Part::Bytes(command)]
         };
-        Answer::Send(Parts::from(parts)).into()
+        ServiceResponse::Send(Parts::from(parts)).into()
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_client::{Login, LoginError, Security};
 use ottla_config::{
-    BrokerConfig, ClientAuth, ListenerSecurity, RevocationConfig, Texts, TlsConfig,
+    BrokerConfig, ClientAuth, ListenerSecurity, RawConfigs, RevocationConfig, TlsConfig,
 };
 use ottla_tls::{ClientTls, TlsError, TlsSettings};
 use ottla_types::Secret;
@@ -56,7 +56,7 @@ impl OutgoingSecurity {
     /// Fails if a key store, trust store or login module is unusable.
     pub fn from_config(
         config: &BrokerConfig,
-        texts: &Texts,
+        texts: &RawConfigs,
     ) -> Result<Self, ListenerSecurityError> {
         Ok(Self {
             brokers: Self::to_brokers(config, texts)?,
@@ -70,7 +70,7 @@ impl OutgoingSecurity {
     /// See [`Self::from_config`].
     pub fn to_brokers(
         config: &BrokerConfig,
-        texts: &Texts,
+        texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {
         let listener = config.roles.broker.then_some(&config.listeners.inter_broker);
         let security =
@@ -85,7 +85,7 @@ impl OutgoingSecurity {
     /// See [`Self::from_config`].
     pub fn to_controllers(
         config: &BrokerConfig,
-        texts: &Texts,
+        texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {
         let listener = config.listeners.controller_names.first();
         to_listener(config, texts, listener, &config.security.controller_mechanism)
@@ -94,7 +94,7 @@ impl OutgoingSecurity {
 
 fn to_listener(
     config: &BrokerConfig,
-    texts: &Texts,
+    texts: &RawConfigs,
     listener: Option<&String>,
     mechanism: &str,
 ) -> Result<Security, ListenerSecurityError> {

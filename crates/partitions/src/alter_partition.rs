@@ -14,7 +14,7 @@ use ottla_protocol::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
 use ottla_protocol::alter_partition_response::{self as answered, AlterPartitionResponse};
-use ottla_replica::{Changed, IsrAnswer, IsrRequest};
+use ottla_replica::{Changed, IsrRequest, IsrResponse};
 use ottla_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
 };
@@ -113,7 +113,7 @@ impl<S: Storage> IsrChanges<S> {
             match responses.get(key).and_then(|result| parse_partition_response(result)) {
                 Some(result) => {
                     // The ISR is unchanged if the request only reported the end of a recovery.
-                    if let IsrAnswer::Changed(changed) = &result
+                    if let IsrResponse::Changed(changed) = &result
                         && changed.isr.len() != request.before
                     {
                         let partition = partition.topic_partition();
@@ -202,18 +202,18 @@ fn request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterParti
 }
 
 /// Parses the controller's response for one partition. Returns `None` if the request must be retried.
-fn parse_partition_response(response: &answered::PartitionData) -> Option<IsrAnswer> {
+fn parse_partition_response(response: &answered::PartitionData) -> Option<IsrResponse> {
     match ErrorCode::from_code(response.error_code)? {
         ErrorCode::None => {
             let isr = response.isr.iter().map(|node| NodeId::from_wire(*node));
-            Some(IsrAnswer::Changed(Changed {
+            Some(IsrResponse::Changed(Changed {
                 leader_epoch: LeaderEpoch::from_wire(response.leader_epoch)?,
                 partition_epoch: PartitionEpoch::from_wire(response.partition_epoch)?,
                 isr: isr.collect::<Option<_>>()?,
                 recovering: response.leader_recovery_state != 0,
             }))
         }
-        code => IsrAnswer::of_error(code),
+        code => IsrResponse::of_error(code),
     }
 }
 
@@ -229,9 +229,9 @@ mod tests {
                 ..Default::default()
             })
         };
-        assert!(matches!(parse(ErrorCode::None), Some(IsrAnswer::Changed(_))));
-        assert_eq!(parse(ErrorCode::IneligibleReplica), Some(IsrAnswer::Refused));
-        assert_eq!(parse(ErrorCode::InvalidUpdateVersion), Some(IsrAnswer::Stale));
+        assert!(matches!(parse(ErrorCode::None), Some(IsrResponse::Changed(_))));
+        assert_eq!(parse(ErrorCode::IneligibleReplica), Some(IsrResponse::Refused));
+        assert_eq!(parse(ErrorCode::InvalidUpdateVersion), Some(IsrResponse::Stale));
         assert_eq!(parse(ErrorCode::RequestTimedOut), None);
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ottla_log::{
     Checkpoint, CompactionError, CompactionJob, CompactionStats, FsStorage, LogError, MapSettings,
-    OffsetMap, Pace, ReadError, Shortage, Storage,
+    OffsetMap, ReadError, Shortage, Storage, ThrottleFn,
 };
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::{Condvar, Mutex, Thread};
@@ -285,7 +285,7 @@ fn replace_segments<S: Storage>(
     cleaner: &Cleaner<S>,
     partition: &CompactionClaim<S>,
     (job, map): (&mut CompactionJob<S>, &mut OffsetMap),
-    pace: Pace<'_>,
+    pace: ThrottleFn<'_>,
 ) -> Result<(), CompactionError> {
     job.index(map, pace)?;
     while let Some(cleaned) = job.clean_next(map, pace)? {

@@ -17,7 +17,7 @@ use crate::describe::OBSERVER_SESSION_TIMEOUT;
 use crate::entry::{EntryKind, LogEntry, term_to_epoch};
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::{Output, ProposeError, VoterChange, VoterChangeError};
-use crate::peer::{PeerError, PeerGreeting};
+use crate::peer::{PeerError, PeerHello};
 use crate::quorum::Quorum;
 use crate::voters::{KRaftVersion, Voter, VoterSet};
 
@@ -233,7 +233,7 @@ impl Quorum {
     /// The hello message was rejected; nothing changed.
     pub fn greeted(&mut self, now: crate::Now, hello: Bytes) -> Result<Option<Voter>, PeerError> {
         self.now = now;
-        let hello = PeerGreeting::parse(hello)?;
+        let hello = PeerHello::parse(hello)?;
         if hello.cluster_id != self.config.cluster_id {
             return Err(PeerError::Cluster(hello.cluster_id));
         }

@@ -66,14 +66,14 @@ pub use io::{
 };
 pub use logger::{LogLevel, RaftLogger};
 pub use observer::{
-    FetchAnswer, FetchOutcome, FetchPlace, FetchTarget, Observer, ObserverAction, ObserverError,
-    OffsetAndEpoch,
+    FetchOutcome, FetchTarget, MetadataFetchPosition, MetadataFetchResponse, Observer,
+    ObserverAction, ObserverError, OffsetAndEpoch,
 };
 #[expect(deprecated, reason = "the former names are kept for backward compatibility")]
 pub use observer::{News, Whom};
 pub use open::{Disk, LogEnds, OpenError, choose_snapshots};
 pub use peer::{
-    MAX_PEER_MESSAGE, PeerEndpoint, PeerEntry, PeerError, PeerGreeting, PeerId, PeerMessage,
+    MAX_PEER_MESSAGE, PeerEndpoint, PeerEntry, PeerError, PeerHello, PeerId, PeerMessage,
     PeerSnapshot,
 };
 pub use quorum::Quorum;
@@ -87,6 +87,17 @@ pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};
 #[deprecated(since = "0.1.2", note = "renamed to `ObserverAction`")]
 #[doc(hidden)]
 pub use ObserverAction as Next;
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchPosition`")]
+#[doc(hidden)]
+pub use MetadataFetchPosition as FetchPlace;
+#[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchResponse`")]
+#[doc(hidden)]
+pub use MetadataFetchResponse as FetchAnswer;
+#[deprecated(since = "0.1.2", note = "renamed to `PeerHello`")]
+#[doc(hidden)]
+pub use PeerHello as PeerGreeting;
 
 /// Deprecated alias of [`OffsetAndEpoch`].
 #[deprecated(since = "0.1.2", note = "renamed to `OffsetAndEpoch`")]

@@ -38,7 +38,7 @@ pub type Whom = FetchTarget;
 
 /// The position and state to send in a Fetch request for the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FetchPlace {
+pub struct MetadataFetchPosition {
     /// The latest epoch known to this node.
     pub epoch: LeaderEpoch,
     /// End of this node's log.
@@ -49,7 +49,7 @@ pub struct FetchPlace {
 
 /// Response to a Fetch.
 #[derive(Clone, Debug)]
-pub struct FetchAnswer {
+pub struct MetadataFetchResponse {
     /// Epoch of the node that responded.
     pub epoch: LeaderEpoch,
     /// Leader of that epoch, if the node knows it.
@@ -170,13 +170,13 @@ impl Observer {
     }
 
     /// Position for the next Fetch.
-    pub fn fetch(&self) -> FetchPlace {
+    pub fn fetch(&self) -> MetadataFetchPosition {
         let last = self.pending.back().map(Batch::header);
         let at = last.map_or(self.committed, |header| OffsetAndEpoch {
             end: header.next_offset(),
             epoch: header.leader_epoch.unwrap_or_default(),
         });
-        FetchPlace { epoch: self.epoch, at, high_watermark: self.high_watermark }
+        MetadataFetchPosition { epoch: self.epoch, at, high_watermark: self.high_watermark }
     }
 
     /// Handles a failed request or an unreadable response: the next request goes to another controller, to discover the
@@ -190,7 +190,10 @@ impl Observer {
     ///
     /// # Errors
     /// The response contradicts committed records; only the epoch and its leader were updated.
-    pub fn answered(&mut self, response: FetchAnswer) -> Result<ObserverAction, ObserverError> {
+    pub fn answered(
+        &mut self,
+        response: MetadataFetchResponse,
+    ) -> Result<ObserverAction, ObserverError> {
         if response.epoch < self.epoch {
             // This controller does not know the current epoch yet.
             self.failed();
@@ -342,13 +345,18 @@ mod tests {
         leader: u32,
         high_watermark: u64,
         outcome: FetchOutcome,
-    ) -> FetchAnswer {
+    ) -> MetadataFetchResponse {
         let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)).filter(|id| id.0 > 0));
-        FetchAnswer { epoch, leader, high_watermark: Some(Offset(high_watermark)), news: outcome }
+        MetadataFetchResponse {
+            epoch,
+            leader,
+            high_watermark: Some(Offset(high_watermark)),
+            news: outcome,
+        }
     }
 
     /// Feeds the responses in one by one; each line shows the resulting action and the next request.
-    fn check(mut observer: Observer, responses: Vec<FetchAnswer>, expected: &str) {
+    fn check(mut observer: Observer, responses: Vec<MetadataFetchResponse>, expected: &str) {
         let mut transcript = String::new();
         for response in responses {
             let next = match observer.answered(response) {
@@ -367,7 +375,7 @@ mod tests {
                 Ok(ObserverAction::Pause) => "pause".to_owned(),
                 Err(error) => error.to_string(),
             };
-            let FetchPlace { epoch, at, .. } = observer.fetch();
+            let MetadataFetchPosition { epoch, at, .. } = observer.fetch();
             let target = observer.target();
             transcript += &format!("{next}; {target:?} in {epoch} at {} ({})\n", at.end, at.epoch);
         }

@@ -138,7 +138,7 @@ pub struct PeerId {
 
 /// The hello message that a controller without a leader sends to the current leader.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct PeerGreeting {
+pub struct PeerHello {
     /// The sender's cluster id.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
@@ -313,7 +313,7 @@ impl PeerMessage {
     }
 }
 
-impl PeerGreeting {
+impl PeerHello {
     /// Creates a controller's hello message.
     pub fn new(cluster_id: &str, own: &Voter) -> Self {
         let endpoint = |endpoint: &Endpoint| PeerEndpoint {

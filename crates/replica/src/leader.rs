@@ -80,7 +80,7 @@ pub struct Changed {
 
 /// The controller's response to an ISR change request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum IsrAnswer {
+pub enum IsrResponse {
     /// The controller applied the change, or the partition was already in this state.
     Changed(Changed),
     /// The controller rejected the change; a later fetch or check may request one again.
@@ -89,7 +89,7 @@ pub enum IsrAnswer {
     Stale,
 }
 
-impl IsrAnswer {
+impl IsrResponse {
     /// Maps an AlterPartition error code to a response. Returns `None` if the request must be retried.
     pub fn of_error(code: ErrorCode) -> Option<Self> {
         match code {
@@ -451,13 +451,13 @@ impl Leader {
 
     /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
     /// so it stays pending and is resent.
-    pub fn answered(&mut self, request: &IsrRequest, response: IsrAnswer) {
+    pub fn answered(&mut self, request: &IsrRequest, response: IsrResponse) {
         if request.leader_epoch != self.epoch || request.partition_epoch != self.partition_epoch {
             return;
         }
         match response {
             // An ISR with unknown replicas comes from newer metadata that has not arrived yet.
-            IsrAnswer::Changed(changed)
+            IsrResponse::Changed(changed)
                 if changed.leader_epoch == self.epoch && self.are_replicas(&changed.isr) =>
             {
                 self.pending = None;
@@ -467,8 +467,8 @@ impl Leader {
                     self.isr = changed.isr;
                 }
             }
-            IsrAnswer::Refused => self.pending = None,
-            IsrAnswer::Changed(_) | IsrAnswer::Stale => {}
+            IsrResponse::Refused => self.pending = None,
+            IsrResponse::Changed(_) | IsrResponse::Stale => {}
         }
     }
 }
@@ -489,10 +489,10 @@ mod tests {
         }
     }
 
-    fn changed(epoch: u32, isr: &[u32]) -> IsrAnswer {
+    fn changed(epoch: u32, isr: &[u32]) -> IsrResponse {
         let Assignment { leader_epoch, partition_epoch, isr, recovering, .. } =
             assignment(epoch, isr);
-        IsrAnswer::Changed(Changed { leader_epoch, partition_epoch, isr, recovering })
+        IsrResponse::Changed(Changed { leader_epoch, partition_epoch, isr, recovering })
     }
 
     fn at(seconds: u64) -> MonoTime {
@@ -565,7 +565,7 @@ mod tests {
         // The replica holds back the high watermark from now on, although the controller may still reject the change.
         fetch(&mut leader, 2, 20, 20, 1);
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(12)));
-        leader.answered(&request, IsrAnswer::Refused);
+        leader.answered(&request, IsrResponse::Refused);
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
     }
 
@@ -576,7 +576,7 @@ mod tests {
         assert!(leader.expand(Offset(12)));
         let request = leader.request();
         assert_eq!(leader.request(), request, "the same request is resent");
-        leader.answered(&request.unwrap(), IsrAnswer::Stale);
+        leader.answered(&request.unwrap(), IsrResponse::Stale);
         assert!(leader.request().is_some());
         leader.update(&assignment(2, &[1, 2, 3]), at(1));
         assert_eq!((leader.request(), leader.in_sync()), (None, 3));

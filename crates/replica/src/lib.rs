@@ -25,13 +25,27 @@ mod role;
 pub use fetcher::{FetchPlan, Fetcher, Position};
 pub use follower::{EpochEnd, is_forgotten, truncation};
 pub use leader::{
-    Assignment, Changed, Fetched, IsrAnswer, IsrRequest, Leader, Rules, UnknownReplica,
+    Assignment, Changed, Fetched, IsrRequest, IsrResponse, Leader, Rules, UnknownReplica,
 };
 pub use replica::{
-    Changes, CutError, FollowError, FromLeader, Replica, Settings, Standing, TooFewInSync,
-    Truncated,
+    Changes, FollowError, FromLeader, PositionCheck, Replica, Settings, TooFewInSync,
+    TruncateError, Truncated,
 };
-pub use role::{Durability, LogBounds, Replication, Role, Turn, check_epoch, diverges};
+pub use role::{Durability, LogBounds, Replication, Role, RoleChange, check_epoch, diverges};
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `IsrResponse`")]
+#[doc(hidden)]
+pub use IsrResponse as IsrAnswer;
+#[deprecated(since = "0.1.2", note = "renamed to `PositionCheck`")]
+#[doc(hidden)]
+pub use PositionCheck as Standing;
+#[deprecated(since = "0.1.2", note = "renamed to `RoleChange`")]
+#[doc(hidden)]
+pub use RoleChange as Turn;
+#[deprecated(since = "0.1.2", note = "renamed to `TruncateError`")]
+#[doc(hidden)]
+pub use TruncateError as CutError;
 
 /// Deprecated alias of [`LogBounds`].
 #[deprecated(since = "0.1.2", note = "renamed to `LogBounds`")]

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use ottla_log::{FlushJob, JournalAppend, LogConfig, LogError, PartitionLog, Storage};
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
-use crate::role::{LogBounds, Replication, Role, Turn, diverges};
+use crate::role::{LogBounds, Replication, Role, RoleChange, diverges};
 use crate::{Durability, EpochEnd, Leader, Rules};
 
-pub use following::{CutError, FollowError, FromLeader, Truncated};
+pub use following::{FollowError, FromLeader, TruncateError, Truncated};
 pub use leading::TooFewInSync;
 
 /// The settings that determine when a replica's records are committed.
@@ -50,7 +50,7 @@ pub struct Changes {
 
 /// The result of validating a reader's position against the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum PositionCheck {
     /// The position is valid: the log continues from the reader's last record.
     Within,
     /// The reader has records that the log lacks. Holds the log's largest epoch at or below the reader's last epoch.
@@ -188,18 +188,18 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Validates a reader's fetch offset and, if given, the epoch of its last record against the log.
-    pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> Standing {
+    pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> PositionCheck {
         if let Some(last) = last {
             match self.end_of_epoch(last) {
-                None => return Standing::Outside,
+                None => return PositionCheck::Outside,
                 Some(epoch_end) if diverges(last, offset, epoch_end) => {
-                    return Standing::Diverging(epoch_end);
+                    return PositionCheck::Diverging(epoch_end);
                 }
                 Some(_) => {}
             }
         }
         let log = self.log.log_start_offset()..=self.log.end_offset();
-        if log.contains(&offset) { Standing::Within } else { Standing::Outside }
+        if log.contains(&offset) { PositionCheck::Within } else { PositionCheck::Outside }
     }
 
     /// The log's largest epoch at or below `requested`, and its end offset, if there is one.
@@ -219,7 +219,7 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Panics
     /// If the leader epoch is older than the current one.
-    pub fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
+    pub fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> (RoleChange, Changes) {
         let epoch = new.assignment.leader_epoch;
         assert!(
             self.role.epoch() <= epoch,
@@ -229,9 +229,9 @@ impl<S: Storage> Replica<S> {
         let end = self.log.end_offset();
         let transition = self.role.apply_metadata(new, end, now);
         match transition {
-            Turn::LeadsOn => {}
-            Turn::Leads => self.log.start_epoch(epoch),
-            Turn::Follows { led } => {
+            RoleChange::LeadsOn => {}
+            RoleChange::Leads => self.log.start_epoch(epoch),
+            RoleChange::Follows { led } => {
                 self.final_commit_pending = led
                     && self.role.is_alone()
                     && !self.log.is_failed()
@@ -244,7 +244,7 @@ impl<S: Storage> Replica<S> {
 
     /// Deprecated alias of [`Self::apply_metadata`].
     #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
-    pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
+    pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (RoleChange, Changes) {
         self.apply_metadata(new, now)
     }
 

@@ -75,7 +75,7 @@ pub enum Role {
 
 /// A role transition caused by newer metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum RoleChange {
     /// Remains the leader in the same epoch.
     LeadsOn,
     /// Becomes the leader. The log records the epoch and its start offset before anything is appended, so that
@@ -103,22 +103,22 @@ impl Role {
     }
 
     /// Applies newer metadata; the log ends at `end`.
-    pub fn apply_metadata(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
+    pub fn apply_metadata(&mut self, new: &Replication, end: Offset, now: MonoTime) -> RoleChange {
         let epoch = new.assignment.leader_epoch;
         if let (Self::Leader(leader), true) = (&mut *self, new.leads())
             && leader.epoch() == epoch
         {
             leader.update(&new.assignment, now);
-            return Turn::LeadsOn;
+            return RoleChange::LeadsOn;
         }
         let led = matches!(self, Self::Leader(_));
         *self = Self::new(new, end, now);
-        if new.leads() { Turn::Leads } else { Turn::Follows { led } }
+        if new.leads() { RoleChange::Leads } else { RoleChange::Follows { led } }
     }
 
     /// Deprecated alias of [`Self::apply_metadata`].
     #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
-    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
+    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> RoleChange {
         self.apply_metadata(new, end, now)
     }
 

@@ -9,8 +9,8 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{AppendOrigin, LogConfig, PartitionLog};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_replica::{
-    Assignment, Changes, CutError, Durability, EpochEnd, Fetched, FollowError, FromLeader, Replica,
-    Replication, Rules, Settings, Standing, Turn,
+    Assignment, Changes, Durability, EpochEnd, Fetched, FollowError, FromLeader, PositionCheck,
+    Replica, Replication, RoleChange, Rules, Settings, TruncateError,
 };
 use ottla_types::{
     LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch, Timestamp, TopicPartition, WallTime,
@@ -85,7 +85,7 @@ fn running_sync_commits_last_records_after_sole_replica_loses_leadership() {
     let mut sole_replica = replica(&led_by(Some(1), 1, &[1]));
     let _ = append(&mut sole_replica, 2);
     let (turn, _) = sole_replica.apply_metadata(&led_by(None, 2, &[1]), MonoTime::ZERO);
-    assert_eq!(turn, Turn::Follows { led: true });
+    assert_eq!(turn, RoleChange::Follows { led: true });
     assert!(sole_replica.may_commit());
     assert_eq!(sync(&mut sole_replica).committed, Some(Offset(2)));
     // Nothing is left to commit, and no producer may wait.
@@ -104,13 +104,13 @@ fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
     let to = follower.truncation_point(leader_epoch_end);
     assert_eq!(to, Offset(0));
     assert_eq!(follower.recovery_point(), Offset(4));
-    assert!(matches!(follower.truncate(&sent, to, NOW), Err(CutError::Moved)));
+    assert!(matches!(follower.truncate(&sent, to, NOW), Err(TruncateError::Moved)));
     follower.distrust_recovery_point();
     assert_eq!(follower.recovery_point(), Offset(0));
     let truncated = follower.truncate(&sent, to, NOW).unwrap();
     assert_eq!((truncated.before, truncated.end, truncated.lost), (Offset(4), Offset(0), 0));
     assert!(
-        matches!(follower.truncate(&sent, to, NOW), Err(CutError::Moved)),
+        matches!(follower.truncate(&sent, to, NOW), Err(TruncateError::Moved)),
         "the log end offset has changed"
     );
 }
@@ -139,7 +139,7 @@ fn leader_reports_diverging_epoch() {
     let _ = append(&mut leader, 1);
     let standing = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
     let epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };
-    assert_eq!(standing(3, 1), Standing::Within);
-    assert_eq!(standing(5, 2), Standing::Diverging(epoch_end));
-    assert_eq!(leader.standing(Offset(5), None), Standing::Outside);
+    assert_eq!(standing(3, 1), PositionCheck::Within);
+    assert_eq!(standing(5, 2), PositionCheck::Diverging(epoch_end));
+    assert_eq!(leader.standing(Offset(5), None), PositionCheck::Outside);
 }

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use ottla_replica::{
-    Assignment, Changed, EpochEnd, Fetched, IsrAnswer, IsrRequest, Leader, Position, Rules,
+    Assignment, Changed, EpochEnd, Fetched, IsrRequest, IsrResponse, Leader, Position, Rules,
     truncation,
 };
 use ottla_testkit::{Random, ReplayHint, cases, seed};
@@ -98,7 +98,7 @@ enum Message {
     Fetch { from: usize, to: NodeId, at: Position, incarnation: u32 },
     Fetched { to: usize, at: Position, incarnation: u32, response: Option<Response> },
     AlterIsr { from: usize, request: IsrRequest, incarnation: u32 },
-    IsrAltered { to: usize, request: IsrRequest, response: IsrAnswer, incarnation: u32 },
+    IsrAltered { to: usize, request: IsrRequest, response: IsrResponse, incarnation: u32 },
 }
 
 enum Response {
@@ -331,16 +331,16 @@ impl World {
     }
 
     /// Handles an ISR change request on the controller.
-    fn alter_isr(&mut self, from: usize, request: &IsrRequest) -> Option<IsrAnswer> {
+    fn alter_isr(&mut self, from: usize, request: &IsrRequest) -> Option<IsrResponse> {
         let state = self.state();
         if state.leader != Some(NODES[from]) || state.leader_epoch != request.leader_epoch.0 {
-            return Some(IsrAnswer::Stale);
+            return Some(IsrResponse::Stale);
         }
         if state.partition_epoch != request.partition_epoch.0 {
-            return Some(IsrAnswer::Stale);
+            return Some(IsrResponse::Stale);
         }
         if request.isr.iter().any(|(node, _)| state.fenced.contains(node)) {
-            return Some(IsrAnswer::Refused);
+            return Some(IsrResponse::Refused);
         }
         let mut state = state.clone();
         state.isr = request.isr.iter().map(|(node, _)| *node).collect();
@@ -352,7 +352,7 @@ impl World {
             recovering: false,
         };
         self.states.push(state);
-        Some(IsrAnswer::Changed(changed))
+        Some(IsrResponse::Changed(changed))
     }
 
     /// Applies the controller's next state on a node.

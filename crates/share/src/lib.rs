@@ -19,7 +19,7 @@ mod state;
 
 pub use api::{Group, Member, ShareError, ShareKey, StateEpoch, StateRequest};
 pub use partition::{Ack, Acquired, DeadLetters, Mode, SharePartition, SharePartitionConfig};
-pub use shard::{Redundant, ShardConfig, ShareShard};
+pub use shard::{PruneOffset, ShardConfig, ShareShard};
 pub use spans::Revision;
 pub use state::{DeliveryState, StateBatch, Stored, Update};
 
@@ -30,6 +30,11 @@ pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");
 #[deprecated(since = "0.1.2", note = "renamed to `StateRequest`")]
 #[doc(hidden)]
 pub use StateRequest as Ask;
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `PruneOffset`")]
+#[doc(hidden)]
+pub use PruneOffset as Redundant;
 
 /// Deprecated alias of [`SharePartitionConfig`].
 #[deprecated(since = "0.1.2", note = "renamed to `SharePartitionConfig`")]

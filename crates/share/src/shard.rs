@@ -42,7 +42,7 @@ impl Default for ShardConfig {
 
 /// The partition's records before this offset may be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Redundant(pub Offset);
+pub struct PruneOffset(pub Offset);
 
 type ShareResponse = Result<Stored, ShareError>;
 
@@ -228,7 +228,7 @@ impl ShareShard {
 
     fn prune(&mut self, now: Now) {
         let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
-        self.steps.push_back(Step::Effect(Redundant(oldest)));
+        self.steps.push_back(Step::Effect(PruneOffset(oldest)));
         // If nothing has changed, the log does not grow and no snapshot needs rewriting.
         let has_changed =
             |it: &StateEntry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
@@ -264,7 +264,7 @@ fn snapshot(now: Now, before: Option<&StateEntry>, stored: Stored) -> Change {
 impl Machine for ShareShard {
     type Request = (ShareKey, StateRequest);
     type Response = ShareResponse;
-    type Effect = Redundant;
+    type Effect = PruneOffset;
 
     fn phase(&self) -> Phase {
         self.phase

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_quorum::{
-    Input, Now, PeerGreeting, PeerMessage, ReplicaKey, Snapshot, SnapshotId, Voter, VoterChange,
+    Input, Now, PeerHello, PeerMessage, ReplicaKey, Snapshot, SnapshotId, Voter, VoterChange,
     VoterSet,
 };
 use ottla_testkit::Random;
@@ -520,7 +520,7 @@ impl World {
     pub fn send_handshake(&mut self, node_index: usize) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let (now, voter) = (self.now(), Voter::new(self.key(node_index), Vec::new()));
-        let handshake = PeerGreeting::new("sim", &voter).encode();
+        let handshake = PeerHello::new("sim", &voter).encode();
         let result = self.running(leader).map(|running| running.quorum.greeted(now, handshake));
         assert!(result.is_some_and(|result| result.is_ok()), "the leader rejected the handshake");
         self.process_effects(leader, Effects::default())

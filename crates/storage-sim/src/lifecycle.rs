@@ -13,7 +13,7 @@ use ottla_metadata::controller::{
 use ottla_metadata::features::supported_features;
 use ottla_metadata::{Endpoint, LeaderRecovery, SecurityProtocol};
 use ottla_partitions::{Assignment, Partition};
-use ottla_replica::{Changed, IsrAnswer, IsrRequest};
+use ottla_replica::{Changed, IsrRequest, IsrResponse};
 use ottla_types::{BrokerEpoch, ErrorCode, Offset};
 
 use crate::controller::CLUSTER_ID;
@@ -162,7 +162,7 @@ fn send_isr_change(
     broker: &Broker,
     partition: &Partition<Disk>,
     request: &IsrRequest,
-) -> Option<IsrAnswer> {
+) -> Option<IsrResponse> {
     let ((topic, index), epoch) = (partition.id(), broker.replicas.node.registration.epoch()?);
     let member = |(node, broker_epoch): &(_, _)| {
         (
@@ -184,12 +184,12 @@ fn send_isr_change(
         return None;
     };
     match results.pop()?.2 {
-        Ok(altered) => Some(IsrAnswer::Changed(Changed {
+        Ok(altered) => Some(IsrResponse::Changed(Changed {
             leader_epoch: altered.leader_epoch,
             partition_epoch: altered.partition_epoch,
             isr: altered.isr,
             recovering: altered.recovery == LeaderRecovery::Recovering,
         })),
-        Err(code) => IsrAnswer::of_error(code),
+        Err(code) => IsrResponse::of_error(code),
     }
 }

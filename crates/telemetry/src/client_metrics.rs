@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{ConfigError, Texts};
+use ottla_config::{ConfigError, RawConfigs};
 use ottla_metadata::{ClusterImage, ConfigKind, ConfigResource};
 use ottla_metrics::{Format, OtlpError, Point, read_otlp, render_points};
 use ottla_types::{ErrorCode, MonoTime, Uuid, java_string_hash};
@@ -275,7 +275,7 @@ impl ClientInstance {
 /// The cluster's subscriptions, recompiled after each change.
 #[derive(Debug, Default)]
 struct Subscriptions {
-    source: Vec<Arc<Texts>>,
+    source: Vec<Arc<RawConfigs>>,
     compiled: Vec<Subscription>,
 }
 
@@ -324,7 +324,7 @@ impl Subscriptions {
 }
 
 impl Subscription {
-    fn new(configs: &Texts) -> Self {
+    fn new(configs: &RawConfigs) -> Self {
         let interval = configs.get("interval.ms").and_then(|text| text.trim().parse().ok());
         Self {
             metrics: config_list(configs, "metrics").map(str::to_owned).collect(),
@@ -346,7 +346,7 @@ impl Subscription {
 ///
 /// # Errors
 /// Fails if a pattern is invalid.
-pub fn check_patterns(configs: &Texts) -> Result<(), ConfigError> {
+pub fn check_patterns(configs: &RawConfigs) -> Result<(), ConfigError> {
     let invalid = config_list(configs, "match").find(|entry| parse_pattern(entry).is_none());
     let illegal = |entry| ConfigError::Rule(format!("Illegal client matching pattern: {entry}"));
     invalid.map_or(Ok(()), |entry| Err(illegal(entry)))
@@ -359,7 +359,7 @@ fn parse_pattern(text: &str) -> Option<(String, Regex)> {
     Some((name.trim().to_owned(), pattern))
 }
 
-fn config_list<'a>(configs: &'a Texts, name: &str) -> impl Iterator<Item = &'a str> {
+fn config_list<'a>(configs: &'a RawConfigs, name: &str) -> impl Iterator<Item = &'a str> {
     let list = configs.get(name).map_or("", String::as_str).split(',');
     list.map(str::trim).filter(|entry| !entry.is_empty())
 }

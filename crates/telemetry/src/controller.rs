@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::controller::Stats;
-use ottla_metadata::{BrokerRegistration, Figures};
+use ottla_metadata::{BrokerRegistration, ImageStats};
 use ottla_metadata_service::quorum::RequestTimes;
 use ottla_metrics::{Columns, Row, label, table as names};
 use ottla_types::Offset;
@@ -12,7 +12,7 @@ use crate::gauges::{count, from_bool, number};
 use crate::quorum::{idleness, lag, last_applied, last_timestamp};
 use crate::{Telemetry, register_gauge, register_table};
 
-type ImageMetric = fn(&Figures) -> usize;
+type ImageMetric = fn(&ImageStats) -> usize;
 type CounterMetric = fn(&Stats) -> u64;
 
 /// Registers the gauges. As in Kafka, broker-only nodes do not have them.

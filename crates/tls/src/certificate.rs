@@ -13,7 +13,7 @@ use crate::{ber, name};
 /// The subject, issuer, validity period and hosts of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct CertificateFacts {
+pub struct CertificateInfo {
     /// The subject's distinguished name as Java prints it (RFC 2253), for example `CN=alice,OU=Clients`.
     pub name: String,
     /// The issuer's distinguished name, in the same format.
@@ -30,7 +30,7 @@ pub struct CertificateFacts {
 /// A certificate is due for renewal this many days before it expires.
 pub const RENEWAL_DAYS: i64 = 30;
 
-impl CertificateFacts {
+impl CertificateInfo {
     /// The number of full days until the certificate expires; negative if it has expired.
     pub fn days_left(&self, now: WallTime) -> i64 {
         (self.expires.as_millis() - now.as_millis()).div_euclid(86_400_000)
@@ -38,9 +38,9 @@ impl CertificateFacts {
 }
 
 /// Parses a DER certificate, such as one that a client presented; returns `None` if it is malformed.
-pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateFacts> {
+pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
     let parsed = X509::from_der(certificate).ok()?;
-    Some(CertificateFacts {
+    Some(CertificateInfo {
         name: name::rfc2253(parsed.subject_name())?,
         issuer: name::rfc2253(parsed.issuer_name())?,
         begins: wall_time(parsed.not_before())?,

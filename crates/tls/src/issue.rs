@@ -32,7 +32,7 @@ pub struct Validity {
 
 /// A certificate with its private key, in PEM.
 #[derive(Clone, Debug)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate.
     pub certificate: String,
     /// The unencrypted private key.
@@ -43,7 +43,7 @@ pub struct Issued {
 pub struct Authority {
     certificate: X509,
     key: PKey<Private>,
-    issued: Issued,
+    issued: IssuedCertificate,
     expires: WallTime,
 }
 
@@ -80,7 +80,7 @@ impl Authority {
     /// # Errors
     /// Fails if they are corrupt or do not match. `place` names them in the error.
     pub fn open(certificate: &str, key: &Secret, place: &str) -> Result<Self, TlsError> {
-        let issued = Issued { certificate: certificate.to_owned(), key: key.clone() };
+        let issued = IssuedCertificate { certificate: certificate.to_owned(), key: key.clone() };
         let malformed = |reason| StoreError::malformed(reason).with_location(place);
         let found = pem::certificates(certificate).map_err(|error| error.with_location(place))?;
         let certificate =
@@ -98,7 +98,7 @@ impl Authority {
     }
 
     /// The CA certificate, which clients and nodes trust, and its signing key, both in PEM.
-    pub fn files(&self) -> &Issued {
+    pub fn files(&self) -> &IssuedCertificate {
         &self.issued
     }
 
@@ -112,7 +112,7 @@ impl Authority {
         name: &str,
         hosts: &[String],
         validity: Validity,
-    ) -> Result<Issued, TlsError> {
+    ) -> Result<IssuedCertificate, TlsError> {
         let mut names = SubjectAlternativeName::new();
         for host in hosts {
             match ServerName::try_from(host.as_str()) {
@@ -179,8 +179,8 @@ fn common_name(name: &str) -> Result<X509Name, ErrorStack> {
     Ok(builder.build())
 }
 
-fn to_pem(certificate: &X509, key: &PKey<Private>) -> Result<Issued, ErrorStack> {
+fn to_pem(certificate: &X509, key: &PKey<Private>) -> Result<IssuedCertificate, ErrorStack> {
     let text = |ascii: Vec<u8>| String::from_utf8(ascii).expect("PEM is ASCII");
     let key = text(key.private_key_to_pem_pkcs8()?).into();
-    Ok(Issued { certificate: text(certificate.to_pem()?), key })
+    Ok(IssuedCertificate { certificate: text(certificate.to_pem()?), key })
 }

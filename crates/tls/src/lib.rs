@@ -34,15 +34,23 @@ mod test_der;
 mod trust;
 mod verifier;
 
-pub use certificate::{CertificateFacts, RENEWAL_DAYS, certificate_facts, distinguished_name};
+pub use certificate::{CertificateInfo, RENEWAL_DAYS, certificate_facts, distinguished_name};
 pub use config::{cipher_suite_name, protocol_name};
 pub use crl::Crl;
 pub use default_trust::set_default_trust_store;
 pub use error::{TlsError, handshake_error_text};
-pub use issue::{Authority, Issued, Validity};
+pub use issue::{Authority, IssuedCertificate, Validity};
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use revocation::CrlFetcher;
 pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
 pub use signature::JwtAlgorithm;
 pub use store::trust_store;
+
+// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `CertificateInfo`")]
+#[doc(hidden)]
+pub use CertificateInfo as CertificateFacts;
+#[deprecated(since = "0.1.2", note = "renamed to `IssuedCertificate`")]
+#[doc(hidden)]
+pub use IssuedCertificate as Issued;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::certificate::{CertificateFacts, alternative_names, certificate_facts, subject};
+use crate::certificate::{CertificateInfo, alternative_names, certificate_facts, subject};
 use crate::config::{self, Curves};
 use crate::crl::Crl;
 use crate::error::TlsError;
@@ -102,7 +102,7 @@ impl<C> Reloadable<C> {
 
     /// The details of the key store's certificate, or `None` if there is none. If there are several, returns the one
     /// that expires first.
-    pub fn certificate(&self) -> Option<CertificateFacts> {
+    pub fn certificate(&self) -> Option<CertificateInfo> {
         let loaded = self.loaded.lock();
         let keys = &loaded.1.identity.as_ref()?.keys;
         let all = keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));

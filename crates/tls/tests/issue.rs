@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use ottla_tls::{
-    Authority, ClientTls, Issued, ServerTls, StoreType, TlsSettings, Validity, trust_store,
+    Authority, ClientTls, IssuedCertificate, ServerTls, StoreType, TlsSettings, Validity,
+    trust_store,
 };
 use ottla_types::WallTime;
 
@@ -17,7 +18,7 @@ fn valid_for_days(days: u32) -> Validity {
     Validity { begins: NOW.minus(DAY), expires: NOW.plus(DAY * days) }
 }
 
-fn settings(ca: &Authority, issued: &Issued) -> TlsSettings {
+fn settings(ca: &Authority, issued: &IssuedCertificate) -> TlsSettings {
     let mut settings = TlsSettings::default();
     settings.key_store_type = StoreType::Pem;
     settings.key = Some(issued.key.clone());
@@ -81,7 +82,7 @@ fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
 #[test]
 fn ca_can_be_reopened_from_its_pem_files() {
     let first = Authority::new("CA", valid_for_days(100)).unwrap();
-    let Issued { certificate, key } = first.files();
+    let IssuedCertificate { certificate, key } = first.files();
     let reopened = Authority::open(certificate, key, "ca.pem").unwrap();
     let issued = reopened.issue("node-1", &["a".to_owned()], valid_for_days(1)).unwrap();
     settings(&first, &issued).check_own_certificate(NOW).unwrap();

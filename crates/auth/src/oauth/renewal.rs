@@ -9,14 +9,14 @@ use super::jwt::{Jwt, to_wall_time};
 
 /// A token's validity period according to its claims. Only the broker verifies the signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TokenLife {
+pub struct TokenLifetime {
     /// The time the token was issued.
     pub issued: Option<WallTime>,
     /// The expiration time.
     pub expires: WallTime,
 }
 
-impl TokenLife {
+impl TokenLifetime {
     /// Reads the validity period from a token.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl TokenRenewal {
     const MIN_DELAY: Duration = Duration::from_secs(1);
 
     /// Returns the delay until the next refresh. `random` is a random number between 0 and 1.
-    pub fn wait(&self, life: TokenLife, now: WallTime, random: f64) -> Duration {
+    pub fn wait(&self, life: TokenLifetime, now: WallTime, random: f64) -> Duration {
         if life.expires < now {
             return Self::AFTER_FAILURE;
         }
@@ -120,7 +120,7 @@ mod tests {
     /// Seconds until the refresh of a token that is `age` seconds old and expires in `remaining` seconds.
     fn wait(age: u64, remaining: u64, random: f64) -> u64 {
         let issued = Some(NOW.minus(Duration::from_secs(age)));
-        let life = TokenLife { issued, expires: NOW.plus(Duration::from_secs(remaining)) };
+        let life = TokenLifetime { issued, expires: NOW.plus(Duration::from_secs(remaining)) };
         TokenRenewal::default().wait(life, NOW, random).as_secs()
     }
 
@@ -141,9 +141,9 @@ mod tests {
             assert_eq!(wait(age, remaining, random), expected, "{age} {remaining} {random}");
         }
         let nan_factor = TokenRenewal { window_factor: f64::NAN, ..TokenRenewal::default() };
-        let life = TokenLife { issued: None, expires: NOW.plus(Duration::from_secs(3600)) };
+        let life = TokenLifetime { issued: None, expires: NOW.plus(Duration::from_secs(3600)) };
         assert_eq!(nan_factor.wait(life, NOW, 0.0), nan_factor.min_period);
-        let expired = TokenLife { issued: None, expires: NOW.minus(Duration::from_secs(1)) };
+        let expired = TokenLifetime { issued: None, expires: NOW.minus(Duration::from_secs(1)) };
         assert_eq!(TokenRenewal::default().wait(expired, NOW, 0.0), TokenRenewal::AFTER_FAILURE);
     }
 
@@ -163,11 +163,11 @@ mod tests {
     fn token_lifetime_is_read_without_verifying_signature() {
         // {"alg":"RS256"} and {"exp":1700003600,"iat":1700000000}
         let token = "eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjE3MDAwMDM2MDAsImlhdCI6MTcwMDAwMDAwMH0.AAAA";
-        let life = TokenLife::of(&token.into()).unwrap();
+        let life = TokenLifetime::of(&token.into()).unwrap();
         assert_eq!(life.expires, NOW.plus(Duration::from_secs(3600)));
         assert_eq!(life.issued, Some(NOW));
         // {}
-        assert!(TokenLife::of(&"eyJhbGciOiJSUzI1NiJ9.e30.AAAA".into()).is_err());
-        assert!(TokenLife::of(&"opaque".into()).is_err());
+        assert!(TokenLifetime::of(&"eyJhbGciOiJSUzI1NiJ9.e30.AAAA".into()).is_err());
+        assert!(TokenLifetime::of(&"opaque".into()).is_err());
     }
 }

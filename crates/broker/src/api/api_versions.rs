@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_codec::{Message, Reader, Str, Writer};
 use ottla_metadata_service::quorum::QuorumHandle;
-use ottla_net::{Answer, Handled};
+use ottla_net::{Handled, ServiceResponse};
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::api_versions_response::{
@@ -34,7 +34,7 @@ pub(crate) fn handle_frame(
     let request = match ApiVersionsRequest::decode(&mut body, ctx.version) {
         Ok(request) => request,
         Err(error) => {
-            return Handled::Now(Answer::Close(
+            return Handled::Now(ServiceResponse::Close(
                 format!("failed to decode ApiVersions request: {error}").into(),
             ));
         }
@@ -148,7 +148,7 @@ fn common_versions(
 }
 
 /// The response to an ApiVersions request with an unsupported version, in the version 0 format.
-pub(crate) fn unsupported_version_response(correlation_id: i32) -> Answer {
+pub(crate) fn unsupported_version_response(correlation_id: i32) -> ServiceResponse {
     let versions = ApiKey::ApiVersions.versions();
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
@@ -162,9 +162,9 @@ pub(crate) fn unsupported_version_response(correlation_id: i32) -> Answer {
     let mut writer = Writer::default();
     let header = ResponseHeader { correlation_id };
     match header.encode(0, &mut writer).and_then(|()| response.encode(0, &mut writer)) {
-        Ok(()) => Answer::Send(writer.into_parts()),
+        Ok(()) => ServiceResponse::Send(writer.into_parts()),
         Err(error) => {
-            Answer::Close(format!("failed to encode ApiVersions response: {error}").into())
+            ServiceResponse::Close(format!("failed to encode ApiVersions response: {error}").into())
         }
     }
 }

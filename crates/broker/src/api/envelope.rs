@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{Message, Reader};
-use ottla_net::{Answer, Handled};
+use ottla_net::{Handled, ServiceResponse};
 use ottla_protocol::{
     ApiKey, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, RequestHeader,
 };
@@ -141,14 +141,16 @@ fn decode_ip(bytes: &Bytes) -> Option<IpAddr> {
     <[u8; 16]>::try_from(bytes.as_ref()).ok().map(|v6| IpAddr::from(v6).to_canonical())
 }
 
-fn wrap_response(response: Answer) -> EnvelopeResponse {
+fn wrap_response(response: ServiceResponse) -> EnvelopeResponse {
     match response {
-        Answer::Send(parts) | Answer::SendAndClose(parts, _) => match concat_parts(&parts) {
-            Some(data) => EnvelopeResponse { response_data: Some(data), error_code: 0 },
-            None => error_response(ErrorCode::UnknownServerError),
-        },
-        Answer::Nothing => EnvelopeResponse { response_data: None, error_code: 0 },
-        Answer::Close(reason) => {
+        ServiceResponse::Send(parts) | ServiceResponse::SendAndClose(parts, _) => {
+            match concat_parts(&parts) {
+                Some(data) => EnvelopeResponse { response_data: Some(data), error_code: 0 },
+                None => error_response(ErrorCode::UnknownServerError),
+            }
+        }
+        ServiceResponse::Nothing => EnvelopeResponse { response_data: None, error_code: 0 },
+        ServiceResponse::Close(reason) => {
             tracing::warn!(%reason, "failed to handle forwarded request");
             error_response(ErrorCode::UnsupportedVersion)
         }

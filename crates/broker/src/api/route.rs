@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::{Message, Reader};
-use ottla_net::{Answer, Handled};
+use ottla_net::{Handled, ServiceResponse};
 use ottla_node_context::Forwarder;
 use ottla_protocol::*;
 
@@ -227,5 +227,5 @@ fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
 
 fn no_handler(api: ApiKey) -> Handled {
     // Unreachable: a test checks that every advertised API has a handler above.
-    Handled::Now(Answer::Close(format!("no handler for {api} on this listener").into()))
+    Handled::Now(ServiceResponse::Close(format!("no handler for {api} on this listener").into()))
 }

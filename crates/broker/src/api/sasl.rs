@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_auth::OAuthMessage;
 use ottla_codec::{Message, Part, Parts as Frame, Reader, Str};
-use ottla_net::{Answer, ConnectionContext, Handled};
+use ottla_net::{ConnectionContext, Handled, ServiceResponse};
 use ottla_protocol::sasl_authenticate_request::SaslAuthenticateRequest;
 use ottla_protocol::sasl_authenticate_response::SaslAuthenticateResponse;
 use ottla_protocol::sasl_handshake_request::SaslHandshakeRequest;
@@ -159,11 +159,12 @@ fn handle_raw_message(
         Ok((message, _)) => {
             let mut response = Frame::default();
             response.push(Part::Bytes(message.into()));
-            Handled::Now(Answer::Send(response))
+            Handled::Now(ServiceResponse::Send(response))
         }
-        Err(failure) => {
-            send_delayed(parts.authentication.failure_delay, Answer::Close(failure.cause.into()))
-        }
+        Err(failure) => send_delayed(
+            parts.authentication.failure_delay,
+            ServiceResponse::Close(failure.cause.into()),
+        ),
     }
 }
 
@@ -301,14 +302,14 @@ fn step(
 }
 
 /// Closes the connection after sending the response.
-fn close_after(response: Answer, reason: String) -> Answer {
+fn close_after(response: ServiceResponse, reason: String) -> ServiceResponse {
     match response {
-        Answer::Send(parts) => Answer::SendAndClose(parts, reason.into()),
+        ServiceResponse::Send(parts) => ServiceResponse::SendAndClose(parts, reason.into()),
         other => other,
     }
 }
 
-fn send_delayed(delay: Duration, response: Answer) -> Handled {
+fn send_delayed(delay: Duration, response: ServiceResponse) -> Handled {
     Handled::later(async move {
         tokio::time::sleep(delay).await;
         response
@@ -316,7 +317,7 @@ fn send_delayed(delay: Duration, response: Answer) -> Handled {
 }
 
 fn decode_failure(ctx: &RequestContext, error: &ottla_codec::DecodeError) -> Handled {
-    Handled::Now(Answer::Close(
+    Handled::Now(ServiceResponse::Close(
         format!("failed to decode {} request: {error}", ctx.api.name()).into(),
     ))
 }

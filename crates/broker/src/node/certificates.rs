@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, RevocationConfig, Texts};
+use ottla_config::{BrokerConfig, RawConfigs, RevocationConfig};
 use ottla_metrics::{Registry, label, table};
 use ottla_node_context::{ListenerSecurityError, tls_settings};
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
@@ -30,7 +30,7 @@ pub(super) const HTTP_LISTENER: &str = "ottla.http.listener";
 /// The settings of each TLS listener. `texts` are the raw values that `config` was parsed from.
 pub(super) fn listener_settings<'a>(
     config: &'a BrokerConfig,
-    texts: &'a Texts,
+    texts: &'a RawConfigs,
 ) -> impl Iterator<Item = (&'a str, Result<TlsSettings, TlsError>)> {
     let all = config.listeners.all.iter().filter(|listener| listener.protocol.has_tls());
     let secured = all.filter_map(|listener| {
@@ -47,7 +47,7 @@ pub(super) fn listener_settings<'a>(
 /// Reads the certificates of all listeners.
 pub(super) fn load_all(
     config: &BrokerConfig,
-    texts: &Texts,
+    texts: &RawConfigs,
 ) -> Result<Certificates, ListenerSecurityError> {
     listener_settings(config, texts)
         .map(|(name, settings)| match settings.and_then(|settings| load(name, settings)) {
@@ -82,7 +82,11 @@ fn warn_about_ignored_suites(listener: &str, settings: &TlsSettings) {
 
 /// Applies changed settings and loads the certificates of added listeners. Returns the listeners that failed; they keep
 /// their previous certificates.
-pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> BTreeSet<String> {
+pub(super) fn apply(
+    parts: &NodeParts,
+    config: &BrokerConfig,
+    texts: &RawConfigs,
+) -> BTreeSet<String> {
     let (old, now) = (parts.certificates.load_full(), parts.node.clock.wall());
     let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
     for (listener, settings) in listener_settings(config, texts) {

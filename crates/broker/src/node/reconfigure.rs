@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_client::Security;
 use ottla_config::{
-    BrokerConfig, Layers, RevocationConfig, Texts, is_listener_config, is_security_config,
+    BrokerConfig, Layers, RawConfigs, RevocationConfig, is_listener_config, is_security_config,
     is_sensitive,
 };
 use ottla_net::run_blocking;
@@ -100,7 +100,7 @@ pub(crate) fn validate_security(
 
 /// Whether a validation error may quote part of this config's value. Errors may quote the JAAS options of OAUTHBEARER
 /// and GSSAPI, which include paths.
-fn may_be_quoted(key: &str, texts: &Texts) -> bool {
+fn may_be_quoted(key: &str, texts: &RawConfigs) -> bool {
     // With a dot in a listener name, a key's mechanism is ambiguous.
     let is_ambiguous =
         texts.get("listener.security.protocol.map").is_some_and(|map| map.contains('.'));
@@ -142,7 +142,7 @@ fn reject_ineffective_configs(
 fn validate_certificates(
     parts: &NodeParts,
     config: &BrokerConfig,
-    texts: &Texts,
+    texts: &RawConfigs,
     is_affected: &dyn Fn(&str) -> bool,
 ) -> Result<(), String> {
     let (current, now) = (parts.certificates.load_full(), parts.node.clock.wall());
@@ -257,7 +257,7 @@ fn outgoing_security(
     parts: &NodeParts,
     destination: Destination,
     config: &BrokerConfig,
-    texts: &Texts,
+    texts: &RawConfigs,
     is_running: bool,
 ) -> Result<Security, String> {
     let mut current = OutgoingSecurity::clone(&parts.node.outgoing.load());
@@ -287,7 +287,10 @@ fn outgoing_security(
     security.map_err(|error| error.to_string())
 }
 
-fn resolve_config(parts: &NodeParts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {
+fn resolve_config(
+    parts: &NodeParts,
+    layers: &Layers,
+) -> Result<(BrokerConfig, RawConfigs), String> {
     layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, Texts};
+use ottla_config::{BrokerConfig, RawConfigs};
 use ottla_node_context::OutgoingSecurity;
 use tokio::task::JoinHandle;
 
@@ -22,7 +22,7 @@ pub(super) struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    pub(super) fn load(config: &BrokerConfig, texts: &Texts) -> Result<Self, StartError> {
+    pub(super) fn load(config: &BrokerConfig, texts: &RawConfigs) -> Result<Self, StartError> {
         let security = &config.security;
         Ok(Self {
             outgoing: OutgoingSecurity::from_config(config, texts)?,

@@ -8,7 +8,7 @@ use clap::Args;
 use ottla_cli_support::Outage;
 use ottla_cli_support::Signals;
 use ottla_client::{
-    Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, Ends, GroupConsumer,
+    Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, EndOffsets, GroupConsumer,
     GroupOptions, OffsetSpec, Waiting,
 };
 use ottla_types::{Offset, Timestamp};
@@ -218,7 +218,7 @@ impl RecordSource {
 
     /// Whether all records up to the end offsets have been returned. The end offsets are fetched at the first empty
     /// poll, because an acknowledged record is not visible until it is synced.
-    async fn has_reached_end(&self, ends: &mut Option<Ends>) -> Result<bool, ClientError> {
+    async fn has_reached_end(&self, ends: &mut Option<EndOffsets>) -> Result<bool, ClientError> {
         let at_end = match self {
             Self::Standalone(consumer) => consumer.is_at_end(),
             Self::GroupMember(member) => member.is_at_end(),

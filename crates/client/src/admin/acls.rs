@@ -7,7 +7,7 @@ use ottla_protocol::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 
 use super::{Admin, pick_error};
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// Filter code that matches any value.
 const ANY: i8 = 1;
@@ -31,7 +31,7 @@ impl Admin {
         let (response, _) =
             self.send_to_any_broker("describing ACLs", &request, |r| r.error_code).await?;
         let message = response.error_message.as_deref();
-        Refusal::check(response.error_code, message, || "ACLs".to_owned())?;
+        BrokerError::check(response.error_code, message, || "ACLs".to_owned())?;
         let mut acls = Vec::new();
         for resource in &response.resources {
             for entry in &resource.acls {
@@ -56,7 +56,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no node responds.
-    pub async fn create_acls(&self, acls: &[Acl]) -> Result<Vec<Result<(), Refusal>>, ClientError> {
+    pub async fn create_acls(
+        &self,
+        acls: &[Acl],
+    ) -> Result<Vec<Result<(), BrokerError>>, ClientError> {
         let creations = acls.iter().map(|acl| AclCreation {
             resource_type: acl.resource_type.code(),
             resource_name: Str::from(acl.resource_name.as_str()),
@@ -74,7 +77,7 @@ impl Admin {
             .await?;
         let results = response.results.iter().zip(acls).map(|(result, acl)| {
             let what = || format!("ACL for {}", acl.principal);
-            Refusal::check(result.error_code, result.error_message.as_deref(), what)
+            BrokerError::check(result.error_code, result.error_message.as_deref(), what)
         });
         Ok(results.collect())
     }
@@ -86,7 +89,7 @@ impl Admin {
     pub async fn delete_acls(
         &self,
         filters: &[AclFilter],
-    ) -> Result<Vec<Result<Vec<Acl>, Refusal>>, ClientError> {
+    ) -> Result<Vec<Result<Vec<Acl>, BrokerError>>, ClientError> {
         let to_wire = |entry: &Option<String>| entry.as_deref().map(Str::from);
         let entry = filters.iter().map(|filter| DeleteAclsFilter {
             resource_type_filter: filter.resource_type.map_or(ANY, ResourceType::code),
@@ -106,7 +109,8 @@ impl Admin {
         let mut results = Vec::with_capacity(filters.len());
         for result in &response.filter_results {
             let what = || "ACLs".to_owned();
-            let checked = Refusal::check(result.error_code, result.error_message.as_deref(), what);
+            let checked =
+                BrokerError::check(result.error_code, result.error_message.as_deref(), what);
             if let Err(rejection) = checked {
                 results.push(Err(rejection));
                 continue;

@@ -16,7 +16,7 @@ use ottla_types::{
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::Node;
 
 /// The result of describing a cluster.
@@ -95,7 +95,7 @@ pub struct LogDir {
     /// The directory path.
     pub path: String,
     /// The error, if the directory is unusable.
-    pub error: Option<Refusal>,
+    pub error: Option<BrokerError>,
     /// Size of the file system, in bytes.
     pub total_bytes: Option<u64>,
     /// Free space on the file system, in bytes.
@@ -157,7 +157,7 @@ impl Admin {
             .retry_idempotent("describing the cluster", attempt, |response| response.error_code)
             .await?;
         let message = response.error_message.as_deref();
-        Refusal::check(response.error_code, message, || "cluster".to_owned())?;
+        BrokerError::check(response.error_code, message, || "cluster".to_owned())?;
         let mut brokers: Vec<_> = response
             .brokers
             .iter()
@@ -196,10 +196,10 @@ impl Admin {
             })
             .await?;
         let what = || "metadata quorum".to_owned();
-        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partition = partitions.next().ok_or_else(|| missing_from_response(what()))?;
-        Refusal::check(partition.error_code, partition.error_message.as_deref(), what)?;
+        BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)?;
         let endpoints = response.nodes.iter().flat_map(|node| {
             node.listeners.iter().filter_map(|listener| {
                 let address = HostPort::new(listener.host.as_str(), listener.port);
@@ -248,7 +248,7 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(Refusal::check(response.error_code, message, || format!("controller {voter}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))?)
     }
 
     /// Removes a voter from the quorum.
@@ -269,7 +269,7 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(Refusal::check(response.error_code, message, || format!("controller {voter}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))?)
     }
 
     /// Returns a connection for quorum requests: to any broker, which forwards them, or to the active controller.
@@ -337,10 +337,10 @@ impl Admin {
         let (response, _) = self.send_to_any_broker("updating features", &request, code).await?;
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
-            Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
+            BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         let message = response.error_message.as_deref();
-        Ok(Refusal::check(response.error_code, message, || "features".to_owned())?)
+        Ok(BrokerError::check(response.error_code, message, || "features".to_owned())?)
     }
 
     /// Unregisters a stopped broker from the cluster.
@@ -356,7 +356,7 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(Refusal::check(response.error_code, message, || format!("broker {broker}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("broker {broker}"))?)
     }
 
     /// Describes the log directories of a broker.
@@ -370,7 +370,7 @@ impl Admin {
             .retry_idempotent("describing log directories", attempt, |response| response.error_code)
             .await?;
         let what = || format!("log directories of broker {broker}");
-        Refusal::check(response.error_code, None, what)?;
+        BrokerError::check(response.error_code, None, what)?;
         Ok(response.results.iter().map(log_dir_from_wire).collect())
     }
 }
@@ -404,7 +404,7 @@ fn log_dir_from_wire(dir: &describe_log_dirs_response::DescribeLogDirsResult) ->
         })
     });
     LogDir {
-        error: Refusal::check(dir.error_code, None, || format!("log directory {path}")).err(),
+        error: BrokerError::check(dir.error_code, None, || format!("log directory {path}")).err(),
         total_bytes: u64::try_from(dir.total_bytes).ok(),
         usable_bytes: u64::try_from(dir.usable_bytes).ok(),
         replicas: replicas.collect(),

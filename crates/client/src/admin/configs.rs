@@ -11,7 +11,7 @@ use ottla_types::NodeId;
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// The type of a config resource; the codes match Kafka's `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -233,7 +233,7 @@ impl Admin {
         let what = || format!("configs of {resource}");
         let result =
             response.results.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
-        Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
+        BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
         let mut entries: Vec<_> = result.configs.into_iter().map(ConfigEntry::from_wire).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -276,7 +276,7 @@ impl Admin {
         let (response, _) = self.retry_idempotent("altering configs", attempt, code).await?;
         let what = || format!("configs of {resource}");
         let result = response.responses.first().ok_or_else(|| missing_from_response(what()))?;
-        Ok(Refusal::check(result.error_code, result.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)?)
     }
 
     /// Lists the resources of a type that have dynamic configs.
@@ -292,7 +292,7 @@ impl Admin {
             .send_to_any_broker("listing configs", &request, |response| response.error_code)
             .await?;
         let what = || format!("list of {} configs", kind.name());
-        Refusal::check(response.error_code, None, what)?;
+        BrokerError::check(response.error_code, None, what)?;
         let resources = response.config_resources.iter().filter_map(|resource| {
             let kind = ResourceType::from_code(resource.resource_type)?;
             Some(ConfigResource::new(kind, resource.resource_name.as_str()))

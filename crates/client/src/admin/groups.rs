@@ -16,7 +16,7 @@ use super::topics::missing_from_response;
 use super::{Admin, Node, pick_error};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl Admin {
             let (response, _) = self
                 .retry_idempotent("listing groups", attempt, |response| response.error_code)
                 .await?;
-            Refusal::check(response.error_code, None, || {
+            BrokerError::check(response.error_code, None, || {
                 format!("groups on broker {}", broker.id)
             })?;
             for group in response.groups {
@@ -150,7 +150,7 @@ impl Admin {
                 let fallback_codes = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
                 if !fallback_codes.iter().any(|code| code.code() == group.error_code) {
                     let what = || format!("group {id}");
-                    Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+                    BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
                     return Ok(consumer_group_from_wire(&group, coordinator));
                 }
             }
@@ -160,7 +160,7 @@ impl Admin {
             let what = || format!("group {id}");
             let group =
                 response.groups.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
-            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
             Ok(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -284,7 +284,7 @@ impl Admin {
                 let what = || {
                     format!("offset of group {id} in {}-{}", topic.name, partition.partition_index)
                 };
-                Refusal::check(partition.error_code, None, what)?;
+                BrokerError::check(partition.error_code, None, what)?;
             }
         }
         Ok(())
@@ -315,11 +315,11 @@ impl Admin {
         let (response, _) = self
             .retry_idempotent("deleting offsets", attempt, |response| response.error_code)
             .await?;
-        Refusal::check(response.error_code, None, || format!("offsets of group {id}"))?;
+        BrokerError::check(response.error_code, None, || format!("offsets of group {id}"))?;
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             let what = || format!("offset of group {id} in {topic}-{index}");
-            Refusal::check(partition.error_code, None, what)?;
+            BrokerError::check(partition.error_code, None, what)?;
         }
         Ok(())
     }
@@ -342,7 +342,7 @@ impl Admin {
         if maybe_applied && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
-        Ok(Refusal::check(result.error_code, result.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)?)
     }
 }
 
@@ -415,7 +415,7 @@ fn committed_offsets(
     response: &OffsetFetchResponse,
     what: impl Fn() -> String + Copy,
 ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
-    Refusal::check(response.error_code, None, what)?;
+    BrokerError::check(response.error_code, None, what)?;
     let mut offsets = BTreeMap::new();
     let mut insert =
         |topic: &Str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<&Str>| {
@@ -431,10 +431,10 @@ fn committed_offsets(
             }
         };
     for group in &response.groups {
-        Refusal::check(group.error_code, None, what)?;
+        BrokerError::check(group.error_code, None, what)?;
         for topic in &group.topics {
             for p in &topic.partitions {
-                Refusal::check(p.error_code, None, what)?;
+                BrokerError::check(p.error_code, None, what)?;
                 let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
                 insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
             }
@@ -442,7 +442,7 @@ fn committed_offsets(
     }
     for topic in &response.topics {
         for p in &topic.partitions {
-            Refusal::check(p.error_code, None, what)?;
+            BrokerError::check(p.error_code, None, what)?;
             let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
             insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
         }

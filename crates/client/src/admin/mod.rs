@@ -23,7 +23,7 @@ use ottla_types::ErrorCode;
 
 use crate::api::Request;
 use crate::client::Client;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
 
 pub use crate::metadata::Node;
@@ -82,7 +82,7 @@ impl Admin {
         loop {
             match retrier.run(call()).await {
                 Ok(response) => {
-                    let checked = Refusal::check(code(&response), None, || what.to_owned());
+                    let checked = BrokerError::check(code(&response), None, || what.to_owned());
                     let Some(rejection) =
                         checked.err().filter(|rejection| is_transient(rejection.code))
                     else {

@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 
 use super::topics::missing_from_response;
 use super::{Admin, is_transient};
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
 
 /// The offset to look up; the wire values are the special timestamps of Kafka's `ListOffsetsRequest`.
@@ -59,7 +59,7 @@ impl Admin {
         topic: &str,
         partitions: &[PartitionIndex],
         spec: OffsetSpec,
-    ) -> Result<BTreeMap<PartitionIndex, Result<OffsetAt, Refusal>>, ClientError> {
+    ) -> Result<BTreeMap<PartitionIndex, Result<OffsetAt, BrokerError>>, ClientError> {
         let partition = |index: &PartitionIndex| list_offsets_request::ListOffsetsPartition {
             partition_index: index.to_wire(),
             timestamp: spec.to_wire(),
@@ -80,7 +80,7 @@ impl Admin {
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("offsets of {topic}-{index}");
-                let result = Refusal::check(entry.error_code, None, what).map(|()| OffsetAt {
+                let result = BrokerError::check(entry.error_code, None, what).map(|()| OffsetAt {
                     offset: Offset::from_wire(entry.offset),
                     timestamp: (entry.timestamp >= 0).then_some(Timestamp(entry.timestamp)),
                 });
@@ -99,7 +99,7 @@ impl Admin {
         &self,
         topic: &str,
         before: &BTreeMap<PartitionIndex, Option<Offset>>,
-    ) -> Result<BTreeMap<PartitionIndex, Result<Offset, Refusal>>, ClientError> {
+    ) -> Result<BTreeMap<PartitionIndex, Result<Offset, BrokerError>>, ClientError> {
         let partition = |index: &PartitionIndex| {
             let offset = before.get(index).copied().flatten();
             delete_records_request::DeleteRecordsPartition {
@@ -120,7 +120,7 @@ impl Admin {
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("records of {topic}-{index}");
-                let result = Refusal::check(entry.error_code, None, what).and_then(|()| {
+                let result = BrokerError::check(entry.error_code, None, what).and_then(|()| {
                     Offset::from_wire(entry.low_watermark)
                         .ok_or_else(|| missing_from_response(what()))
                 });
@@ -142,7 +142,7 @@ impl Admin {
     ) -> Result<PartitionResults<T>, ClientError>
     where
         F: Fn(NodeId, Vec<PartitionIndex>) -> W,
-        W: Future<Output = Result<Vec<(PartitionIndex, Result<T, Refusal>)>, ClientError>>,
+        W: Future<Output = Result<Vec<(PartitionIndex, Result<T, BrokerError>)>, ClientError>>,
     {
         let what = format!("{what} of {topic}");
         let mut retrier =
@@ -197,8 +197,10 @@ impl Admin {
         &self,
         topic: &str,
         partitions: &[PartitionIndex],
-    ) -> Result<(BTreeMap<NodeId, Vec<PartitionIndex>>, Vec<(PartitionIndex, Refusal)>), ClientError>
-    {
+    ) -> Result<
+        (BTreeMap<NodeId, Vec<PartitionIndex>>, Vec<(PartitionIndex, BrokerError)>),
+        ClientError,
+    > {
         let (mut by_leader, mut leaderless) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for index in partitions {
             match self.client.leader_id(topic, *index).await {
@@ -215,4 +217,4 @@ impl Admin {
     }
 }
 
-type PartitionResults<T> = BTreeMap<PartitionIndex, Result<T, Refusal>>;
+type PartitionResults<T> = BTreeMap<PartitionIndex, Result<T, BrokerError>>;

@@ -15,7 +15,7 @@ use ottla_types::{NodeId, PartitionIndex};
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::node_ids;
 
 /// A topic name and a partition index.
@@ -64,7 +64,7 @@ pub enum Election {
 }
 
 /// A partition with its result.
-pub type PartitionOutcome = (TopicPartition, Result<(), Refusal>);
+pub type PartitionOutcome = (TopicPartition, Result<(), BrokerError>);
 
 impl Admin {
     /// Lists the reassignments in progress for the given partitions, or for all, sorted by partition.
@@ -88,7 +88,7 @@ impl Admin {
             .retry_idempotent("listing reassignments", attempt, |response| response.error_code)
             .await?;
         let message = response.error_message.as_deref();
-        Refusal::check(response.error_code, message, || "reassignments".to_owned())?;
+        BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
         let reassignments = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|partition| {
                 let index = PartitionIndex::from_wire(partition.partition_index)?;
@@ -133,7 +133,7 @@ impl Admin {
             .retry_idempotent("altering reassignments", attempt, |response| response.error_code)
             .await?;
         let message = response.error_message.as_deref();
-        Refusal::check(response.error_code, message, || "reassignments".to_owned())?;
+        BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
         let errors: PartitionErrors<'_> = response
             .responses
             .iter()
@@ -175,14 +175,14 @@ impl Admin {
         let (response, _) = self
             .send_to_any_broker("electing leaders", &request, |response| response.error_code)
             .await?;
-        Refusal::check(response.error_code, None, || "elections".to_owned())?;
+        BrokerError::check(response.error_code, None, || "elections".to_owned())?;
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {
             topic.partition_result.iter().filter_map(|it| {
                 let index = PartitionIndex::from_wire(it.partition_id)?;
                 let partition = TopicPartition::new(topic.topic.as_str(), index);
                 let message = it.error_message.as_deref();
                 let what = || format!("partition {partition}");
-                let result = Refusal::check(it.error_code, message, what);
+                let result = BrokerError::check(it.error_code, message, what);
                 Some((partition, result))
             })
         });
@@ -210,7 +210,7 @@ impl Admin {
             let (response, _) =
                 self.send_to_any_broker("describing partitions", &request, code).await?;
             for described in &response.topics {
-                Refusal::check(described.error_code, None, || format!("topic {topic}"))?;
+                BrokerError::check(described.error_code, None, || format!("topic {topic}"))?;
                 replicas.extend(described.partitions.iter().filter_map(|it| {
                     let index = PartitionIndex::from_wire(it.partition_index)?;
                     Some((index, node_ids(it.eligible_leader_replicas.as_deref()?)))
@@ -280,7 +280,7 @@ type PartitionErrors<'a> = BTreeMap<(&'a str, i32), (i16, Option<&'a str>)>;
 fn partition_outcome(partition: &TopicPartition, errors: &PartitionErrors<'_>) -> PartitionOutcome {
     let what = || format!("partition {partition}");
     let result = match errors.get(&(partition.topic.as_str(), partition.partition.to_wire())) {
-        Some((code, message)) => Refusal::check(*code, *message, what),
+        Some((code, message)) => BrokerError::check(*code, *message, what),
         None => Err(missing_from_response(what())),
     };
     (partition.clone(), result)

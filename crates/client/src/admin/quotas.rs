@@ -8,7 +8,7 @@ use ottla_protocol::{
 
 use super::Admin;
 use super::topics::missing_from_response;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// The type of a quota entity component; an entity contains each type at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,7 +78,7 @@ impl Admin {
             .send_to_any_broker("describing quotas", &request, |response| response.error_code)
             .await?;
         let what = || "quotas".to_owned();
-        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let name = |name: Str| name.as_str().to_owned();
         let found = response.entries.unwrap_or_default().into_iter().map(|entry| {
             let entity = entry.entity.into_iter();
@@ -124,6 +124,6 @@ impl Admin {
         let (response, _) = self.send_to_any_broker("altering quotas", &request, code).await?;
         let what = || "quotas".to_owned();
         let entry = response.entries.first().ok_or_else(|| missing_from_response(what()))?;
-        Ok(Refusal::check(entry.error_code, entry.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(entry.error_code, entry.error_message.as_deref(), what)?)
     }
 }

@@ -15,7 +15,7 @@ use ottla_protocol::{
 use ottla_types::ErrorCode;
 
 use super::{Admin, pick_error};
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// A SCRAM mechanism in an admin call. A newer broker may report one that this client does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl Admin {
     pub async fn describe_scram_credentials(
         &self,
         users: &[&str],
-    ) -> Result<Vec<(String, Result<Vec<ScramCredential>, Refusal>)>, ClientError> {
+    ) -> Result<Vec<(String, Result<Vec<ScramCredential>, BrokerError>)>, ClientError> {
         let name = |user: &&str| describe_user_scram_credentials_request::UserName {
             name: Str::from(*user),
         };
@@ -127,12 +127,13 @@ impl Admin {
             })
             .await?;
         let what = || "SCRAM credentials".to_owned();
-        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let has_credentials = |code: i16| code != ErrorCode::ResourceNotFound.code();
         let found =
             response.results.into_iter().filter(|result| has_credentials(result.error_code));
         let described = found.map(|result| {
-            let checked = Refusal::check(result.error_code, result.error_message.as_deref(), what);
+            let checked =
+                BrokerError::check(result.error_code, result.error_message.as_deref(), what);
             let credentials = result.credential_infos.iter().map(|info| {
                 let mechanism =
                     ScramMechanism::ALL.into_iter().find(|it| it.code() == info.mechanism);
@@ -186,15 +187,15 @@ impl Admin {
             self.send_to_any_broker("altering SCRAM credentials", &request, code).await?;
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
-            Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
+            BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }
 }
 
 /// The broker receives only the hash, so it cannot detect an empty password.
-fn empty_password_error(user: &str) -> Refusal {
-    Refusal {
+fn empty_password_error(user: &str) -> BrokerError {
+    BrokerError {
         what: format!("SCRAM credentials of {user}"),
         code: ErrorCode::UnacceptableCredential,
         message: Some("Password must not be empty".to_owned()),

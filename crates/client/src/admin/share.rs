@@ -23,7 +23,7 @@ use super::topics::missing_from_response;
 use super::{Admin, ConsumerMember, GroupDescription, GroupMember, Node};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::group::new_member_id;
 use crate::share::Acknowledgement;
 
@@ -84,7 +84,7 @@ impl Admin {
             {
                 return Ok(None);
             }
-            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
             Ok(Some(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -117,11 +117,11 @@ impl Admin {
         let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
-            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
             let mut offsets = BTreeMap::new();
             for topic in &group.topics {
                 for it in &topic.partitions {
-                    Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
+                    BrokerError::check(it.error_code, it.error_message.as_deref(), what)?;
                     let found = PartitionIndex::from_wire(it.partition_index)
                         .zip(Offset::from_wire(it.start_offset));
                     offsets.extend(found.map(|(index, start)| {
@@ -170,9 +170,9 @@ impl Admin {
             };
             let response = self.client.node(leader).await?.send(&request).await?;
             let what = || format!("in-flight records of group {id} in {topic}");
-            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
+                BrokerError::check(it.error_code, it.error_message.as_deref(), what)?;
                 by_partition.extend(
                     PartitionIndex::from_wire(it.partition_index).zip(in_flight_from_wire(&it)),
                 );
@@ -214,10 +214,11 @@ impl Admin {
         };
         let response = self.client.leader(topic, index).await?.send(&request).await?;
         let what = || format!("offset {offset} of {topic}-{index} in group {id}");
-        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
-        Ok(all
-            .try_for_each(|it| Refusal::check(it.error_code, it.error_message.as_deref(), what))?)
+        Ok(all.try_for_each(|it| {
+            BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+        })?)
     }
 
     /// Resets an empty share group to these start offsets, and discards its delivery state after them.
@@ -244,10 +245,10 @@ impl Admin {
         let what = || format!("altering the offsets of group {id}");
         let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
-            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
             Ok(all.try_for_each(|it| {
-                Refusal::check(it.error_code, it.error_message.as_deref(), what)
+                BrokerError::check(it.error_code, it.error_message.as_deref(), what)
             })?)
         };
         self.client.retry(&what(), true, attempt).await
@@ -267,9 +268,9 @@ impl Admin {
         let what = || format!("deleting the offsets of group {id} in {topic}");
         let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
-            Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             Ok(response.responses.iter().try_for_each(|it| {
-                Refusal::check(it.error_code, it.error_message.as_deref(), what)
+                BrokerError::check(it.error_code, it.error_message.as_deref(), what)
             })?)
         };
         self.client.retry(&what(), true, attempt).await

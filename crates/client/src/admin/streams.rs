@@ -12,7 +12,7 @@ use super::topics::missing_from_response;
 use super::{Admin, GroupDescription, GroupMember, Node};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// A streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Admin {
             if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) {
                 return Ok(None);
             }
-            Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
             Ok(Some(streams_group_from_wire(group, coordinator)))

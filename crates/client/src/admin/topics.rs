@@ -11,7 +11,7 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, NodeId, Uuid};
 
 use super::{Admin, is_transient, pick_error};
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
 
 /// A topic to create.
@@ -53,12 +53,12 @@ impl Admin {
         &self,
         topics: &[NewTopic],
         validate_only: bool,
-    ) -> Result<Vec<Result<CreatedTopic, Refusal>>, ClientError> {
+    ) -> Result<Vec<Result<CreatedTopic, BrokerError>>, ClientError> {
         let missing =
             if validate_only { BTreeSet::new() } else { self.find_missing_topics(topics).await? };
         let policy = RetryPolicy { missing_topic: false, outage: true };
         let mut retrier = Retrier::new(&self.client, "creating topics", policy);
-        let mut results: BTreeMap<&str, Result<CreatedTopic, Refusal>> = BTreeMap::new();
+        let mut results: BTreeMap<&str, Result<CreatedTopic, BrokerError>> = BTreeMap::new();
         let mut maybe_applied = false;
         loop {
             // Only topics with a transient error are retried.
@@ -148,7 +148,7 @@ impl Admin {
     pub async fn delete_topics(
         &self,
         names: &[&str],
-    ) -> Result<Vec<Result<(), Refusal>>, ClientError> {
+    ) -> Result<Vec<Result<(), BrokerError>>, ClientError> {
         let attempt = || async {
             let connection = self.client.bootstrap().await?;
             let uses_topic_states = connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= 6;
@@ -179,7 +179,7 @@ impl Admin {
             if maybe_applied && found.error_code == unknown_topic {
                 return Ok(());
             }
-            Refusal::check(found.error_code, found.error_message.as_deref(), what)
+            BrokerError::check(found.error_code, found.error_message.as_deref(), what)
         };
         Ok(names.iter().map(result_for).collect())
     }
@@ -213,7 +213,7 @@ impl Admin {
         let what = || format!("topic {topic}");
         let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
-        let checked = Refusal::check(found.error_code, found.error_message.as_deref(), what);
+        let checked = BrokerError::check(found.error_code, found.error_message.as_deref(), what);
         if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
             // An earlier attempt whose response was lost may have added the partitions.
             let metadata = self.client.refreshed_topic(topic, false).await?;
@@ -225,11 +225,14 @@ impl Admin {
     }
 }
 
-fn creation_result(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, Refusal> {
+fn creation_result(
+    response: &CreateTopicsResponse,
+    name: &str,
+) -> Result<CreatedTopic, BrokerError> {
     let what = || format!("topic {name}");
     let found = response.topics.iter().find(|result| *result.name == *name);
     let found = found.ok_or_else(|| missing_from_response(what()))?;
-    Refusal::check(found.error_code, found.error_message.as_deref(), what)?;
+    BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
     Ok(CreatedTopic {
         id: found.topic_id,
         partitions: u32::try_from(found.num_partitions).ok(),
@@ -258,8 +261,8 @@ fn to_creatable_topic(topic: &NewTopic) -> create_topics_request::CreatableTopic
 }
 
 /// The error for a response that lacks a requested item.
-pub(super) fn missing_from_response(what: String) -> Refusal {
-    Refusal {
+pub(super) fn missing_from_response(what: String) -> BrokerError {
+    BrokerError {
         what,
         code: ErrorCode::UnknownServerError,
         message: Some("missing from the broker's response".to_owned()),

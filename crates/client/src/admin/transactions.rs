@@ -15,7 +15,7 @@ use super::topics::missing_from_response;
 use super::{Admin, TopicPartition};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// An entry in the list of transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Admin {
                 .retry_idempotent("listing transactions", attempt, |response| response.error_code)
                 .await?;
             let what = || format!("transactions on broker {}", broker.id);
-            Refusal::check(response.error_code, None, what)?;
+            BrokerError::check(response.error_code, None, what)?;
             for found in response.transaction_states {
                 let Some(producer) = ProducerId::from_wire(found.producer_id) else { continue };
                 let id = found.transactional_id.as_str().to_owned();
@@ -150,7 +150,7 @@ impl Admin {
             let response = connection.send(&request).await?;
             let found = response.transaction_states.into_iter().next();
             let found = found.ok_or_else(|| missing_from_response(what()))?;
-            Refusal::check(found.error_code, None, what)?;
+            BrokerError::check(found.error_code, None, what)?;
             let partitions = found.topics.iter().flat_map(|topic| {
                 let indexes =
                     topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
@@ -211,7 +211,7 @@ impl Admin {
             if found.error_code != 0 {
                 self.client.forget_topic(&partition.topic);
             }
-            Refusal::check(found.error_code, found.error_message.as_deref(), what)?;
+            BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
             let producers = found.active_producers.into_iter().filter_map(|it| {
                 Some(PartitionProducer {
                     producer: ProducerId::from_wire(it.producer_id)?,
@@ -254,7 +254,7 @@ impl Admin {
         let results = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = results.flat_map(|topic| &topic.partitions).next();
         let result = result.ok_or_else(|| missing_from_response(what()))?;
-        Ok(Refusal::check(result.error_code, None, what)?)
+        Ok(BrokerError::check(result.error_code, None, what)?)
     }
 
     /// Fences the producer of a transactional id, and aborts its open transaction.
@@ -274,7 +274,7 @@ impl Admin {
                 ..InitProducerIdRequest::default()
             };
             let response = connection.send(&request).await?;
-            Ok(Refusal::check(response.error_code, None, || format!("transactional id {id}"))?)
+            Ok(BrokerError::check(response.error_code, None, || format!("transactional id {id}"))?)
         };
         self.client.retry(&format!("fencing the producer of {id}"), true, attempt).await
     }

@@ -19,7 +19,7 @@ use crate::admin::OffsetSpec;
 use crate::client::partition_range_message;
 use crate::connect::ConnectionMode;
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Consumer {
             else {
                 let message = Some(partition_range_message(topic, metadata.partitions.len()));
                 let code = ErrorCode::UnknownTopicOrPartition;
-                return Err(Refusal { what: partition_name(&key), code, message }.into());
+                return Err(BrokerError { what: partition_name(&key), code, message }.into());
             };
             match (position.state, partition.leader) {
                 (FetchState::Ready, Some(leader)) => {
@@ -99,7 +99,7 @@ impl Consumer {
                 }
                 (FetchState::Ready, None) => {
                     let code = ErrorCode::LeaderNotAvailable;
-                    let rejection = Refusal { what: partition_name(&key), code, message: None };
+                    let rejection = BrokerError { what: partition_name(&key), code, message: None };
                     self.block_partitions(&[key], &rejection.into());
                     is_stale = true;
                 }
@@ -278,7 +278,8 @@ impl Consumer {
         node: NodeId,
         response: FetchResponse,
     ) -> Result<Vec<ConsumedRecord>, ClientError> {
-        if let Err(rejection) = Refusal::check(response.error_code, None, || "fetch".to_owned()) {
+        if let Err(rejection) = BrokerError::check(response.error_code, None, || "fetch".to_owned())
+        {
             self.sessions.entry(node).or_default().is_stale = true;
             let session_errors =
                 [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
@@ -347,7 +348,7 @@ impl Consumer {
         key: &PartitionKey,
         partition: &fetch_response::PartitionData,
     ) -> Result<bool, ClientError> {
-        let Err(rejection) = Refusal::check(partition.error_code, None, || partition_name(key))
+        let Err(rejection) = BrokerError::check(partition.error_code, None, || partition_name(key))
         else {
             self.unblock_partition(key);
             return Ok(true);

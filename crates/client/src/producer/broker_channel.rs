@@ -15,7 +15,7 @@ use ottla_types::{ErrorCode, NodeId, Offset};
 
 use super::partition_queue::{BatchResult, PartitionQueue};
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 
 /// The result of a Produce request; `Ok(None)` with acks=0, which has no response.
 type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
@@ -103,12 +103,13 @@ impl InFlightRequest {
             let message = Some("missing from the broker's response".to_owned());
             return (
                 Err(Arc::new(
-                    Refusal { what: what(), code: ErrorCode::UnknownServerError, message }.into(),
+                    BrokerError { what: what(), code: ErrorCode::UnknownServerError, message }
+                        .into(),
                 )),
                 None,
             );
         };
-        match Refusal::check(found.error_code, found.error_message.as_deref(), what) {
+        match BrokerError::check(found.error_code, found.error_message.as_deref(), what) {
             Ok(()) => (Ok(Offset::from_wire(found.base_offset)), None),
             Err(rejection) => {
                 (Err(Arc::new(rejection.into())), NodeId::from_wire(found.current_leader.leader_id))

@@ -19,7 +19,7 @@ use super::partition_queue::{CompletedBatch, PartitionQueue, is_transient};
 use super::{Acknowledged, Acks, Shared, State};
 use crate::admin::millis;
 use crate::connection::Connection;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
 use crate::waits::WaitGuard;
 
@@ -356,7 +356,7 @@ fn update_leaders(state: &mut State, metadata: &TopicMetadata, now: Instant) {
             let what = format!("{}-{}", queue.topic, queue.partition);
             queue.back_off(
                 Arc::new(
-                    Refusal { what, code: ErrorCode::LeaderNotAvailable, message: None }.into(),
+                    BrokerError { what, code: ErrorCode::LeaderNotAvailable, message: None }.into(),
                 ),
                 now,
             );

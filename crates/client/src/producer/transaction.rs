@@ -23,7 +23,7 @@ use super::{Producer, Shared};
 use crate::admin::millis;
 use crate::client::CoordinatorType;
 use crate::coordinator::Coordinator;
-use crate::error::{ClientError, Refusal};
+use crate::error::{BrokerError, ClientError};
 use crate::group::{GroupPosition, by_topic};
 
 #[derive(Debug, Default)]
@@ -202,7 +202,7 @@ impl Shared {
                 .await?
                 .send_capped(&request, MAX_INIT_PRODUCER_ID_VERSION, timeout)
                 .await?;
-            Refusal::check(response.error_code, None, what)?;
+            BrokerError::check(response.error_code, None, what)?;
             Ok(response)
         };
         let response = match &self.coordinator {
@@ -214,7 +214,7 @@ impl Shared {
             None => self.client.retry("requesting a producer id", true, attempt).await?,
         };
         let missing = || {
-            Refusal { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
+            BrokerError { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
                 .into()
         };
         identity_from_wire(response.producer_id, response.producer_epoch).ok_or_else(missing)

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use ottla_client::{Client, ClientOptions, HostPort};
 use ottla_codec::{Message, Part, Reader, RecordData, Str, Writer};
 use ottla_net::{
-    Answer, BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions,
-    Service,
+    BoundListener, ConnectionContext, Handled, ListenerOptions, Server, ServerOptions, Service,
+    ServiceResponse,
 };
 use ottla_protocol::*;
 
@@ -43,12 +43,13 @@ impl Service for MockService {
         let header =
             RequestHeader::decode(&mut reader, api.request_header_version(version)).unwrap();
         let Some(body) = (self.handler.lock().unwrap())(api, version, reader.rest()) else {
-            return Answer::Close("closed by the test script".into()).into();
+            return ServiceResponse::Close("closed by the test script".into()).into();
         };
         let mut writer = Writer::default();
         let header = ResponseHeader { correlation_id: header.correlation_id };
         header.encode(api.response_header_version(version), &mut writer).unwrap();
-        Answer::Send(vec![Part::Bytes(writer.into_bytes()), Part::Bytes(body)].into()).into()
+        ServiceResponse::Send(vec![Part::Bytes(writer.into_bytes()), Part::Bytes(body)].into())
+            .into()
     }
 }
 

@@ -42,7 +42,7 @@ use crate::{
     address::{Voter, bootstrap_servers, host_port, otlp_endpoint, voters},
     error::ConfigError,
     reader::Reader,
-    settings::Texts,
+    settings::RawConfigs,
 };
 
 /// The complete configuration of a node.
@@ -309,7 +309,7 @@ impl BrokerConfig {
     ///
     /// # Errors
     /// Returns all errors: first those of individual keys in table order, then violations of cross-key rules.
-    pub fn read(texts: &Texts) -> Result<Self, Vec<ConfigError>> {
+    pub fn read(texts: &RawConfigs) -> Result<Self, Vec<ConfigError>> {
         let texts = with_node_id(texts);
         let mut reader = Reader::new(&texts);
         let config = Self::build(&mut reader, &texts);
@@ -317,12 +317,12 @@ impl BrokerConfig {
         if reader.problems.is_empty() { Ok(config) } else { Err(reader.problems) }
     }
 
-    fn build(r: &mut Reader<'_>, texts: &Texts) -> Self {
+    fn build(r: &mut Reader<'_>, texts: &RawConfigs) -> Self {
         let roles = Roles::read(r);
         let quorum = QuorumConfig::read(r);
         let node_id = i32::try_from(r.number("node.id")).ok().and_then(NodeId::from_wire);
         let node_id = node_id.unwrap_or(NodeId(0));
-        let (topic_defaults, _) = TopicConfig::resolve(texts, &Texts::new());
+        let (topic_defaults, _) = TopicConfig::resolve(texts, &RawConfigs::new());
         let min_interval = Duration::from_millis(1);
         let validation = match r.text("ottla.produce.validation").as_deref() {
             Some("records") => ProduceValidation::Records,
@@ -427,7 +427,7 @@ impl DirConfig {
 }
 
 impl NetworkConfig {
-    fn read(r: &mut Reader<'_>, texts: &Texts) -> Self {
+    fn read(r: &mut Reader<'_>, texts: &RawConfigs) -> Self {
         // Ignore Kafka's default buffer size unless it is set explicitly: it allows only a tenth of a large batch to be
         // in flight at a time.
         let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
@@ -536,7 +536,7 @@ impl ControllerConfig {
 }
 
 /// Fills in `node.id` from `broker.id`, or vice versa, if only one of them is set.
-pub(crate) fn with_node_id(texts: &Texts) -> Texts {
+pub(crate) fn with_node_id(texts: &RawConfigs) -> RawConfigs {
     let mut texts = texts.clone();
     match (texts.get("node.id").cloned(), texts.get("broker.id").cloned()) {
         (Some(id), None) => texts.insert("broker.id".to_owned(), id),
@@ -564,7 +564,7 @@ fn ip_overrides(r: &mut Reader<'_>) -> Vec<(String, u32)> {
 }
 
 /// Values of `listener.name.X.KEY`, with X in upper case.
-fn by_listener(texts: &Texts, key: &str) -> Vec<(String, u32)> {
+fn by_listener(texts: &RawConfigs, key: &str) -> Vec<(String, u32)> {
     let entry = |(name, text): (&String, &String)| {
         let rest = name.strip_prefix("listener.name.")?;
         let listener = rest.strip_suffix(key)?.strip_suffix('.')?;

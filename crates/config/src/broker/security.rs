@@ -425,14 +425,14 @@ pub(super) fn secret_of(value: Value) -> Option<Secret> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Texts;
+    use crate::settings::RawConfigs;
 
     fn read(extra_props: &str) -> SecurityConfig {
         let base = "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                     controller.quorum.voters=2@c:9093\nlisteners=SASL_SSL://:9092,IN://:9094\n\
                     inter.broker.listener.name=IN\n\
                     listener.security.protocol.map=SASL_SSL:SASL_SSL,IN:SSL,CONTROLLER:PLAINTEXT\n";
-        let texts: Texts = format!("{base}{extra_props}")
+        let texts: RawConfigs = format!("{base}{extra_props}")
             .lines()
             .filter_map(|line| line.split_once('='))
             .map(|(name, text)| (name.to_owned(), text.to_owned()))

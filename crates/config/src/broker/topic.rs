@@ -10,7 +10,7 @@ use ottla_types::{NodeId, PartitionIndex};
 use crate::{
     error::ConfigError,
     key::{Convert, Key},
-    settings::Texts,
+    settings::RawConfigs,
     table,
     value::Value,
 };
@@ -140,7 +140,7 @@ impl TopicConfig {
     ///
     /// Never fails, because a stored config must not stop a broker: an invalid override is ignored and its error
     /// returned.
-    pub fn resolve(broker: &Texts, overrides: &Texts) -> (Self, Vec<ConfigError>) {
+    pub fn resolve(broker: &RawConfigs, overrides: &RawConfigs) -> (Self, Vec<ConfigError>) {
         let mut ignored = Vec::new();
         let mut value = |name: &str| {
             let Some(key) = table::topic_key(name) else {
@@ -212,8 +212,8 @@ impl TopicConfig {
 }
 
 /// The raw value of every effective topic config. Internal configs are included only if set.
-pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
-    let mut texts = Texts::new();
+pub fn effective_topic_texts(broker: &RawConfigs, overrides: &RawConfigs) -> RawConfigs {
+    let mut texts = RawConfigs::new();
     for key in table::TOPIC {
         let text = overrides.get(key.name).cloned().or_else(|| inherited_value(key, broker));
         if let Some(text) = text.or_else(|| key.default_text().map(str::to_owned)) {
@@ -224,7 +224,7 @@ pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
 }
 
 /// The raw value that a topic or group config inherits from the broker, converted to that config's unit.
-pub(crate) fn inherited_value(key: &Key, broker: &Texts) -> Option<String> {
+pub(crate) fn inherited_value(key: &Key, broker: &RawConfigs) -> Option<String> {
     let lookup_synonym =
         |synonym: &crate::key::Synonym| Some((broker.get(synonym.name)?, synonym.convert));
     let (text, convert) = key.synonyms.iter().find_map(lookup_synonym)?;
@@ -335,7 +335,7 @@ impl TopicValues<'_> {
 mod tests {
     use super::*;
 
-    fn texts(properties: &str) -> Texts {
+    fn texts(properties: &str) -> RawConfigs {
         let pair = |line: &str| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
         properties.lines().filter_map(pair).collect()
     }
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn unlimited_values_resolve_to_none() {
-        let (config, _) = TopicConfig::resolve(&Texts::new(), &Texts::new());
+        let (config, _) = TopicConfig::resolve(&RawConfigs::new(), &RawConfigs::new());
         assert_eq!(config.flush_messages, None);
         assert_eq!(config.flush_age, None);
         assert_eq!(config.retention_bytes, None);
@@ -375,7 +375,7 @@ mod tests {
     fn invalid_override_is_ignored() {
         let overrides =
             texts("retention.ms=soon\ncompression.type=zstd\ninternal.segment.bytes=99");
-        let (config, ignored) = TopicConfig::resolve(&Texts::new(), &overrides);
+        let (config, ignored) = TopicConfig::resolve(&RawConfigs::new(), &overrides);
         assert_eq!(ignored.len(), 1);
         assert_eq!(config.retention_age, Some(Duration::from_secs(7 * 24 * 3600)));
         assert_eq!(config.compression, Compression::Zstd(3));

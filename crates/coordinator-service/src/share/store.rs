@@ -10,7 +10,9 @@ use ottla_metadata::ImageDelta;
 use ottla_node_context::BrokerLinks;
 use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
-use ottla_share::{Redundant, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored};
+use ottla_share::{
+    PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored,
+};
 use ottla_types::{ErrorCode, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -56,7 +58,7 @@ impl CoordinatorKind for ShareContext {
         Err(ShareError::NotCoordinator)
     }
 
-    fn execute_effect(shard: &Arc<Shard<Self>>, Redundant(before): Redundant) {
+    fn execute_effect(shard: &Arc<Shard<Self>>, PruneOffset(before): PruneOffset) {
         if let Err(code) = shard.partition().delete_records(before.to_wire()) {
             tracing::debug!(partition = %shard.index(), %code, "failed to prune old share state records");
         }

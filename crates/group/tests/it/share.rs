@@ -126,7 +126,7 @@ fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscrip
         let heartbeat =
             ShareHeartbeat { member, epoch, rack: None, topics: None, client_id, client_host };
         let response = harness.send_share_request(ShareRequest::Heartbeat(Box::new(heartbeat)));
-        matches!(response, Ok(ShareResponse::Heartbeat(harness, _)) if harness.assignment.is_some())
+        matches!(response, Ok(ShareResponse::Heartbeat(response, _)) if response.assignment.is_some())
     };
     assert_eq!([has_assignment(2), has_assignment(3)], [true, false]);
 }
@@ -134,13 +134,13 @@ fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscrip
 #[test]
 fn overlapping_initializations_make_partitions_assignable_only_with_the_latest() {
     let causes: [fn(&mut Harness); 3] = [
-        |it| {
+        |harness| {
             harness.advance_time(
                 GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000,
             )
         },
-        |it| *it = it.successor(),
-        |it| {
+        |harness| *harness = harness.successor(),
+        |harness| {
             harness.fail_appends = true;
             harness.heartbeat("b", 0).expect_err("the append should fail");
             harness.fail_appends = false;

@@ -78,7 +78,7 @@ impl World {
         config.streams.standbys = standbys;
         let mut harness = Harness::new(config);
         harness.set_topic("t", partitions);
-        Self { harness: harness, members: BTreeMap::new() }
+        Self { harness, members: BTreeMap::new() }
     }
 
     fn request(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {

@@ -7,7 +7,7 @@ mod selection;
 use std::io::BufRead as _;
 
 use ottla_auth::{Acl, AclFilter, PatternFilter, PatternType};
-use ottla_client::{Admin, Refusal};
+use ottla_client::{Admin, BrokerError};
 
 use crate::connect::{Properties, admin_for};
 use crate::early_exit::{EarlyExit, ToolResult};
@@ -244,7 +244,7 @@ async fn add_acls_for_pattern(
 }
 
 /// Fails with the first error among `results`, if any.
-fn check_results<T>(results: Vec<Result<T, Refusal>>) -> ToolResult<()> {
+fn check_results<T>(results: Vec<Result<T, BrokerError>>) -> ToolResult<()> {
     let failed = results.into_iter().find_map(Result::err);
     failed.map_or(Ok(()), |rejection| Err(EarlyExit::from(rejection).wrap_in_execution_exception()))
 }

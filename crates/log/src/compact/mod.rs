@@ -48,7 +48,7 @@ use transactions::Transactions;
 
 /// Throttling callback, called with the number of bytes read or written since the last call. It may block, or abort the
 /// pass.
-pub type Pace<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
+pub type ThrottleFn<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
 /// The reason a compaction pass did not finish; the log is still intact.
 #[derive(Debug, thiserror::Error)]
@@ -229,7 +229,11 @@ impl<S: Storage> CompactionJob<S> {
     ///
     /// # Errors
     /// Fails if a segment cannot be read, the map is too small for a single key, or the pass was aborted.
-    pub fn index(&mut self, map: &mut OffsetMap, pace: Pace<'_>) -> Result<(), CompactionError> {
+    pub fn index(
+        &mut self,
+        map: &mut OffsetMap,
+        pace: ThrottleFn<'_>,
+    ) -> Result<(), CompactionError> {
         if !map.is_usable() {
             return Err(CompactionError::NoRoom);
         }
@@ -265,7 +269,7 @@ impl<S: Storage> CompactionJob<S> {
         segment: SourceSegment,
         map: &mut OffsetMap,
         transactions: &mut Transactions,
-        pace: Pace<'_>,
+        pace: ThrottleFn<'_>,
     ) -> Result<bool, CompactionError> {
         let base = segment.sizes.base;
         let first = self.cleanable.first_dirty;
@@ -308,7 +312,7 @@ impl<S: Storage> CompactionJob<S> {
     pub fn clean_next(
         &mut self,
         map: &OffsetMap,
-        pace: Pace<'_>,
+        pace: ThrottleFn<'_>,
     ) -> Result<Option<CleanedSegments<S>>, CompactionError> {
         let Some(group) = self.groups.pop_front() else { return Ok(None) };
         let segments: Vec<_> = self.segments[group].to_vec();
@@ -339,7 +343,7 @@ impl<S: Storage> CompactionJob<S> {
         map: &OffsetMap,
         segments: &[SourceSegment],
         created_bases: &mut Vec<Offset>,
-        pace: Pace<'_>,
+        pace: ThrottleFn<'_>,
     ) -> Result<Vec<CleanedSegment>, CompactionError> {
         let write_error = CompactionError::Write;
         let mut finished = Vec::new();
@@ -428,7 +432,7 @@ impl<S: Storage> CompactionJob<S> {
         written.ok_or(CompactionError::Aborted)?.map_err(CompactionError::Write)
     }
 
-    fn throttle(&self, bytes: usize, pace: Pace<'_>) -> Result<(), CompactionError> {
+    fn throttle(&self, bytes: usize, pace: ThrottleFn<'_>) -> Result<(), CompactionError> {
         let aborted = pace(bytes).is_break() || self.control.aborted.load(Ordering::Acquire);
         if aborted { Err(CompactionError::Aborted) } else { Ok(()) }
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_types::Offset;
 
 use super::PartitionLog;
-use crate::compact::Pace;
+use crate::compact::ThrottleFn;
 use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, OpenError};
 use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name};
@@ -41,7 +41,7 @@ impl<S: Storage> ScrubJob<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn run(&self, pace: Pace<'_>) -> io::Result<Verified> {
+    pub fn run(&self, pace: ThrottleFn<'_>) -> io::Result<Verified> {
         let mut verified = Verified::default();
         let (next_base, epochs) = (Some(self.next_base), Some(&self.epochs));
         let all = SegmentList { files: &self.segments, next_base, epochs, recovery_point: None };

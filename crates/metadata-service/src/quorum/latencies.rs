@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
-use ottla_metrics::{Counter, Histogram, Meter, Recent};
+use ottla_metrics::{Counter, Histogram, Meter, WindowedStats};
 use ottla_types::{MonoTime, Offset};
 
 /// Recent latencies in milliseconds, and counters.
 #[derive(Debug)]
 pub struct QuorumMetrics {
     /// Time from a proposal to its commit.
-    pub commit: Recent,
+    pub commit: WindowedStats,
     /// Time from losing a leader, or from startup, until the next leader is known.
-    pub election: Recent,
+    pub election: WindowedStats,
     /// Records that this node proposed as the leader.
     pub appended: Meter,
     /// Committed records that this node replicated from the leader.
@@ -72,8 +72,8 @@ impl Default for QuorumMetrics {
     fn default() -> Self {
         let meter = || Meter::new(Counter::small());
         Self {
-            commit: Recent::default(),
-            election: Recent::default(),
+            commit: WindowedStats::default(),
+            election: WindowedStats::default(),
             appended: meter(),
             fetched: meter(),
             leader_changes: Counter::small(),

@@ -9,7 +9,10 @@ use ottla_node_context::{Link, LinkTimeouts, NodeContext, send_downgraded};
 use ottla_partitions::METADATA_TOPIC;
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::fetch_response::{FetchResponse, PartitionData};
-use ottla_quorum::{FetchAnswer, FetchOutcome, FetchPlace, OffsetAndEpoch, ReplicaKey, SnapshotId};
+use ottla_quorum::{
+    FetchOutcome, MetadataFetchPosition, MetadataFetchResponse, OffsetAndEpoch, ReplicaKey,
+    SnapshotId,
+};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::QuorumMetrics;
@@ -21,7 +24,7 @@ const MAX_WAIT_DIVISOR: u32 = 4;
 /// A parsed Fetch response and the endpoints it contained.
 #[derive(Debug)]
 pub(crate) struct FetchResult {
-    pub(super) response: FetchAnswer,
+    pub(super) response: MetadataFetchResponse,
     pub(super) endpoints: Vec<(NodeId, HostPort)>,
 }
 
@@ -43,7 +46,7 @@ impl LogFetcher {
         &self,
         address: HostPort,
         replica: ReplicaKey,
-        position: FetchPlace,
+        position: MetadataFetchPosition,
     ) -> Result<FetchResult, FetchError> {
         let mut link = self.link.lock().await;
         let timeout = self.node.config.load().quorum.fetch_timeout;
@@ -70,7 +73,11 @@ fn records_size(response: &FetchResponse) -> usize {
     partitions.filter_map(|partition| Some(partition.records.as_ref()?.len())).sum()
 }
 
-fn build_request(node: &NodeContext, replica: ReplicaKey, position: FetchPlace) -> FetchRequest {
+fn build_request(
+    node: &NodeContext,
+    replica: ReplicaKey,
+    position: MetadataFetchPosition,
+) -> FetchRequest {
     let config = node.config.load();
     let wait = config.quorum.fetch_timeout / MAX_WAIT_DIVISOR;
     let partition = FetchPartition {
@@ -109,7 +116,7 @@ fn parse_response(response: FetchResponse) -> Result<FetchResult, FetchError> {
     // An error that is unrelated to the node's role may come without an epoch.
     let epoch = LeaderEpoch::from_wire(partition.current_leader.leader_epoch);
     let epoch = epoch.ok_or_else(|| error_from_code(partition.error_code))?;
-    let parsed = FetchAnswer {
+    let parsed = MetadataFetchResponse {
         epoch,
         leader: NodeId::from_wire(partition.current_leader.leader_id),
         high_watermark: Offset::from_wire(partition.high_watermark),

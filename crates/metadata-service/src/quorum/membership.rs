@@ -15,7 +15,7 @@ use ottla_protocol::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, add_raft_voter_request,
     update_raft_voter_request,
 };
-use ottla_quorum::{FetchPlace, KRaftVersion, PeerGreeting, ReplicaKey, Voter};
+use ottla_quorum::{KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
@@ -107,7 +107,7 @@ impl MembershipTask {
             return;
         };
         // Only the leader's id is needed, and the response to a Fetch without an epoch contains it.
-        let position = FetchPlace::default();
+        let position = MetadataFetchPosition::default();
         let fetched = match self
             .fetcher
             .fetch(address.clone(), self.local_voter.key, position)
@@ -126,7 +126,7 @@ impl MembershipTask {
         let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
         let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
         let Some((leader, address)) = found else { return };
-        let message = PeerGreeting::new(node.cluster_id(), &self.local_voter).encode();
+        let message = PeerHello::new(node.cluster_id(), &self.local_voter).encode();
         controllers.learn_address(leader, address.clone());
         match send_hello(&self.args.node, &address, message).await {
             Ok(open) => {

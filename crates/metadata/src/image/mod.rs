@@ -35,7 +35,7 @@ pub use security::{
     Acl, AclFilter, DelegationToken, ScramCredential, ScramKey, ScramMechanism, TokenHmac, TokenKey,
 };
 pub use snapshot::SnapshotLoader;
-pub use stats::{Elections, Figures};
+pub use stats::{Elections, ImageStats};
 pub use topic::{LeaderRecovery, PartitionState, TopicImage};
 pub use view::{PartitionView, ReplicaProblem};
 

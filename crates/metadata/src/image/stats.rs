@@ -5,7 +5,7 @@ use super::topic::{LeaderRecovery, PartitionState};
 
 /// Broker, topic and partition counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct ImageStats {
     /// Brokers that are not fenced.
     pub active_brokers: usize,
     /// Brokers that are fenced.
@@ -45,10 +45,10 @@ impl Elections {
 
 impl ClusterImage {
     /// Counts brokers, topics and partitions; visits all topics.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> ImageStats {
         let brokers = || self.brokers.values();
         let fenced_brokers = brokers().filter(|broker| broker.fenced).count();
-        Figures {
+        ImageStats {
             active_brokers: self.brokers.len() - fenced_brokers,
             fenced_brokers,
             leaving_brokers: brokers().filter(|broker| broker.in_controlled_shutdown).count(),

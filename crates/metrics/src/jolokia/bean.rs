@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 
 use crate::attribute::Scalar;
-use crate::definition::{Definition, Shape};
+use crate::definition::{Definition, MetricType};
 use crate::object_name::ObjectName;
 use crate::registry::Registry;
 use crate::snapshot::Series;
@@ -102,13 +102,13 @@ impl Bean {
             Some(definition) if definition.is_attribute => {
                 "org.apache.kafka.common.metrics.JmxReporter$KafkaMbean"
             }
-            Some(Definition { shape: Shape::Timer, .. }) => {
+            Some(Definition { shape: MetricType::Timer, .. }) => {
                 "com.yammer.metrics.reporting.JmxReporter$Timer"
             }
-            Some(Definition { shape: Shape::Meter | Shape::Share, .. }) => {
+            Some(Definition { shape: MetricType::Meter | MetricType::Share, .. }) => {
                 "com.yammer.metrics.reporting.JmxReporter$Meter"
             }
-            Some(Definition { shape: Shape::Histogram, .. }) => {
+            Some(Definition { shape: MetricType::Histogram, .. }) => {
                 "com.yammer.metrics.reporting.JmxReporter$Histogram"
             }
             _ => "com.yammer.metrics.reporting.JmxReporter$Gauge",

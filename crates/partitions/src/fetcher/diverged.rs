@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_client::{ClientError, Refusal};
+use ottla_client::{BrokerError, ClientError};
 use ottla_log::Storage;
 use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -125,7 +125,7 @@ impl<S: Storage> FetcherTask<S> {
             (code, _) => {
                 let code = code.unwrap_or(ErrorCode::UnknownServerError);
                 let what = partition.topic_partition().to_string();
-                Err(Refusal { what, code, message: None }.into())
+                Err(BrokerError { what, code, message: None }.into())
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_codec::{Few, FileRange, Part, RecordData};
 use ottla_log::{AbortedTransaction, PartitionLog, ReadBuffers, Storage};
-use ottla_replica::{Fetched, Replica, Standing};
+use ottla_replica::{Fetched, PositionCheck, Replica};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
 
 use super::offsets::DivergingEpoch;
@@ -135,9 +135,11 @@ impl<S: Storage> Partition<S> {
         let offset = Offset::from_wire(spec.offset);
         let last = LeaderEpoch::from_wire(spec.last_fetched_epoch);
         let diverging = match replica.standing(offset.unwrap_or_default(), last) {
-            Standing::Outside => return Err(ErrorCode::OffsetOutOfRange),
-            Standing::Diverging(epoch_end) => Some((Some(epoch_end.epoch), Some(epoch_end.end))),
-            Standing::Within => None,
+            PositionCheck::Outside => return Err(ErrorCode::OffsetOutOfRange),
+            PositionCheck::Diverging(epoch_end) => {
+                Some((Some(epoch_end.epoch), Some(epoch_end.end)))
+            }
+            PositionCheck::Within => None,
         };
         let needs_isr_change = match spec.reader {
             Reader::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {

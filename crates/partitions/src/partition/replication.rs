@@ -10,8 +10,8 @@ use std::time::Duration;
 use ottla_log::{AppendError, Priority, Storage};
 use ottla_metadata::ClusterImage;
 use ottla_replica::{
-    Changes, CutError, EpochEnd, IsrAnswer, IsrRequest, Position, Replica, Replication, Truncated,
-    Turn,
+    Changes, EpochEnd, IsrRequest, IsrResponse, Position, Replica, Replication, RoleChange,
+    TruncateError, Truncated,
 };
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
@@ -31,15 +31,15 @@ impl<S: Storage> Partition<S> {
         let (transition, changes) = replica.apply_metadata(new, now);
         self.notify_waiters(waiting, &changes);
         match transition {
-            Turn::LeadsOn => {}
-            Turn::Leads => waiting.wake_fetches(),
+            RoleChange::LeadsOn => {}
+            RoleChange::Leads => waiting.wake_fetches(),
             // The sync in progress still commits the last records, so their producers get a normal response.
-            Turn::Follows { .. } if replica.may_commit() => {
+            RoleChange::Follows { .. } if replica.may_commit() => {
                 waiting.wake_fetches();
                 drop(state);
                 self.directory.load().expedite_flush();
             }
-            Turn::Follows { .. } => waiting.wake_all(),
+            RoleChange::Follows { .. } => waiting.wake_all(),
         }
         changes.isr_wanted
     }
@@ -134,7 +134,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Applies the controller's response to an ISR change. Returns true if another change must be requested.
-    pub fn on_isr_response(&self, request: &IsrRequest, response: IsrAnswer) -> bool {
+    pub fn on_isr_response(&self, request: &IsrRequest, response: IsrResponse) -> bool {
         self.update_replica(|replica, waiting| {
             waiting.replicas.mark_changed();
             replica.isr_answered(request, response)
@@ -237,7 +237,7 @@ impl<S: Storage> Partition<S> {
 
     fn apply_truncation(
         &self,
-        truncate: impl FnOnce(&mut Replica<S>) -> Result<Truncated, CutError>,
+        truncate: impl FnOnce(&mut Replica<S>) -> Result<Truncated, TruncateError>,
     ) -> Result<(), FollowError> {
         let mut state = self.state.lock();
         let PartitionInner { replica, waiting, truncating_to, truncations, .. } = &mut *state;
@@ -245,8 +245,8 @@ impl<S: Storage> Partition<S> {
         (*truncating_to, *truncations) = (None, *truncations + 1);
         let Truncated { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
-            Err(CutError::Moved) => return Err(FollowError::Moved),
-            Err(CutError::Log(error)) => {
+            Err(TruncateError::Moved) => return Err(FollowError::Moved),
+            Err(TruncateError::Log(error)) => {
                 // The next attempt may need reserved space to create an empty segment before it frees the others.
                 self.release_reserve_for(&error, Priority::Housekeeping, 0);
                 self.handle_log_error(&mut state, &error);

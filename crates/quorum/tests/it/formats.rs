@@ -1,6 +1,6 @@
 //! The examples in `docs/formats/quorum.md`: a sole voter's files after its first start.
 
-use ottla_quorum::{PeerGreeting, PeerMessage};
+use ottla_quorum::{PeerHello, PeerMessage};
 use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 
 use crate::node::{TestNode, static_voters};
@@ -70,8 +70,8 @@ fn version_1_messages_stay_wire_compatible() {
     assert_eq!(PeerMessage::parse([sent, b"\x98\x06\x01"].concat().into()).unwrap(), message);
 
     let sent: &[u8] = b"\x0a\x011\x10\x02\x1a\x013\x22\x08\x0a\x011\x12\x012\x18\x03";
-    let hello = PeerGreeting::parse(sent.into()).unwrap();
-    let expected = "PeerGreeting { cluster_id: '1', node: 2, directory: b'3', \
+    let hello = PeerHello::parse(sent.into()).unwrap();
+    let expected = "PeerHello { cluster_id: '1', node: 2, directory: b'3', \
         endpoints: [PeerEndpoint { name: '1', host: '2', port: 3 }] }";
     assert_eq!(format!("{hello:?}").replace('"', "'"), expected);
     assert_eq!(hello.encode(), sent);

@@ -36,7 +36,7 @@ pub enum FollowError {
 
 /// Why a follower's log was not truncated.
 #[derive(Debug)]
-pub enum CutError {
+pub enum TruncateError {
     /// The role or the log has changed since the fetch was sent, or the truncation was not announced. The next fetch
     /// reveals whether a truncation is still needed.
     Moved,
@@ -132,13 +132,13 @@ impl<S: Storage> Replica<S> {
     /// Truncates a follower's log to `to`. If that is below the log start offset, the log is emptied.
     ///
     /// # Errors
-    /// See [`CutError`].
+    /// See [`TruncateError`].
     pub fn truncate(
         &mut self,
         sent: &Position,
         to: Offset,
         now: WallTime,
-    ) -> Result<Truncated, CutError> {
+    ) -> Result<Truncated, TruncateError> {
         let shortens = to < self.log.end_offset();
         self.truncate_if_current(sent, shortens, |log| match to < log.log_start_offset() {
             true => log.truncate_fully(to, now),
@@ -149,13 +149,13 @@ impl<S: Storage> Replica<S> {
     /// Fully truncates a follower's log and restarts it at `start`.
     ///
     /// # Errors
-    /// See [`CutError`].
+    /// See [`TruncateError`].
     pub fn start_over(
         &mut self,
         sent: &Position,
         start: Offset,
         now: WallTime,
-    ) -> Result<Truncated, CutError> {
+    ) -> Result<Truncated, TruncateError> {
         self.truncate_if_current(sent, true, |log| log.truncate_fully(start, now))
     }
 
@@ -164,12 +164,12 @@ impl<S: Storage> Replica<S> {
         sent: &Position,
         shortens: bool,
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
-    ) -> Result<Truncated, CutError> {
+    ) -> Result<Truncated, TruncateError> {
         let announced = std::mem::take(&mut self.truncation_pending);
         if !self.role.awaits(sent, self.log.end_offset()) || (shortens && !announced) {
-            return Err(CutError::Moved);
+            return Err(TruncateError::Moved);
         }
-        self.apply_truncation(truncate).map_err(CutError::Log)
+        self.apply_truncation(truncate).map_err(TruncateError::Log)
     }
 
     /// Truncates the log before the corrupt segment that starts at `from`, so that the follower fetches the rest again.

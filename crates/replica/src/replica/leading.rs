@@ -5,7 +5,7 @@ use ottla_log::{AppendError, AppendInfo, PreparedAppend, Storage};
 use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
-use crate::{Fetched, IsrAnswer, IsrRequest, Role, UnknownReplica};
+use crate::{Fetched, IsrRequest, IsrResponse, Role, UnknownReplica};
 
 /// The ISR is too small to accept records with `acks=all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,8 +85,8 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Handles the controller's response to an ISR change request.
-    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrAnswer) -> Changes {
-        let rejected = response == IsrAnswer::Refused;
+    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrResponse) -> Changes {
+        let rejected = response == IsrResponse::Refused;
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.answered(request, response);
         // After a rejection, leave it to the next fetch or check to request a change again.

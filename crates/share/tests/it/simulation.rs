@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ottla_coordinator::{Driver, Log, Output, Record, Writer, replay};
 use ottla_record::Compression;
 use ottla_share::{
-    Ack, Member, Mode, Redundant, Revision, ShardConfig, ShareKey, SharePartition,
+    Ack, Member, Mode, PruneOffset, Revision, ShardConfig, ShareKey, SharePartition,
     SharePartitionConfig, ShareShard, StateEpoch, StateRequest,
 };
 use ottla_testkit::{Random, ReplayHint, cases, seed};
@@ -154,7 +154,7 @@ impl World {
     fn drive(&mut self) {
         while let Some(output) = self.coordinator.poll(self.now, &mut self.log) {
             match output {
-                Output::Effect(Redundant(before)) => {
+                Output::Effect(PruneOffset(before)) => {
                     assert!(before <= self.log.committed);
                     self.log.batches.retain(|(end, _)| before < *end);
                     self.log.start = self.log.start.max(before);

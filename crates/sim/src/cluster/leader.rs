@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_metadata::LeaderRecovery;
 use ottla_metadata::controller::{AlterPartition, AlteredPartition, IsrChange, Request, Response};
 use ottla_quorum::Now;
-use ottla_replica::{Changed, Fetched, IsrAnswer, IsrRequest, Position};
+use ottla_replica::{Changed, Fetched, IsrRequest, IsrResponse, Position};
 use ottla_types::{BrokerEpoch, NodeId};
 
 use super::broker::{Broker, CONTROLLER_TIMEOUT};
@@ -211,17 +211,17 @@ impl Broker {
 
 type PartitionResponses = Vec<(Partition, Position, PartitionResponse)>;
 
-fn parse_isr_response(response: &Response) -> Option<IsrAnswer> {
+fn parse_isr_response(response: &Response) -> Option<IsrResponse> {
     let Response::PartitionsAltered(altered) = response else { return None };
     match &altered.first()?.2 {
         Ok(AlteredPartition { leader_epoch, isr, recovery, partition_epoch, .. }) => {
-            Some(IsrAnswer::Changed(Changed {
+            Some(IsrResponse::Changed(Changed {
                 leader_epoch: *leader_epoch,
                 partition_epoch: *partition_epoch,
                 isr: isr.clone(),
                 recovering: *recovery == LeaderRecovery::Recovering,
             }))
         }
-        Err(code) => IsrAnswer::of_error(*code),
+        Err(code) => IsrResponse::of_error(*code),
     }
 }

@@ -9,8 +9,8 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{Admission, AppendError, AppendOrigin, Expiry, FlushJob, PartitionLog};
 use ottla_record::{Batch, Batches};
 use ottla_replica::{
-    Changes, CutError, Durability, EpochEnd, Fetched, FollowError, FromLeader, IsrAnswer,
-    IsrRequest, Position, Replication, Settings, Standing, Turn, check_epoch,
+    Changes, Durability, EpochEnd, Fetched, FollowError, FromLeader, IsrRequest, IsrResponse,
+    Position, PositionCheck, Replication, RoleChange, Settings, TruncateError, check_epoch,
 };
 use ottla_types::{ErrorCode, MonoTime, NodeId, Offset, WallTime};
 
@@ -154,10 +154,10 @@ impl Replica {
     pub(crate) fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> bool {
         let (transition, changes) = self.core.apply_metadata(new, now);
         match transition {
-            Turn::LeadsOn => {}
-            Turn::Leads => self.record_role(),
+            RoleChange::LeadsOn => {}
+            RoleChange::Leads => self.record_role(),
             // A real broker responds to the delayed produce requests with NOT_LEADER_OR_FOLLOWER.
-            Turn::Follows { .. } => self.delayed_produces.clear(),
+            RoleChange::Follows { .. } => self.delayed_produces.clear(),
         }
         self.record_changes(&changes)
     }
@@ -215,11 +215,11 @@ impl Replica {
         }
         let (start, end) = (self.log().log_start_offset(), self.log().end_offset());
         match self.core.standing(position.offset, position.last_epoch) {
-            Standing::Within => {}
-            Standing::Diverging(epoch_end) => {
+            PositionCheck::Within => {}
+            PositionCheck::Diverging(epoch_end) => {
                 return (PartitionResponse::Diverging(epoch_end), false);
             }
-            Standing::Outside => return (PartitionResponse::OutOfRange { start, end }, false),
+            PositionCheck::Outside => return (PartitionResponse::OutOfRange { start, end }, false),
         }
         let mut needs_isr_change = false;
         if let Some(follower_state) = follower_state {
@@ -323,8 +323,8 @@ impl Replica {
             Ok(truncation) => self
                 .broker_events
                 .push(BrokerEvent::Truncated { start: truncation.start.0, end: truncation.end.0 }),
-            Err(CutError::Moved) => {}
-            Err(CutError::Log(error)) => panic!("the simulated disk does not fail: {error}"),
+            Err(TruncateError::Moved) => {}
+            Err(TruncateError::Log(error)) => panic!("the simulated disk does not fail: {error}"),
         }
     }
 
@@ -362,7 +362,7 @@ impl Replica {
     pub(crate) fn handle_isr_response(
         &mut self,
         request: &IsrRequest,
-        response: IsrAnswer,
+        response: IsrResponse,
     ) -> bool {
         let changes = self.core.isr_answered(request, response);
         self.record_changes(&changes)

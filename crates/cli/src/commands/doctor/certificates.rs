@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use ottla_cli_support::pluralize;
-use ottla_config::{BrokerConfig, RevocationConfig, Texts, TlsConfig};
+use ottla_config::{BrokerConfig, RawConfigs, RevocationConfig, TlsConfig};
 use ottla_node_context::tls_settings;
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
@@ -25,7 +25,7 @@ struct TlsListener<'a> {
 }
 
 /// Adds a finding for each listener that has a certificate.
-pub(super) fn check(config: &BrokerConfig, texts: &Texts, now: WallTime, report: &mut Report) {
+pub(super) fn check(config: &BrokerConfig, texts: &RawConfigs, now: WallTime, report: &mut Report) {
     let listeners = &config.listeners;
     for listener in listeners.all.iter().filter(|listener| listener.protocol.has_tls()) {
         let name = listener.name.as_str();

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_tls::Issued;
+use ottla_tls::IssuedCertificate;
 use ottla_types::Secret;
 use serde_json::json;
 
@@ -22,7 +22,7 @@ pub(super) struct SecurityPlan {
     /// Absolute path.
     pub(super) directory: String,
     pub(super) cluster_id: String,
-    pub(super) authority: Issued,
+    pub(super) authority: IssuedCertificate,
     /// The password for inter-node authentication.
     pub(super) node_password: Secret,
     pub(super) nodes: Vec<Node>,
@@ -34,7 +34,7 @@ pub(super) struct Node {
     pub(super) host: String,
     /// The client port; the controller listens on the next port.
     pub(super) port: u16,
-    pub(super) identity: Issued,
+    pub(super) identity: IssuedCertificate,
 }
 
 pub(super) struct User {

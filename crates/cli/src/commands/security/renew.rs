@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ottla_cli_support::pluralize;
-use ottla_tls::{Authority, CertificateFacts, ServerTls, StoreType, TlsSettings};
+use ottla_tls::{Authority, CertificateInfo, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
 
@@ -55,7 +55,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
     }
     let mut files = Vec::new();
     for path in nodes {
-        let CertificateFacts { name, hosts, .. } = certificate_facts(&path)?;
+        let CertificateInfo { name, hosts, .. } = certificate_facts(&path)?;
         let name = name.strip_prefix("CN=").unwrap_or(&name);
         let issued =
             authority.issue(name, &hosts, validity(args.days.into())).map_err(tls_failure)?;
@@ -74,7 +74,7 @@ fn read(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads the subject and hosts of the certificate being replaced.
-fn certificate_facts(path: &Path) -> Result<CertificateFacts, Failure> {
+fn certificate_facts(path: &Path) -> Result<CertificateInfo, Failure> {
     let mut settings = TlsSettings::default();
     settings.key_store = Some(path.to_owned());
     settings.key_store_type = StoreType::Pem;

@@ -7,7 +7,7 @@ use ottla_record::{Batch, Compression, DecompressLimits};
 use ottla_types::ProducerId;
 
 use super::*;
-use crate::error::Refusal;
+use crate::error::BrokerError;
 
 #[derive(Default)]
 struct ModelLeader {
@@ -18,7 +18,7 @@ struct ModelLeader {
 }
 
 fn rejected(code: ErrorCode) -> BatchResult {
-    Err(Arc::new(Refusal { what: String::new(), code, message: None }.into()))
+    Err(Arc::new(BrokerError { what: String::new(), code, message: None }.into()))
 }
 
 impl ModelLeader {

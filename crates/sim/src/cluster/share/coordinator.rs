@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_share::{Redundant, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored};
+use ottla_share::{
+    PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored,
+};
 use ottla_types::MonoTime;
 
 use super::{Context, ShareBroker, ShareMessage};
@@ -74,7 +76,7 @@ impl ShareBroker {
         let coordinator = self.coordinator.as_mut()?;
         let (effects, deadline) = coordinator.drive(cx.node_index, cx.replicas, cx.now, cx.out);
         let replica = cx.replicas.get_mut(&coordinator.partition)?;
-        for Redundant(before) in effects {
+        for PruneOffset(before) in effects {
             if replica.leader().is_some() && before <= replica.high_watermark() {
                 replica.broker_events.push(BrokerEvent::DeletionRequested { before: before.0 });
                 replica.delete_records_before(before);
