@@ -343,7 +343,7 @@ pub struct StorageFormatArgs {
     #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers")]
     pub initial_controllers: Option<String>,
 
-    /// Format without initial voters, which are then defined by the other controllers
+    /// Format without initial voters, to join an existing dynamic quorum
     #[arg(short = 'N', long)]
     pub no_initial_controllers: bool,
 }
