@@ -235,25 +235,30 @@ impl<S: Storage> PartitionLog<S> {
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
         let first = self.segments.remove(0);
-        let (base, [_, _, txn_index_bytes]) = (first.base(), first.index_bytes());
-        drop(first);
+        let base = first.base();
         self.set_log_start(self.log_start.max(self.segments[0].base()));
         self.dir_unsynced = true;
         self.cursors.clear();
-        if 0 < txn_index_bytes {
-            // Durably delete the log file first, or a power loss could restore it without its transaction index.
-            let (storage, dir) = (&*self.location.storage, &self.location.dir);
-            if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))
-                .map_err(io::Error::other)?;
-            unless_shortage(sync_dir_entries(storage, dir))?;
-        }
-        remove_segment(&self.location, base).map_err(io::Error::other)?;
+        self.remove_flushed_segment(&first).map_err(io::Error::other)?;
+        drop(first);
         self.remove_snapshots(|at| at == base)?;
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
             unless_shortage(self.take_snapshot(false))?;
         }
         Ok(())
+    }
+
+    /// Deletes the files of a segment below the recovery point. Recovery would not rebuild its transaction index, so
+    /// the log file is deleted durably first: otherwise a power loss could expose aborted records.
+    pub(super) fn remove_flushed_segment(&self, segment: &Segment<S::File>) -> io::Result<()> {
+        let (base, [_, _, txn_index_bytes]) = (segment.base(), segment.index_bytes());
+        if 0 < txn_index_bytes {
+            let (storage, dir) = (&*self.location.storage, &self.location.dir);
+            if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))?;
+            unless_shortage(sync_dir_entries(storage, dir))?;
+        }
+        remove_segment(&self.location, base)
     }
 
     /// Rolls a new segment without writing the indexes of the active one, which is about to be deleted. After a crash

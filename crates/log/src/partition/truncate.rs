@@ -228,7 +228,7 @@ impl<S: Storage> PartitionLog<S> {
             while let [oldest, _, ..] = self.segments.as_slice() {
                 // Delete one segment at a time, so that a power failure leaves no gap.
                 sync_dir_entries(&*self.location.storage, &self.location.dir)?;
-                remove_segment(&self.location, oldest.base())?;
+                self.remove_flushed_segment(oldest)?;
                 self.segments.remove(0);
             }
         } else {

@@ -70,6 +70,10 @@ pub(super) fn classify_files<S: Storage>(
             leftovers.insert(&entry.name, entry);
         }
     }
+    if txns.keys().any(|base| !logs.contains_key(base)) {
+        // The deletion of the log file may not be durable yet, and it must not reappear without its transaction index.
+        steps.push(RecoveryStep::SyncDir);
+    }
     steps.extend(leftovers.values().map(|entry| RecoveryStep::Remove(entry.path.clone())));
     let mut unindexed = Vec::new();
     let mut rebuild_txn_index_from = None;

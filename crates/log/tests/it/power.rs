@@ -289,3 +289,45 @@ fn log_unused_before_shutdown_keeps_its_start_offset_after_a_crash() {
         assert_eq!(log.log_start_offset(), Offset(0));
     }
 }
+
+#[test]
+fn a_deleted_segment_never_reappears_without_its_transaction_index() {
+    let log_config = Arc::new(LogConfig { retention_bytes: Some(0), ..config() });
+    let setup = || {
+        let (storage, mut log) = create((*log_config).clone());
+        append_aborted_transaction(&mut log);
+        log.roll(at(5)).unwrap();
+        append_each(&mut log, &["a"]);
+        log.flush().unwrap();
+        (storage, log)
+    };
+    let cut_power = |storage: &SimStorage, context: &str| {
+        for seed in 0..20 {
+            let found = storage.crash(CrashMode::Blocks { seed, size: 512 });
+            let (mut log, _) = reopen(&found, &log_config, false, 3);
+            let expected = usize::from(log.log_start_offset() == Offset(0));
+            assert_eq!(aborted_count(&mut log), expected, "{context}, seed {seed}");
+        }
+    };
+    let deletions: [(&str, fn(&mut Log) -> bool); 2] = [
+        ("purge", |log| log.purge_expired(at(9), Offset(3), 1).is_ok_and(|it| it.len() == 1)),
+        ("truncation", |log| log.truncate_fully(Offset(3), at(9)).is_ok()),
+    ];
+    for (name, delete) in deletions {
+        let completed = (1..100).any(|step| {
+            let (storage, mut log) = setup();
+            storage.lose_power_at_step(storage.steps() + step);
+            let completed = delete(&mut log);
+            cut_power(&storage, &format!("{name}, step {step}"));
+            // Only the process dies; the power fails during or after the next recovery.
+            for recovery_step in 1..8 {
+                let killed = storage.kill();
+                killed.lose_power_at_step(killed.steps() + recovery_step);
+                drop(try_open(&killed, &log_config, false, 3, false));
+                cut_power(&killed, &format!("{name}, step {step}, recovery step {recovery_step}"));
+            }
+            completed
+        });
+        assert!(completed, "{name}");
+    }
+}
