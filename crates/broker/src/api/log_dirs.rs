@@ -131,7 +131,11 @@ fn alter_replica_dir(
     let hosted = replicas.partitions.find(None, topic);
     match replicas.partition_or_error(hosted.as_ref(), None, topic, partition) {
         Ok(replica) if replica.stats().failed => Err(ErrorCode::KafkaStorageError),
-        Ok(replica) => replicas.directories.begin_move(&replica, target).map_err(MoveError::code),
+        // Writes to the disk, and may wait for the recovery of another partition's future log.
+        Ok(replica) => {
+            ottla_net::run_blocking(|| replicas.directories.begin_move(&replica, target))
+                .map_err(MoveError::code)
+        }
         Err(rejection) if rejection.code == ErrorCode::KafkaStorageError => Err(rejection.code),
         Err(rejection) => {
             replicas.directories.set_preferred_dir(name, target);
