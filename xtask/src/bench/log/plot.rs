@@ -42,19 +42,19 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
 fn draw_group(area: &Area<'_>, group: &[Row], top: i32) -> Result<()> {
     let Some(first) = group.first() else { return Ok(()) };
     let title = format!("{} ({})", first.workload, first.unit);
-    let longest = group.iter().map(|row| row.value).fold(f64::MIN_POSITIVE, f64::max);
+    let longest = group.iter().map(|row| row.spread.median).fold(f64::MIN_POSITIVE, f64::max);
     area.draw(&Text::new(title, (10, top), ("sans-serif", 15).into_font()))?;
     for (row, at) in group.iter().zip((top + 20..).step_by(18)) {
         let color = if row.contestant.starts_with("ottla") { OTTLA_COLOR } else { OTHER_COLOR };
         #[allow(clippy::cast_possible_truncation, reason = "a pixel coordinate")]
-        let end = BAR_LEFT + (row.value / longest * MAX_BAR_LENGTH) as i32;
+        let end = BAR_LEFT + (row.spread.median / longest * MAX_BAR_LENGTH) as i32;
         let style: ShapeStyle = color.filled();
         let font = || ("sans-serif", 12).into_font();
         area.draw(
             &(EmptyElement::at((0, at))
                 + Text::new(row.contestant.clone(), (24, 1), font())
                 + Rectangle::new([(BAR_LEFT, 0), (end, BAR_HEIGHT - 4)], style)
-                + Text::new(format!("{:.0}", row.value), (end + 6, 1), font())),
+                + Text::new(format!("{:.0}", row.spread.median), (end + 6, 1), font())),
         )?;
     }
     Ok(())
