@@ -36,7 +36,7 @@ pub(crate) struct Peer {
     description: &'static str,
     /// Programs that must be on the `PATH`, each with the Debian package that provides it.
     required_programs: &'static [(&'static str, &'static str)],
-    /// Whether CI fails without this peer even if its registry is unreachable.
+    /// If set, an unreachable registry fails CI instead of skipping this peer's tests.
     required_in_ci: bool,
     fetch: fn(&Workspace) -> Result<(), FetchError>,
 }

@@ -16,7 +16,7 @@ pub enum LogLevel {
     Fatal,
     /// Something failed.
     Error,
-    /// Something may fail.
+    /// Potential problems.
     Warn,
     /// Events of interest to an operator.
     Info,

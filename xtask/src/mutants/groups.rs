@@ -132,7 +132,7 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "a new coordinator forgets pending revocations",
         file: "group/src/streams/records.rs",
-        find: "write_held(&it.revoking)",
+        find: "write_held(&current.revoking)",
         replace: "write_held(&AssignedTasks::new())",
         test: "it",
     },

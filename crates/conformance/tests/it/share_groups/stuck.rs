@@ -90,7 +90,7 @@ fn dead_letters_wait_for_their_topic_and_survive_leader_failover() -> Result<()>
         records
             .iter()
             .zip([Reject, Release, Reject, Accept])
-            .for_each(|(fixture, ack)| consumer.acknowledge(fixture, ack));
+            .for_each(|(record, ack)| consumer.acknowledge(record, ack));
         consumer.commit().await?;
         let redelivered = expect_poll(&mut consumer, "1x2").await?;
         consumer.acknowledge(&redelivered[0], Release);
