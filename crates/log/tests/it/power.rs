@@ -309,7 +309,8 @@ fn a_deleted_segment_never_reappears_without_its_transaction_index() {
             assert_eq!(aborted_count(&mut log), expected, "{context}, seed {seed}");
         }
     };
-    let deletions: [(&str, fn(&mut Log) -> bool); 2] = [
+    type Deletion = fn(&mut Log) -> bool;
+    let deletions: [(&str, Deletion); 2] = [
         ("purge", |log| log.purge_expired(at(9), Offset(3), 1).is_ok_and(|it| it.len() == 1)),
         ("truncation", |log| log.truncate_fully(Offset(3), at(9)).is_ok()),
     ];
