@@ -294,7 +294,7 @@ fn log_unused_before_shutdown_keeps_its_start_offset_after_a_crash() {
 fn a_deleted_segment_never_reappears_without_its_transaction_index() {
     let log_config = Arc::new(LogConfig { retention_bytes: Some(0), ..config() });
     let setup = || {
-        let (storage, mut log) = create((*log_config).clone());
+        let (storage, mut log) = create(*log_config);
         append_aborted_transaction(&mut log);
         log.roll(at(5)).unwrap();
         append_each(&mut log, &["a"]);
