@@ -51,7 +51,7 @@ static CLUSTER: &[Alert] = &[
             &[&METADATA_HASH],
         ),
         summary: "Node {{ $labels.instance }} is not responding",
-        description: "Prometheus cannot scrape its metrics: the node is down, hung or unreachable.",
+        description: "A node is down, hung or unreachable: Prometheus cannot scrape its metrics.",
     },
     Alert {
         name: "OttlaActiveControllers",
@@ -100,7 +100,7 @@ static CLUSTER: &[Alert] = &[
             &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS, &METADATA_HASH],
         ),
         summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit",
-        description: "At the limit, the node cannot accept connections or open segments.",
+        description: "A node is using over 80% of its open file limit. Near the limit, it stops accepting connections.",
     },
     Alert {
         name: "OttlaCertificateExpires",
@@ -185,7 +185,8 @@ static DISKS: &[Alert] = &[
         pending_for: "0m",
         expression: promql("% > 0", &[&LOG_DIRECTORY_OFFLINE]),
         summary: "Log directory {{ $labels.logDirectory }} on {{ $labels.instance }} is offline",
-        description: "Its replicas are offline until the disk is replaced.",
+        description: "A log directory has failed. Its replicas are offline until you fix the disk and restart the \
+             broker.",
     },
     Alert {
         name: "OttlaDiskFull",
@@ -204,7 +205,7 @@ static DISKS: &[Alert] = &[
             &[&DIRECTORY_FREE, &DIRECTORY_FREE, &DIRECTORY_TOTAL],
         ),
         summary: "{{ $labels.logDirectory }} on {{ $labels.instance }} will be full within a day",
-        description: "The forecast extrapolates disk usage over the last six hours.",
+        description: "A disk is over 60% full. At the growth rate of the last six hours, it will fill up within a day.",
     },
     Alert {
         name: "OttlaRecordsDamaged",
@@ -275,7 +276,8 @@ static CLIENTS: &[Alert] = &[
         pending_for: "10m",
         expression: promql(ERROR_RATIO, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
         summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to {{ $labels.instance }} are failing",
-        description: "Errors that are normal during leader changes and rebalances are not counted.",
+        description: "Over 5% of a node's requests for one API are failing. Routine errors, such as those from leader \
+             changes and rebalances, are not counted.",
     },
     Alert {
         name: "OttlaWritesSlow",
@@ -283,7 +285,8 @@ static CLIENTS: &[Alert] = &[
         pending_for: "10m",
         expression: promql("%{request='Produce',quantile='0.99'} > 1000", &[&TOTAL_TIME]),
         summary: "p99 produce latency on {{ $labels.instance }} is {{ $value | humanize }} ms",
-        description: "The 99th percentile exceeds one second: the disk or a follower is slow.",
+        description: "A broker's p99 produce latency exceeds one second, usually because its disk or a follower is \
+             slow.",
     },
     Alert {
         name: "OttlaTransactionLost",
