@@ -253,22 +253,22 @@ reports a file's errors and warnings without starting a node.
 The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
 `${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
 
-Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node
-refuses to start if a key requires an unsupported security feature, or if a key for its listeners or
-data directories is misspelled and the correct key is not set. `remote.storage.enable=true` is rejected.
+Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node refuses to start
+if a key requires tiered storage, a policy plug-in or an unsupported security feature. It also refuses a misspelled CRL
+key, and a misspelled key for its id, roles, quorum, listeners, directories or authorizer unless the correct key is set.
 
-Without a file, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with replication
-factor 1 for internal topics. If the file does not set `listeners`, it listens on loopback only.
+With no file and no `process.roles`, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with its data in
+`./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only.
 
 ## Containers
 
-The environment variables of the Apache and Bitnami Kafka images work unchanged. A node formats its
-directories, if they are empty, with the cluster id from `CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`; set
-the same id on all nodes. `STORAGE_FORMAT_ARGS` passes extra arguments to `ottla storage format`, such
-as `--standalone`. Without `KAFKA_LISTENERS`, a node listens on all interfaces at the ports in
-`KAFKA_ADVERTISED_LISTENERS`. A single broker configured for ZooKeeper starts as a one-node KRaft
-cluster; a multi-broker cluster must set `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and
-`CLUSTER_ID` instead.
+The Apache image's `KAFKA_*` and the Bitnami image's `KAFKA_CFG_*` config variables work unchanged. A node formats its
+empty directories with the cluster id from `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`; set the same id
+on all nodes. `STORAGE_FORMAT_ARGS` passes extra arguments to `ottla storage format`. A controller that joins a dynamic
+quorum needs `--no-initial-controllers` there. If `listeners` is not set, a broker listens on all interfaces at the
+ports in `KAFKA_ADVERTISED_LISTENERS`. A single broker configured for ZooKeeper starts as a one-node KRaft cluster; a
+multi-broker cluster needs a KRaft config, including `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and
+`CLUSTER_ID`.
 ";
 
 #[cfg(test)]

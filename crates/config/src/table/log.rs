@@ -12,7 +12,7 @@ pub(super) const KEYS: &[Key] = &[
     list("log.dirs").null().list(&[], false).high()
         .doc("A comma-separated list of the directories in which log data is stored."),
     list("cordoned.log.dirs").or("").list(&[], true).per_broker()
-        .doc("The log directories in which no new partitions are placed; * cordons all of them."),
+        .doc("The log directories in which no new partitions are placed: entries of log.dirs, or * for all of them."),
     long("log.dir.failure.timeout.ms").or("30000").at_least(1).low()
         .doc("The time a broker keeps trying to report a failed log directory to the controller before it shuts down."),
     int("num.recovery.threads.per.data.dir").or("2").at_least(1).high().cluster_wide()
@@ -47,24 +47,24 @@ pub(super) const KEYS: &[Key] = &[
     int("log.segment.bytes").or("1073741824").at_least(1_048_576).high().cluster_wide()
         .doc("The maximum size of a log segment file."),
     long("log.roll.ms").null().high().cluster_wide()
-        .doc("The maximum age of the active segment before a new one is rolled. If not set, log.roll.hours is used."),
+        .doc("The maximum age of the active segment before a new one is rolled; at least 1. If not set, \
+             log.roll.hours is used."),
     int("log.roll.hours").or("168").at_least(1).high()
         .doc("The maximum age of the active segment, in hours, before a new one is rolled."),
     long("log.roll.jitter.ms").null().high().cluster_wide()
-        .doc("The maximum random jitter subtracted from the roll time to stagger segment rolls. If not set, \
+        .doc("The maximum random jitter subtracted from the segment roll time; at least 0. If not set, \
              log.roll.jitter.hours is used."),
     int("log.roll.jitter.hours").or("0").at_least(0).high()
         .doc("The maximum random jitter, in hours, subtracted from the segment roll time."),
     long("log.retention.ms").null().high().cluster_wide()
-        .doc("How long a log segment is retained before it is deleted; -1 means no time limit. If not set, \
+        .doc("How long a log segment is retained; -1 means no time limit, and 0 is invalid. If not set, \
              log.retention.minutes is used."),
     int("log.retention.minutes").null().high()
-        .doc("How long a log segment is retained, in minutes, before it is deleted. If not set, \
-             log.retention.hours is used."),
+        .doc("Like log.retention.ms, but in minutes. If not set, log.retention.hours is used."),
     int("log.retention.hours").or("168").high()
-        .doc("How long a log segment is retained, in hours, before it is deleted."),
+        .doc("Like log.retention.ms, but in hours."),
     long("log.retention.bytes").or("-1").high().cluster_wide()
-        .doc("The maximum size of a partition before its oldest segments are deleted; -1 means no size limit."),
+        .doc("The size of a partition above which its oldest segments are deleted; -1 means no size limit."),
     long("log.retention.check.interval.ms").or("300000").at_least(1)
         .doc("The interval between checks for segments that are eligible for deletion."),
     list("log.cleanup.policy").or("delete").list(&["compact", "delete"], true).cluster_wide()
@@ -92,7 +92,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
              doubles the bytes written."),
     long("log.initial.task.delay.ms").or("30000").at_least(0).low().internal()
-        .doc("The delay after startup before the retention, flush and checkpoint tasks first run."),
+        .doc("The delay after startup before the retention check and the recovery point checkpoint first run."),
     string("log.message.timestamp.type").or("CreateTime").one_of(&["CreateTime", "LogAppendTime"]).cluster_wide()
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     long("log.message.timestamp.before.max.ms").or("9223372036854775807").at_least(0).cluster_wide()
@@ -100,7 +100,8 @@ pub(super) const KEYS: &[Key] = &[
     long("log.message.timestamp.after.max.ms").or("3600000").at_least(0).cluster_wide()
         .doc("The maximum amount by which a record's timestamp may be later than the broker's clock."),
     int("min.insync.replicas").or("1").at_least(1).high().cluster_wide()
-        .doc("The minimum number of in-sync replicas required for a write with acks=all to succeed."),
+        .doc("The minimum number of in-sync replicas for a write with acks=all to succeed, capped at the partition's \
+             replication factor."),
     boolean("unclean.leader.election.enable").or("false").high().cluster_wide()
         .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \
              can lose records."),
@@ -109,7 +110,7 @@ pub(super) const KEYS: &[Key] = &[
     int("log.cleaner.threads").or("1").at_least(0).cluster_wide()
         .doc("The maximum number of log cleaner threads. Threads run only while there are logs to compact."),
     long("log.cleaner.dedupe.buffer.size").or("134217728").cluster_wide()
-        .doc("The total memory for key deduplication across all log cleaner threads."),
+        .doc("The total memory for key deduplication across all log cleaner threads. It must exceed 1 MiB per thread."),
     int("log.cleaner.io.buffer.size").or("524288").at_least(0).cluster_wide()
         .doc("The total memory for I/O buffers across all log cleaner threads."),
     double("log.cleaner.io.buffer.load.factor").or("0.9").cluster_wide()
@@ -117,15 +118,17 @@ pub(super) const KEYS: &[Key] = &[
     double("log.cleaner.io.max.bytes.per.second").or("1.7976931348623157E308").cluster_wide()
         .doc("The maximum number of bytes per second that the log cleaner reads and writes."),
     long("log.cleaner.backoff.ms").or("15000").at_least(0).cluster_wide()
-        .doc("The time a log cleaner thread sleeps when there are no logs to compact."),
+        .doc("The interval between checks for logs to compact."),
     long("log.cleaner.delete.retention.ms").or("86400000").at_least(0).cluster_wide()
         .doc("How long tombstones are retained in compacted topics."),
     double("log.cleaner.min.cleanable.ratio").or("0.5").between_f(0.0, 1.0).cluster_wide()
         .doc("The minimum ratio of uncompacted bytes to total bytes at which a log becomes eligible for compaction."),
     long("log.cleaner.min.compaction.lag.ms").or("0").at_least(0).cluster_wide()
-        .doc("The minimum age a record must reach before compaction may remove it."),
+        .doc("The minimum age a record must reach before compaction may remove it; at most \
+             log.cleaner.max.compaction.lag.ms."),
     long("log.cleaner.max.compaction.lag.ms").or("9223372036854775807").at_least(1).cluster_wide()
-        .doc("The maximum time a record may remain uncompacted before its log must be compacted."),
+        .doc("The age of an uncompacted record at which its log becomes eligible for compaction, regardless of the \
+             cleanable ratio."),
     long("log.local.retention.ms").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
     long("log.local.retention.bytes").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")

@@ -10,11 +10,11 @@ pub(super) const KEYS: &[Key] = &[
     list("listeners").or("PLAINTEXT://:9092").list(&[], false).high().per_broker()
         .doc("The addresses to listen on, as NAME://host:port. An empty host binds to all interfaces."),
     list("advertised.listeners").null().list(&[], false).high()
-        .doc("The addresses advertised to clients and other nodes. If not set, listeners is used."),
+        .doc("The addresses advertised to clients and other nodes (not 0.0.0.0). If not set, listeners is used."),
     string("listener.security.protocol.map").or("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low().per_broker()
         .doc("Maps each listener name to its security protocol."),
     string("inter.broker.listener.name").null()
-        .doc("The name of the listener used for inter-broker communication."),
+        .doc("The name of the listener used for inter-broker communication. It must be an advertised listener."),
     string("security.inter.broker.protocol").or("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .doc("The security protocol for inter-broker communication. Set either this or \
              inter.broker.listener.name, not both."),
@@ -28,8 +28,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("queued requests are limited by their total size across all connections, not by their number")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
     long("queued.max.request.bytes").or("-1")
-        .doc("The maximum total size of queued requests on all connections; -1 uses 512 MiB or a quarter of \
-             process memory, if smaller."),
+        .doc("The maximum total size of queued requests; at least socket.request.max.bytes. -1 uses 512 MiB, capped \
+             at a quarter of memory."),
     int("socket.send.buffer.bytes").or("102400").high()
         .doc("The SO_SNDBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
     int("socket.receive.buffer.bytes").or("102400").high()
@@ -39,27 +39,28 @@ pub(super) const KEYS: &[Key] = &[
     int("socket.listen.backlog.size").or("50").at_least(1)
         .doc("The maximum number of pending connections on a listener socket. If not set explicitly, 1,024 is used."),
     long("socket.connection.setup.timeout.ms").or("10000")
-        .doc("The timeout for establishing a connection to another node."),
+        .doc("The timeout for connecting to another node. Quorum replication and metadata fetches use their own \
+             timeouts."),
     long("socket.connection.setup.timeout.max.ms").or("30000")
         .no_effect("every attempt uses socket.connection.setup.timeout.ms")
         .doc("The upper limit for the connection setup timeout, which grows after each failed attempt."),
     int("max.connections").or("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),
     int("max.connections.per.ip").or("2147483647").at_least(0).cluster_wide()
-        .doc("The maximum number of connections from one IP address."),
+        .doc("The maximum number of connections from one IP address; 0 requires max.connections.per.ip.overrides."),
     string("max.connections.per.ip.overrides").or("").cluster_wide()
         .doc("Per-host overrides of max.connections.per.ip, as host:count pairs."),
     int("max.connection.creation.rate").or("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of new connections per second to the broker or, with the listener.name prefix, \
              to one listener."),
     long("connections.max.idle.ms").or("600000")
-        .doc("The time after which an idle connection is closed."),
+        .doc("The time after which an idle connection is closed; -1 means never."),
     int("connection.failed.authentication.delay.ms").or("100").at_least(0).low()
-        .doc("The delay before responding to a failed authentication attempt."),
+        .doc("The delay before responding to a failed authentication; less than connections.max.idle.ms."),
     long("connections.max.reauth.ms").or("0")
-        .doc("The maximum lifetime of an authenticated session before the client must re-authenticate."),
+        .doc("The maximum lifetime of a SASL session before the client must re-authenticate; 0 sets no maximum."),
     int("fetch.max.bytes").or("57671680").at_least(1024)
-        .doc("The maximum number of bytes of records in one Fetch response."),
+        .doc("The maximum number of bytes of records in one Fetch response, unless its first batch is larger."),
     int("max.incremental.fetch.session.cache.slots").or("1000").at_least(0)
         .doc("The maximum number of cached incremental fetch sessions."),
     int("max.request.partition.size.limit").or("2000").at_least(1)

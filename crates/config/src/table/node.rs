@@ -39,7 +39,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("elections use the raft crate, which retries after a randomized election timeout")
         .doc("The maximum backoff before a candidate starts a new election after losing one."),
     int("controller.quorum.election.timeout.ms").or("1000").at_least(0).high()
-        .doc("The time a candidate waits for votes before it starts a new election."),
+        .doc("The time a candidate waits for votes before it starts a new election. Each failed election doubles it, \
+             up to 8 times this value."),
     int("controller.quorum.fetch.timeout.ms").or("2000").at_least(0).high()
         .doc("The time without contact after which a voter starts an election, or a leader that cannot reach a \
              majority resigns."),
@@ -54,7 +55,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("controllers push updates to each other without waiting for responses, and resend whatever is lost")
         .doc("The backoff before retrying a failed quorum request."),
     int("controller.socket.timeout.ms").or("30000")
-        .doc("The timeout for a broker's connections to the active controller."),
+        .doc("The time this node waits for the active controller's response to a request, other than a metadata \
+             Fetch."),
     long("controller.performance.sample.period.ms").or("60000").at_least(100).internal()
         .no_effect("event processing times are exported as histograms at /metrics, so there is no periodic report")
         .doc("The interval at which the controller logs a report on slow events."),
@@ -105,7 +107,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("only stable feature levels are advertised")
         .doc("Whether to enable feature levels that are still in development."),
     int("request.timeout.ms").or("30000").high()
-        .doc("The maximum time this node waits for the response to a request that it sends."),
+        .doc("The timeout for requests to other brokers (except replica fetches), automatic topic creation and \
+             transaction log writes."),
     int("background.threads").or("10").at_least(1).high().cluster_wide()
         .no_effect("background work runs on the async runtime, with one task per type of work")
         .doc("The number of threads for background tasks."),

@@ -10,13 +10,13 @@ pub(super) const KEYS: &[Key] = &[
         .doc("When a write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until it is in \
              the page cache."),
     string("ottla.http.listener").or("127.0.0.1:9404").check(Check::HttpListener)
-        .doc("The address for /metrics, /jolokia/ and health checks, or none. If the default port is in use, the \
+        .doc("The address for /metrics, /jolokia/ and health checks, or none. If not set and the port is in use, the \
              node starts without it."),
     string("ottla.http.user").or("ottla")
         .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
     password("ottla.http.password").null()
-        .doc("The HTTP Basic password. If set, unauthenticated clients can access only /livez, /readyz, /healthz \
-             and /startupz."),
+        .doc("The HTTP Basic password. If set, only /livez, /readyz, /readyz/in-sync, /healthz and /startupz need no \
+             authentication."),
     string("ottla.http.password.file").null()
         .doc("The path of a file that contains only the HTTP Basic password; an alternative to ottla.http.password."),
     password("ottla.http.token").null()
@@ -51,8 +51,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
     string("ottla.produce.validation").or("header").one_of(&["header", "records"])
-        .doc("How produced batches are validated: header checks batch headers and checksums; records checks \
-             every record, like Kafka."),
+        .doc("header checks batch headers and checksums; records checks every record, like Kafka. Compacted topics \
+             always use records."),
     long("ottla.scrub.bytes.per.second").or("4194304").at_least(0).cluster_wide()
         .doc("The rate, in bytes per second, at which closed segments are verified in the background; 0 disables \
              scrubbing."),

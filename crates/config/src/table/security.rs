@@ -14,7 +14,7 @@ const JAVA_CLASS_LOADING: &str = "loading Java classes";
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("authorizer.class.name").or("").low()
-        .doc("The authorizer class that enforces ACLs. If empty, authorization is disabled and all operations \
+        .doc("Kafka's StandardAuthorizer class enables ACLs; custom classes are rejected. If empty, all operations \
              are allowed."),
     class("principal.builder.class").or("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
         .unsupported(JAVA_CLASS_LOADING)
@@ -90,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
     class("sasl.server.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles server-side SASL callbacks. Kafka's OAUTHBEARER handlers are built in."),
     int("sasl.server.max.receive.size").or("524288")
-        .doc("The maximum size of a SASL message that the broker accepts."),
+        .doc("The maximum size of a request that the broker accepts before SASL authentication completes."),
     class("sasl.login.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles SASL login callbacks. Kafka's OAUTHBEARER handlers are built in."),
     class("sasl.login.class").null().unsupported(JAVA_CLASS_LOADING)
@@ -100,10 +100,11 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.login.read.timeout.ms").null().low()
         .doc("The timeout for reading a response from the identity provider."),
     short("sasl.login.refresh.buffer.seconds").or("300").per_broker()
-        .doc("The minimum remaining lifetime of a login credential: it is refreshed at least this long before it \
-             expires."),
+        .doc("How long before its expiry a login credential is refreshed at the latest. Ignored for short-lived \
+             credentials."),
     short("sasl.login.refresh.min.period.seconds").or("60").per_broker()
-        .doc("The minimum time to wait before refreshing a login credential."),
+        .doc("The minimum time before a login credential is refreshed. Ignored if it expires within this time plus \
+             the refresh buffer."),
     double("sasl.login.refresh.window.factor").or("0.8").per_broker()
         .doc("The fraction of a login credential's lifetime after which it is refreshed."),
     double("sasl.login.refresh.window.jitter").or("0.05").per_broker()
@@ -153,15 +154,16 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.oauthbearer.clock.skew.seconds").or("30").low()
         .doc("The tolerated clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").or("").list(&[], true).high()
-        .doc("The accepted audiences. A token's aud claim must contain at least one of them."),
+        .doc("The accepted audiences. If set, a token's aud claim must contain at least one of them."),
     string("sasl.oauthbearer.expected.issuer").null().high()
         .doc("The issuer that a token's iss claim must match."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").or("3600000").low()
-        .doc("The interval at which the identity provider's key set (JWKS) is refreshed."),
+        .doc("The interval between refreshes of the key set (JWKS); at least 1. A file: URL is reread at least every \
+             10 seconds."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").or("100").low()
         .doc("The initial backoff before retrying a failed JWKS request."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").or("10000").low()
-        .doc("The maximum backoff before retrying a failed JWKS request."),
+        .doc("The maximum backoff before retrying a failed JWKS request; at least the initial backoff."),
     string("sasl.oauthbearer.jwks.endpoint.url").null()
         .doc("The https:, http: or file: URL of the key set (JWKS) used to verify the identity provider's token \
              signatures."),
