@@ -59,7 +59,7 @@ Each node serves Prometheus metrics at `/metrics` on `ottla.http.listener`, unde
 give to Kafka's metrics. A series appears once it has its first value. Besides counters and gauges, there are three types:
 
 - A **meter** is exported as a counter; compute rates in the query.
-- A **summary** has a count and the quantiles 0.5 to 0.999 over the last five to ten minutes.
+- A **summary** has a cumulative count and sum, and the quantiles 0.5 to 0.999 over the last five to ten minutes.
 - A **state** is exported as a label on a series whose value is 1.
 
 For JMX tools, `/jolokia/` on the same listener behaves like a Jolokia agent attached to Kafka, with the same object names and
@@ -79,9 +79,9 @@ and consumer metrics, such as `org_apache_kafka_producer_record_send_total`, are
 `client_instance_id`, `client_id`, `client_software_name`, `client_software_version` and the client's address. When a
 client stops pushing, its metrics are removed after three push intervals or one minute, whichever is longer.
 
-`ottla.otlp.endpoint=http://HOST:4318` exports all metrics to an OpenTelemetry collector every `ottla.otlp.interval.ms` (one minute
-by default). `ottla.otlp.trace.every=1000` also exports one request in a thousand as a trace.
-`service.instance.id` contains the node, cluster and disk IDs, which distinguishes the nodes of different clusters.
+`ottla.otlp.endpoint=http://HOST:4318` exports the node's own metrics to an OpenTelemetry collector every
+`ottla.otlp.interval.ms` (one minute by default). `ottla.otlp.trace.every=1000` also traces one request in a thousand.
+`service.instance.id` contains the node, cluster and directory IDs, which distinguishes the nodes of different clusters.
 
 Without a monitoring system, `ottla top` shows a node's busiest topics, partitions and clients, `ottla client show` shows a
 client's usage, and `ottla group history` shows why a group rebalanced.

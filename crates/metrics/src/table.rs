@@ -47,17 +47,19 @@ areas! {
         PRODUCE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "TotalProduceRequestsPerSec").tags(label::Topic::NAMES),
             "Number of Produce requests, counted once per partition.";
         FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "TotalFetchRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of Fetch requests, counted once per partition.";
+            "Number of Fetch requests, counted once per partition; excludes successful fetches by followers.";
         FAILED_PRODUCE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedProduceRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of failed Produce requests, counted once per partition.";
+            "Number of failed Produce requests, counted once per partition; excludes unknown-partition, not-leader, \
+             too-large, corrupt-batch and storage errors.";
         FAILED_FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedFetchRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of failed Fetch requests, counted once per partition.";
+            "Number of failed Fetch requests, counted once per partition; excludes unknown-partition, leadership, \
+             out-of-range and storage errors. Not reported per topic.";
         NO_KEY_COMPACTED = meter("kafka.server", "BrokerTopicMetrics", "NoKeyCompactedTopicRecordsPerSec").tags(label::Topic::NAMES),
-            "Number of records rejected because they have no key and the topic is compacted.";
+            "Number of records rejected because they have no key and the topic is compacted. Not reported per topic.";
         INVALID_CRC = meter("kafka.server", "BrokerTopicMetrics", "InvalidMessageCrcRecordsPerSec").tags(label::Topic::NAMES),
-            "Number of batches rejected because of a CRC mismatch.";
+            "Number of batches rejected because of a wrong CRC, length or magic value. Not reported per topic.";
         INVALID_SEQUENCE = meter("kafka.server", "BrokerTopicMetrics", "InvalidOffsetOrSequenceRecordsPerSec").tags(label::Topic::NAMES),
-            "Number of batches rejected because of invalid offsets or sequence numbers.";
+            "Number of batches rejected because of an out-of-order sequence number. Not reported per topic.";
     }
     "Requests" {
         REQUESTS_TOTAL = meter("kafka.network", "RequestMetrics", "RequestsPerSec").tags(label::RequestVersion::NAMES),
@@ -129,19 +131,22 @@ areas! {
         PARTITION_COUNT = gauge("kafka.server", "ReplicaManager", "PartitionCount"),
             "Number of partitions with a replica on this broker.";
         OFFLINE_REPLICAS = gauge("kafka.server", "ReplicaManager", "OfflineReplicaCount"),
-            "Number of replicas that are offline because their log or log directory failed.";
+            "Number of replicas that this broker cannot open; excludes logs that failed after they were opened.";
         UNDER_REPLICATED_PARTITIONS = gauge("kafka.server", "ReplicaManager", "UnderReplicatedPartitions"),
             "Number of partitions led by this broker whose ISR is smaller than the replica set.";
         UNDER_MIN_ISR = gauge("kafka.server", "ReplicaManager", "UnderMinIsrPartitionCount"),
-            "Number of partitions led by this broker whose ISR is smaller than min.insync.replicas.";
+            "Number of partitions led by this broker whose ISR is smaller than min.insync.replicas (capped at the \
+             replica count).";
         AT_MIN_ISR = gauge("kafka.server", "ReplicaManager", "AtMinIsrPartitionCount"),
-            "Number of partitions led by this broker whose ISR size equals min.insync.replicas.";
+            "Number of partitions led by this broker whose ISR size equals min.insync.replicas (capped at the replica \
+             count).";
         ISR_SHRINKS = meter("kafka.server", "ReplicaManager", "IsrShrinksPerSec"),
             "Number of times a lagging follower was removed from the ISR of a partition led by this broker.";
         ISR_EXPANDS = meter("kafka.server", "ReplicaManager", "IsrExpandsPerSec"),
             "Number of times a caught-up follower was added to the ISR of a partition led by this broker.";
         FAILED_ISR_UPDATES = meter("kafka.server", "ReplicaManager", "FailedIsrUpdatesPerSec"),
-            "Number of ISR updates that the controller did not accept on the first attempt.";
+            "Number of ISR updates that were retried after a controller error; excludes updates rejected as stale or \
+             for an ineligible replica.";
         FETCHER_MAX_LAG = gauge("kafka.server", "ReplicaFetcherManager", "MaxLag").tags(label::Fetcher::NAMES),
             "Maximum lag of this broker's follower replicas behind their leader's high watermark, in records.";
         FETCHER_FAILED = gauge("kafka.server", "ReplicaFetcherManager", "FailedPartitionsCount").tags(label::Fetcher::NAMES),
@@ -159,9 +164,11 @@ areas! {
         PARTITION_UNDER_REPLICATED = gauge("kafka.cluster", "Partition", "UnderReplicated").tags(label::Partition::NAMES),
             "1 if this broker leads the partition and its ISR is smaller than the replica set, otherwise 0.";
         PARTITION_UNDER_MIN_ISR = gauge("kafka.cluster", "Partition", "UnderMinIsr").tags(label::Partition::NAMES),
-            "1 if this broker leads the partition and its ISR is smaller than min.insync.replicas, otherwise 0.";
+            "1 if this broker leads the partition and its ISR is smaller than min.insync.replicas (capped at the \
+             replica count), otherwise 0.";
         PARTITION_AT_MIN_ISR = gauge("kafka.cluster", "Partition", "AtMinIsr").tags(label::Partition::NAMES),
-            "1 if this broker leads the partition and its ISR size equals min.insync.replicas, otherwise 0.";
+            "1 if this broker leads the partition and its ISR size equals min.insync.replicas (capped at the replica \
+             count), otherwise 0.";
         PARTITION_ISR = gauge("kafka.cluster", "Partition", "InSyncReplicasCount").tags(label::Partition::NAMES),
             "Number of in-sync replicas of the partition; 0 on followers.";
         PARTITION_REPLICAS = gauge("kafka.cluster", "Partition", "ReplicasCount").tags(label::Partition::NAMES),
@@ -207,11 +214,11 @@ areas! {
         REASSIGNING = gauge("kafka.server", "ReplicaManager", "ReassigningPartitions"),
             "Number of partitions led by this broker that are being reassigned.";
         PRODUCER_IDS = gauge("kafka.server", "ReplicaManager", "ProducerIdCount"),
-            "Number of producer IDs for which this broker keeps producer state.";
+            "Number of producer IDs for which this broker keeps producer state, counted once per partition.";
         PURGATORY_SIZE = gauge("kafka.server", "DelayedOperationPurgatory", "PurgatorySize").tags(label::DelayedOperation::NAMES),
-            "Number of delayed requests, by operation type.";
+            "Number of delayed Produce and Fetch requests, counted once per partition that they wait for.";
         DELAYED_OPERATIONS = gauge("kafka.server", "DelayedOperationPurgatory", "NumDelayedOperations").tags(label::DelayedOperation::NAMES),
-            "Number of delayed requests, by operation type; equal to PurgatorySize.";
+            "Number of delayed Produce and Fetch requests; equal to PurgatorySize.";
         EXPIRED_FETCHES = meter("kafka.server", "DelayedFetchMetrics", "ExpiresPerSec").tags(label::FetcherType::NAMES),
             "Number of Fetch requests that completed because their maximum wait time expired, by fetcher type \
              (consumer or follower).";
@@ -242,7 +249,7 @@ areas! {
         EXPORTED_UNDER_REPLICATED = Definition::new("kafka_topic_partition_under_replicated_partition", MetricType::Gauge).tags(label::Partition::NAMES),
             "1 if the partition's ISR is smaller than its replica set, otherwise 0; reported by the leader.";
         EXPORTED_PREFERRED = Definition::new("kafka_topic_partition_leader_is_preferred", MetricType::Gauge).tags(label::Partition::NAMES),
-            "1 if the partition is led by its preferred replica, otherwise 0.";
+            "1 if the partition is led by its preferred replica, otherwise 0; reported by the leader.";
         LOG_SIZE = gauge("kafka.log", "Log", "Size").tags(label::Partition::NAMES),
             "Size of the partition's log segments, in bytes.";
         LOG_START_OFFSET = gauge("kafka.log", "Log", "LogStartOffset").tags(label::Partition::NAMES),
@@ -277,8 +284,8 @@ areas! {
         CLEANER_DEAD_THREADS = gauge("kafka.log", "LogCleaner", "DeadThreadCount"),
             "Number of cleaner threads that have crashed.";
         UNCLEANABLE_PARTITIONS = gauge("kafka.log", "LogCleanerManager", "uncleanable-partitions-count").tags(label::Directory::NAMES),
-            "Number of partitions in the log directory whose compaction failed; they are skipped until the \
-             broker restarts.";
+            "Number of partitions in the log directory whose compaction failed; they are skipped until the broker \
+             restarts or the replica is repaired.";
         UNCLEANABLE_BYTES = gauge("kafka.log", "LogCleanerManager", "uncleanable-bytes").tags(label::Directory::NAMES),
             "Uncompacted bytes in the log directory's uncleanable partitions.";
         CLEANER_DIRTIEST = gauge("kafka.log", "LogCleanerManager", "max-dirty-percent"),
@@ -347,7 +354,8 @@ areas! {
         RAFT_VOTE = gauge("kafka.server", "raft-metrics", "current-vote").attribute(),
             "Node ID of the candidate that this node voted for; -1 if it has not voted.";
         RAFT_VOTE_DIRECTORY = gauge("kafka.server", "raft-metrics", "current-vote-directory-id").attribute().shape(MetricType::State),
-            "Directory ID of the candidate that this node voted for; all zeros if it has not voted.";
+            "Directory ID of the candidate that this node voted for; the zero UUID if there is no vote or the ID is \
+             unknown.";
         RAFT_EPOCH = gauge("kafka.server", "raft-metrics", "current-epoch").attribute(),
             "Current epoch of the metadata quorum.";
         RAFT_HIGH_WATERMARK = gauge("kafka.server", "raft-metrics", "high-watermark").attribute(),
@@ -477,7 +485,7 @@ areas! {
         OFFSET_DELETIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-deletion-count").attribute().rate("offset-deletion-rate").shape(MetricType::Counter),
             "Total number of offsets deleted.";
         GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "group-completed-rebalance-count").attribute().rate("group-completed-rebalance-rate").shape(MetricType::Counter),
-            "Total number of completed rebalances.";
+            "Total number of completed classic group rebalances.";
         CONSUMER_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-rebalance-count").attribute().rate("consumer-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of consumer group rebalances (group epoch bumps).";
         STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(MetricType::Counter),
@@ -492,12 +500,12 @@ areas! {
             "Consumer lag: the number of records after the group's committed offset; reported only if the \
              coordinator has a replica of the partition.";
         GROUP_LAG_SECONDS = Definition::new("kafka_consumergroup_lag_seconds", MetricType::Gauge).tags(label::GroupPartition::NAMES),
-            "Consumer lag in seconds: the age of the first unconsumed record, based on its timestamp; 0 if \
-             there is no lag.";
+            "Consumer lag in seconds: the age of the first unconsumed record, based on its timestamp; 0 if there is \
+             no lag. Reported only if the coordinator has a replica of the partition.";
         GROUP_OFFSET_SUM = Definition::new("kafka_consumergroup_current_offset_sum", MetricType::Gauge).tags(label::GroupTopic::NAMES),
             "Sum of the group's committed offsets over the topic's partitions.";
         GROUP_LAG_SUM = Definition::new("kafka_consumergroup_lag_sum", MetricType::Gauge).tags(label::GroupTopic::NAMES),
-            "Sum of the group's lag over the topic's partitions.";
+            "Sum of the group's lag over the topic's partitions that have a replica on the group coordinator.";
         GROUP_MEMBERS = Definition::new("kafka_consumergroup_members", MetricType::Gauge).tags(label::Group::NAMES),
             "Number of members in the group; reported by the group coordinator.";
     }
@@ -516,11 +524,11 @@ areas! {
     }
     "Transactions" {
         OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
-            "Longest time since an open transaction last wrote a record, over the partitions led by this \
-             broker, in seconds; 0 if none is open.";
+            "Seconds since a partition's oldest open transaction last wrote a record; the maximum over the partitions \
+             led by this broker, or 0 if none is open.";
         LATE_TRANSACTIONS = gauge("kafka.server", "ReplicaManager", "PartitionsWithLateTransactionsCount"),
-            "Number of partitions led by this broker with a hanging transaction: one that has been open for \
-             longer than the maximum transaction timeout.";
+            "Number of partitions led by this broker whose oldest open transaction is hanging: it has written nothing \
+             for transaction.max.timeout.ms plus five minutes.";
         TRANSACTION_LOAD_AVG = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-avg").attribute(),
             "Average time to load a partition of the transaction state topic, in milliseconds.";
         TRANSACTION_LOAD_MAX = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-max").attribute(),
@@ -536,9 +544,10 @@ areas! {
     }
     "Node and process" {
         BROKERS = Definition::new("kafka_brokers", MetricType::Gauge),
-            "Number of brokers serving clients; reported by the broker with the lowest ID.";
+            "Number of brokers serving clients; reported by the one with the lowest ID.";
         BROKER_INFO = Definition::new("kafka_broker_info", MetricType::Gauge).tags(label::BrokerAddress::NAMES),
-            "Always 1; the labels contain this broker's ID and advertised address.";
+            "Always 1; the labels contain this broker's ID and first advertised address. Reported only while the \
+             broker is active.";
         DIRECTORY_FREE = Definition::new("ottla_log_directory_free_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Free space available to the log directory, in bytes.";
         DIRECTORY_TOTAL = Definition::new("ottla_log_directory_total_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
@@ -554,7 +563,8 @@ areas! {
         DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", MetricType::Counter).tags(label::Directory::NAMES),
             "Number of appends rejected for lack of disk space or file descriptors.";
         BROKER_STATE = gauge("kafka.server", "KafkaServer", "BrokerState"),
-            "State of the broker: 1 starting, 2 recovery, 3 running, 6 pending shutdown, 7 shutting down.";
+            "State of the broker: 1 starting, 2 recovery, 3 running, 6 pending shutdown, 7 shutting down; 0 on a \
+             controller-only node.";
         DISK_READ_BYTES = gauge("kafka.server", "KafkaServer", "linux-disk-read-bytes"),
             "Total bytes that this process has read from disk.";
         DISK_WRITE_BYTES = gauge("kafka.server", "KafkaServer", "linux-disk-write-bytes"),
