@@ -9,7 +9,7 @@ use crate::key::{Key, boolean, int, list, long, short, string};
 pub(super) const KEYS: &[Key] = &[
     list("group.coordinator.rebalance.protocols").or("classic,consumer,streams").list(&["consumer", "classic", "share", "streams"], false)
         .no_effect("all implemented group protocols are available, and feature flags enable them")
-        .doc("The rebalance protocols that are enabled."),
+        .doc("The rebalance protocols that are enabled. The list must include classic."),
     int("group.coordinator.threads").or("4").at_least(1).high()
         .no_effect("each partition of the offsets topic has its own driver task")
         .doc("The number of group coordinator threads."),
@@ -38,41 +38,41 @@ pub(super) const KEYS: &[Key] = &[
     int("offsets.load.buffer.size").or("5242880").at_least(1).high()
         .doc("The read buffer size, in bytes, for loading group state from the offsets topic."),
     int("offsets.retention.minutes").or("10080").at_least(1).high()
-        .doc("How long committed offsets are retained after a group becomes empty, or after the last commit of a \
-             group without members."),
+        .doc("How long an offset is kept after its commit, or after its classic group became empty. Offsets of \
+             subscribed topics never expire."),
     long("offsets.retention.check.interval.ms").or("600000").at_least(1).high()
         .doc("The interval between checks for expired offsets."),
     int("offsets.topic.num.partitions").or("50").at_least(1).high()
-        .doc("The number of partitions of the offsets topic. Do not change it after the topic has been created."),
+        .doc("The number of partitions that the offsets topic is created with."),
     short("offsets.topic.replication.factor").or("3").at_least(1).high()
-        .doc("The replication factor of the offsets topic."),
+        .doc("The replication factor that the offsets topic is created with."),
     int("offsets.topic.segment.bytes").or("104857600").at_least(1).high()
-        .doc("The segment size of the offsets topic."),
+        .doc("The segment size that the offsets topic is created with."),
     int("offsets.topic.compression.codec").or("0").high()
         .doc("The compression codec of the offsets topic: 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)."),
     int("group.consumer.session.timeout.ms").or("45000").at_least(1)
         .doc("The default session timeout of a consumer group: a member that sends no heartbeat for this long is \
              removed."),
     int("group.consumer.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a consumer group may configure."),
+        .doc("The minimum session timeout that a consumer group may configure. It also bounds the default."),
     int("group.consumer.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a consumer group may configure."),
+        .doc("The maximum session timeout that a consumer group may configure. It also bounds the default."),
     int("group.consumer.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The default heartbeat interval for members of a consumer group."),
+        .doc("The default heartbeat interval of a consumer group. It must be below the default session timeout."),
     int("group.consumer.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a consumer group may configure."),
+        .doc("The minimum heartbeat interval that a consumer group may configure. It also bounds the default."),
     int("group.consumer.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a consumer group may configure."),
+        .doc("The maximum heartbeat interval that a consumer group may configure. It also bounds the default."),
     int("group.consumer.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a consumer group."),
     int("group.consumer.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a consumer group may configure."),
+        .doc("The minimum assignment interval that a consumer group may configure. It also bounds the default."),
     int("group.consumer.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a consumer group may configure."),
+        .doc("The maximum assignment interval that a consumer group may configure. It also bounds the default."),
     int("group.consumer.max.size").or("2147483647").at_least(1)
         .doc("The maximum number of members in a consumer group."),
     list("group.consumer.assignors").or("uniform,range").list(&[], false)
-        .doc("The server-side assignors for consumer groups. The first one is the default."),
+        .doc("The server-side assignors for consumer groups: uniform, range or both. The first one is the default."),
     string("group.consumer.migration.policy").or("bidirectional").one_of_any_case(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])
         .doc("The directions in which a group may migrate online between the classic and the consumer protocol."),
     int("group.consumer.regex.refresh.interval.ms").or("600000").at_least(10_000).internal()
@@ -80,45 +80,45 @@ pub(super) const KEYS: &[Key] = &[
     int("group.share.session.timeout.ms").or("45000").at_least(1)
         .doc("The default session timeout of a share group: a member that sends no heartbeat for this long is removed."),
     int("group.share.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a share group may configure."),
+        .doc("The minimum session timeout that a share group may configure. It also bounds the default."),
     int("group.share.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a share group may configure."),
+        .doc("The maximum session timeout that a share group may configure. It also bounds the default."),
     int("group.share.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The default heartbeat interval for members of a share group."),
+        .doc("The default heartbeat interval of a share group. It must be below the default session timeout."),
     int("group.share.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a share group may configure."),
+        .doc("The minimum heartbeat interval that a share group may configure. It also bounds the default."),
     int("group.share.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a share group may configure."),
+        .doc("The maximum heartbeat interval that a share group may configure. It also bounds the default."),
     int("group.share.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a share group."),
     int("group.share.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a share group may configure."),
+        .doc("The minimum assignment interval that a share group may configure. It also bounds the default."),
     int("group.share.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a share group may configure."),
+        .doc("The maximum assignment interval that a share group may configure. It also bounds the default."),
     int("group.share.max.size").or("200").between(1, 1000)
         .doc("The maximum number of members in a share group."),
     int("group.share.max.share.sessions").or("2000").at_least(1)
         .doc("The maximum number of share sessions on a broker."),
     list("group.share.assignors").or("simple").list(&[], false).no_effect("simple is the only assignor")
-        .doc("The assignor for share groups."),
+        .doc("The assignor for share groups. The list must have exactly one entry."),
     int("group.share.delivery.count.limit").or("5").between(2, 10)
         .doc("The maximum number of delivery attempts for a record before it is archived."),
     int("group.share.min.delivery.count.limit").or("2").between(2, 5)
-        .doc("The lowest delivery count limit that a share group may configure."),
+        .doc("The lowest delivery count limit that a share group may configure. It also bounds the default."),
     int("group.share.max.delivery.count.limit").or("10").between(5, 25)
-        .doc("The highest delivery count limit that a share group may configure."),
+        .doc("The highest delivery count limit that a share group may configure. It also bounds the default."),
     int("group.share.record.lock.duration.ms").or("30000").between(1000, 3_600_000)
         .doc("The duration of the acquisition lock on a record delivered to a share consumer."),
     int("group.share.min.record.lock.duration.ms").or("15000").between(1000, 30_000)
-        .doc("The shortest record lock duration that a share group may configure."),
+        .doc("The shortest record lock duration that a share group may configure. It also bounds the default."),
     int("group.share.max.record.lock.duration.ms").or("60000").between(30_000, 3_600_000)
-        .doc("The longest record lock duration that a share group may configure."),
+        .doc("The longest record lock duration that a share group may configure. It also bounds the default."),
     int("group.share.partition.max.record.locks").or("2000").between(100, 10_000)
         .doc("The maximum number of record locks per share-partition."),
     int("group.share.min.partition.max.record.locks").or("100").between(100, 2000)
-        .doc("The lowest limit on record locks per share-partition that a share group may configure."),
+        .doc("The lowest record lock limit that a share group may configure. It also bounds the default."),
     int("group.share.max.partition.max.record.locks").or("4000").between(2000, 10_000)
-        .doc("The highest limit on record locks per share-partition that a share group may configure."),
+        .doc("The highest record lock limit that a share group may configure. It also bounds the default."),
     int("group.share.initialize.retry.interval.ms").or("30000").at_least(1).low().internal()
         .doc("The time to wait before retrying a failed initialization of share group state."),
     string("group.share.persister.class.name").or("org.apache.kafka.server.share.persister.DefaultStatePersister").internal()
@@ -142,13 +142,13 @@ pub(super) const KEYS: &[Key] = &[
     int("share.coordinator.cold.partition.snapshot.interval.ms").or("300000").at_least(1).low().internal()
         .doc("The interval at which new snapshots are written for idle share-partitions."),
     int("share.coordinator.state.topic.num.partitions").or("50").at_least(1).high()
-        .doc("The number of partitions of the share state topic."),
+        .doc("The number of partitions that the share state topic is created with."),
     short("share.coordinator.state.topic.replication.factor").or("3").at_least(1).high()
-        .doc("The replication factor of the share state topic."),
+        .doc("The replication factor that the share state topic is created with."),
     short("share.coordinator.state.topic.min.isr").or("2").at_least(1).high()
-        .doc("The minimum number of in-sync replicas required for a write to the share state topic."),
+        .doc("The min.insync.replicas that the share state topic is created with."),
     int("share.coordinator.state.topic.segment.bytes").or("104857600").at_least(1).high()
-        .doc("The segment size of the share state topic."),
+        .doc("The segment size that the share state topic is created with."),
     int("share.coordinator.state.topic.compression.codec").or("0").high()
         .doc("The compression codec of the share state topic: 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)."),
     int("share.coordinator.state.topic.prune.interval.ms").or("300000").at_least(1).low().internal()
@@ -160,32 +160,32 @@ pub(super) const KEYS: &[Key] = &[
     int("group.streams.session.timeout.ms").or("45000").at_least(1)
         .doc("The default session timeout of a streams group: a member that sends no heartbeat for this long is removed."),
     int("group.streams.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a streams group may configure."),
+        .doc("The minimum session timeout that a streams group may configure. It also bounds the default."),
     int("group.streams.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a streams group may configure."),
+        .doc("The maximum session timeout that a streams group may configure. It also bounds the default."),
     int("group.streams.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The default heartbeat interval for members of a streams group."),
+        .doc("The default heartbeat interval of a streams group. It must be below the default session timeout."),
     int("group.streams.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a streams group may configure."),
+        .doc("The minimum heartbeat interval that a streams group may configure. It also bounds the default."),
     int("group.streams.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a streams group may configure."),
+        .doc("The maximum heartbeat interval that a streams group may configure. It also bounds the default."),
     int("group.streams.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a streams group."),
     int("group.streams.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a streams group may configure."),
+        .doc("The minimum assignment interval that a streams group may configure. It also bounds the default."),
     int("group.streams.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a streams group may configure."),
+        .doc("The maximum assignment interval that a streams group may configure. It also bounds the default."),
     int("group.streams.max.size").or("2147483647").at_least(1)
         .doc("The maximum number of members in a streams group."),
     int("group.streams.num.standby.replicas").or("0").at_least(0)
         .doc("The default number of standby replicas for each stateful task."),
     int("group.streams.max.standby.replicas").or("2").at_least(0)
-        .doc("The maximum number of standby replicas that a streams group may configure."),
+        .doc("The maximum number of standby replicas that a streams group may configure. It also bounds the default."),
     int("group.streams.num.warmup.replicas").or("2").at_least(0)
         .doc("The default limit on a group's concurrent warm-up tasks, which restore state before a task moves; \
              0 moves tasks at once."),
     int("group.streams.max.warmup.replicas").or("20").at_least(0)
-        .doc("The highest limit on warm-up tasks that a streams group may configure."),
+        .doc("The highest limit on warm-up tasks that a streams group may configure. It also bounds the default."),
     long("group.streams.acceptable.recovery.lag").or("10000").at_least(0)
         .doc("The maximum lag, in records, at which a warm-up task is considered caught up and can become active."),
     int("group.streams.task.offset.interval.ms").or("60000").at_least(1)

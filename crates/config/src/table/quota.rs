@@ -46,5 +46,5 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("all metrics are always recorded")
         .doc("The level of detail at which metrics are recorded."),
     int("telemetry.max.bytes").or("1048576").at_least(1).low()
-        .doc("The maximum size of a telemetry push that the broker accepts from a client."),
+        .doc("The maximum size of a client's telemetry push, both compressed and decompressed."),
 ];

@@ -8,7 +8,7 @@ use crate::key::{Key, boolean, int, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("num.replica.fetchers").or("1").at_least(1).high().cluster_wide()
-        .doc("The number of fetchers that replicate from each source broker."),
+        .doc("The number of fetchers per source broker. A dynamic update may at most halve or double it."),
     long("replica.lag.time.max.ms").or("30000").high()
         .doc("The time a follower may go without catching up to the leader before it is removed from the ISR."),
     int("replica.fetch.max.bytes").or("1048576").at_least(0)
@@ -16,7 +16,8 @@ pub(super) const KEYS: &[Key] = &[
     int("replica.fetch.response.max.bytes").or("10485760").at_least(0)
         .doc("The maximum number of bytes that a follower requests for an entire Fetch response."),
     int("replica.fetch.wait.max.ms").or("500").high()
-        .doc("The maximum time a leader holds a follower's Fetch request while waiting for new records."),
+        .doc("How long a follower's Fetch request waits for new records; at most replica.lag.time.max.ms and \
+             replica.socket.timeout.ms."),
     int("replica.fetch.min.bytes").or("1").high()
         .doc("The minimum number of bytes that a leader waits for before responding to a follower's Fetch request."),
     int("replica.fetch.backoff.ms").or("1000").at_least(0)
@@ -29,8 +30,8 @@ pub(super) const KEYS: &[Key] = &[
     long("replica.high.watermark.checkpoint.interval.ms").or("5000").high()
         .doc("The interval at which each log directory's high watermarks are checkpointed."),
     string("replica.selector.class").null()
-        .doc("Set to Kafka's RackAwareReplicaSelector to let consumers fetch from a replica in their rack \
-             (KIP-392). Others are ignored."),
+        .doc("With org.apache.kafka.common.replica.RackAwareReplicaSelector, consumers fetch from a replica in their \
+             rack. Others are ignored."),
     boolean("follower.fetch.last.tiered.offset.enable").or("false").cluster_wide()
         .not_yet("tiered storage")
         .doc("Whether a new follower starts replicating at the last tiered offset."),

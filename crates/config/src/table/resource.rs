@@ -10,66 +10,69 @@ use crate::key::{Check, Key, boolean, int, list, long, same, string};
 pub(super) const KEYS: &[Key] = &[
     int("consumer.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.consumer.assignment.interval.ms")])
-        .doc("The minimum time between target assignment computations for this group."),
+        .doc("The minimum time between target assignments, within group.consumer.{min,max}.assignment.interval.ms."),
     int("consumer.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.consumer.heartbeat.interval.ms")])
-        .doc("The heartbeat interval for members of this group."),
+        .doc("The heartbeat interval, within group.consumer.{min,max}.heartbeat.interval.ms and below the session \
+             timeout."),
     int("consumer.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.consumer.session.timeout.ms")])
-        .doc("The time without a heartbeat after which a member is removed from this group."),
+        .doc("The session timeout of this group's members, within group.consumer.{min,max}.session.timeout.ms."),
     boolean("errors.deadletterqueue.copy.record.enable").or("false")
         .doc("Whether a record's key and value are copied into its dead letter record."),
     string("errors.deadletterqueue.topic.name").or("")
-        .doc("The dead letter topic for records that are rejected or exceed the delivery count limit. Requires \
-             share.version=2."),
+        .doc("The dead letter topic for records that are rejected or exceed the delivery count limit. It must start \
+             with errors.deadletterqueue.topic.name.prefix, and not with __. Requires share.version=2."),
     int("share.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.share.assignment.interval.ms")])
-        .doc("The minimum time between target assignment computations for this group."),
+        .doc("The minimum time between target assignments, within group.share.{min,max}.assignment.interval.ms."),
     string("share.auto.offset.reset").or("latest").check(Check::ShareOffsetReset)
         .doc("Where a new share-partition starts: earliest, latest, or by_duration: followed by an ISO 8601 duration."),
     int("share.delivery.count.limit").or("5").at_least(2)
         .from(&[same("group.share.delivery.count.limit")])
-        .doc("The maximum number of delivery attempts for a record before it is archived."),
+        .doc("The delivery attempts before a record is archived, within group.share.{min,max}.delivery.count.limit."),
     int("share.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.share.heartbeat.interval.ms")])
-        .doc("The heartbeat interval for members of this group."),
+        .doc("The heartbeat interval, within group.share.{min,max}.heartbeat.interval.ms and below the session \
+             timeout."),
     string("share.isolation.level").or("read_uncommitted").one_of(&["read_committed", "read_uncommitted"])
         .doc("Whether records of open or aborted transactions are delivered (read_uncommitted) or not (read_committed)."),
     int("share.partition.max.record.locks").or("2000").at_least(100)
         .from(&[same("group.share.partition.max.record.locks")])
-        .doc("The maximum number of record locks per share-partition."),
+        .doc("The record lock limit per share-partition, within group.share.{min,max}.partition.max.record.locks."),
     int("share.record.lock.duration.ms").or("30000").at_least(1000)
         .from(&[same("group.share.record.lock.duration.ms")])
-        .doc("The duration of the acquisition lock on a record delivered to a share consumer."),
+        .doc("The duration of a record's acquisition lock, within group.share.{min,max}.record.lock.duration.ms."),
     boolean("share.renew.acknowledge.enable").or("true")
         .doc("Whether consumers may renew the acquisition lock on a record."),
     int("share.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.share.session.timeout.ms")])
-        .doc("The time without a heartbeat after which a member is removed from this group."),
+        .doc("The session timeout of this group's members, within group.share.{min,max}.session.timeout.ms."),
     long("streams.acceptable.recovery.lag").or("10000").at_least(0)
         .from(&[same("group.streams.acceptable.recovery.lag")])
         .doc("The maximum lag, in records, at which a warm-up task is considered caught up and can become active."),
     int("streams.assignment.interval.ms").or("1000").at_least(0)
         .from(&[same("group.streams.assignment.interval.ms")])
-        .doc("The minimum time between target assignment computations for this group."),
+        .doc("The minimum time between target assignments, within group.streams.{min,max}.assignment.interval.ms."),
     int("streams.heartbeat.interval.ms").or("5000").at_least(1)
         .from(&[same("group.streams.heartbeat.interval.ms")])
-        .doc("The heartbeat interval for members of this group."),
+        .doc("The heartbeat interval, within group.streams.{min,max}.heartbeat.interval.ms and below the session \
+             timeout."),
     int("streams.initial.rebalance.delay.ms").or("3000").at_least(0)
         .from(&[same("group.streams.initial.rebalance.delay.ms")])
         .doc("The time an empty group waits for more members to join before its first assignment."),
     int("streams.num.standby.replicas").or("0").at_least(0)
         .from(&[same("group.streams.num.standby.replicas")])
-        .doc("The number of standby replicas for each stateful task."),
+        .doc("The number of standby replicas for each stateful task, at most group.streams.max.standby.replicas."),
     int("streams.num.warmup.replicas").or("2").at_least(0)
         .from(&[same("group.streams.num.warmup.replicas")])
-        .doc("The maximum number of concurrent warm-up tasks, which restore state before a task moves."),
+        .doc("The limit on concurrent warm-up tasks, at most group.streams.max.warmup.replicas."),
     int("streams.session.timeout.ms").or("45000").at_least(1)
         .from(&[same("group.streams.session.timeout.ms")])
-        .doc("The time without a heartbeat after which a member is removed from this group."),
+        .doc("The session timeout of this group's members, within group.streams.{min,max}.session.timeout.ms."),
     int("streams.task.offset.interval.ms").or("60000").at_least(1)
         .from(&[same("group.streams.task.offset.interval.ms")])
-        .doc("The interval at which members report their task offsets."),
+        .doc("The interval at which members report task offsets, at least group.streams.min.task.offset.interval.ms."),
 ];
 
 /// Configs of a client metrics subscription (KIP-714).
@@ -78,8 +81,8 @@ pub(super) const CLIENT_METRICS: &[Key] = &[
     int("interval.ms").or("300000")
         .doc("The interval at which clients push their metrics, from 100 ms to one hour."),
     list("match").or("").list(&[], true)
-        .doc("The clients that the subscription applies to, as name=pattern entries. If empty, it applies to all \
-             clients."),
+        .doc("The name=regex entries, such as client_id=app-.+, that select clients. A client must match every entry; \
+             an empty list selects all clients."),
     list("metrics").or("").list(&[], true)
         .doc("The name prefixes of the metrics to collect; * collects all metrics."),
 ];

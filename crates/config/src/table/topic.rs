@@ -60,10 +60,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The maximum size of a record batch, after compression, that the broker accepts."),
     long("message.timestamp.after.max.ms").or("3600000").at_least(0)
         .from(&[same("log.message.timestamp.after.max.ms")])
-        .doc("The maximum amount by which a record's timestamp may be later than the broker's clock."),
+        .doc("The maximum amount by which a CreateTime timestamp may be later than the broker's clock."),
     long("message.timestamp.before.max.ms").or("9223372036854775807").at_least(0)
         .from(&[same("log.message.timestamp.before.max.ms")])
-        .doc("The maximum amount by which a record's timestamp may be earlier than the broker's clock."),
+        .doc("The maximum amount by which a CreateTime timestamp may be earlier than the broker's clock."),
     string("message.timestamp.type").or("CreateTime").one_of(&["CreateTime", "LogAppendTime"])
         .from(&[same("log.message.timestamp.type")])
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
@@ -72,13 +72,13 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The minimum ratio of uncompacted bytes to total bytes at which a log becomes eligible for compaction."),
     long("min.compaction.lag.ms").or("0").at_least(0)
         .from(&[same("log.cleaner.min.compaction.lag.ms")])
-        .doc("The minimum age a record must reach before compaction may remove it."),
+        .doc("The minimum age a record must reach before compaction may remove it; at most max.compaction.lag.ms."),
     int("min.insync.replicas").or("1").at_least(1).from(&[same("min.insync.replicas")])
-        .doc("The minimum number of in-sync replicas required for a write with acks=all to succeed."),
+        .doc("The number of in-sync replicas that a write with acks=all requires, capped at the replication factor."),
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"])
         .from(&[same("ottla.durability")])
-        .doc("When a write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until it is in \
-             the page cache."),
+        .doc("When an acks=all write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until \
+             it is in the page cache."),
     boolean("preallocate").or("false").from(&[same("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
              doubles the bytes written."),
@@ -90,9 +90,9 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether remote data is deleted when tiered storage is disabled for the topic."),
     boolean("remote.storage.enable").or("false")
         .not_yet("tiered storage")
-        .doc("Whether tiered storage is enabled for the topic, so that old segments are kept in remote storage."),
+        .doc("Whether old segments are kept in remote storage. Setting it to true is rejected."),
     long("retention.bytes").or("-1").from(&[same("log.retention.bytes")])
-        .doc("The maximum size of a partition before its oldest segments are deleted; -1 means no size limit."),
+        .doc("The partition size above which the delete policy removes the oldest segments; -1 means no size limit."),
     long("retention.ms").or("604800000").at_least(-1)
         .from(&[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
         .doc("How long a log segment is retained before it is deleted; -1 means no time limit."),
@@ -100,13 +100,13 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The maximum size of a log segment file."),
     int("segment.index.bytes").or("10485760").at_least(4)
         .from(&[same("log.index.size.max.bytes")])
-        .doc("The maximum size of a segment's index file."),
+        .doc("The maximum size of a segment's offset index and of its time index. A full index rolls the segment."),
     long("segment.jitter.ms").or("0").at_least(0)
         .from(&[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")])
         .doc("The maximum random jitter subtracted from segment.ms to stagger segment rolls across partitions."),
     long("segment.ms").or("604800000").at_least(1)
         .from(&[same("log.roll.ms"), hours("log.roll.hours")])
-        .doc("The maximum age of the active segment before a new one is rolled."),
+        .doc("The age of the active segment, by record timestamps, after which the next append rolls a new one."),
     boolean("unclean.leader.election.enable").or("false")
         .from(&[same("unclean.leader.election.enable")])
         .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \

@@ -12,22 +12,22 @@ pub(super) const KEYS: &[Key] = &[
     int("transactional.id.expiration.ms").or("604800000").at_least(1).high()
         .doc("The idle time after which a transactional id expires."),
     boolean("transaction.partition.verification.enable").or("true").low().cluster_wide()
-        .doc("Whether the leader verifies with the coordinator that a transaction is open before appending its records."),
+        .doc("Whether to verify that a write belongs to an open transaction. Transaction version 2 always verifies."),
     boolean("transaction.two.phase.commit.enable").or("false").low()
-        .doc("Whether producers may use two-phase commit, in which an external coordinator commits the \
-             transaction (KIP-939)."),
+        .doc("Whether producers may request two-phase commit (KIP-939). Resuming a prepared transaction \
+             (keepPreparedTxn) is not supported."),
     int("transaction.abort.timed.out.transaction.cleanup.interval.ms").or("10000").at_least(1).low()
         .doc("The interval between checks for timed-out transactions to abort."),
     int("transaction.remove.expired.transaction.cleanup.interval.ms").or("3600000").at_least(1).low()
         .doc("The interval between checks for expired transactional ids."),
     int("transaction.state.log.num.partitions").or("50").at_least(1).high()
-        .doc("The number of partitions of the transaction state topic."),
+        .doc("The number of partitions that the transaction state topic is created with."),
     short("transaction.state.log.replication.factor").or("3").at_least(1).high()
-        .doc("The replication factor of the transaction state topic."),
+        .doc("The replication factor that the transaction state topic is created with."),
     int("transaction.state.log.min.isr").or("2").at_least(1).high()
-        .doc("The minimum number of in-sync replicas required for a write to the transaction state topic."),
+        .doc("The min.insync.replicas that the transaction state topic is created with."),
     int("transaction.state.log.segment.bytes").or("104857600").at_least(1).high()
-        .doc("The segment size of the transaction state topic."),
+        .doc("The segment size that the transaction state topic is created with."),
     int("transaction.state.log.load.buffer.size").or("5242880").at_least(1).high()
         .doc("The read buffer size, in bytes, for loading state from the transaction state topic."),
     int("add.partitions.to.txn.retry.backoff.ms").or("20").at_least(1).high()
