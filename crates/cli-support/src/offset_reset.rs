@@ -50,18 +50,18 @@ impl ResetTarget {
 pub enum Leaderless {
     /// Omits it from the result.
     Skip,
-    /// Waits for a leader, and fails on timeout.
-    Wait,
+    /// Fails the lookup.
+    Fail,
 }
 
-/// Returns the new offsets, and the partitions that fell back to the latest offset. Waits for leaderless partitions to
-/// get a leader, so that no partition is skipped.
+/// Returns the new offsets, and the partitions that fell back to the latest offset. Fails if a partition has no
+/// leader, so that none is skipped.
 pub async fn plan(
     admin: &Admin,
     partitions: &[Partition],
     target: ResetTarget,
 ) -> Result<(PartitionOffsets, Vec<Partition>), ClientError> {
-    let lookup = |spec| lookup_offsets(admin, partitions, spec, Leaderless::Wait);
+    let lookup = |spec| lookup_offsets(admin, partitions, spec, Leaderless::Fail);
     let mut offsets = match target {
         ResetTarget::Earliest => return Ok((lookup(OffsetSpec::Earliest).await?, Vec::new())),
         ResetTarget::Latest => return Ok((lookup(OffsetSpec::Latest).await?, Vec::new())),
@@ -75,7 +75,7 @@ pub async fn plan(
     };
     let missing = BTreeSet::from_iter(partitions.iter().filter(|key| !offsets.contains_key(*key)));
     let missing: Vec<Partition> = missing.into_iter().cloned().collect();
-    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, Leaderless::Wait).await?);
+    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, Leaderless::Fail).await?);
     Ok((offsets, missing))
 }
 
@@ -84,8 +84,8 @@ async fn clamp_to_log_range(
     requested: PartitionOffsets,
 ) -> Result<PartitionOffsets, ClientError> {
     let partitions = Vec::from_iter(requested.keys().cloned());
-    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, Leaderless::Wait).await?;
-    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, Leaderless::Wait).await?;
+    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, Leaderless::Fail).await?;
+    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, Leaderless::Fail).await?;
     let clamped = requested.into_iter().filter_map(|(key, offset)| {
         let offset = offset.min(*ends.get(&key)?).max(*starts.get(&key)?);
         Some((key, offset))
@@ -100,17 +100,18 @@ pub async fn lookup_offsets(
     spec: OffsetSpec,
     leaderless: Leaderless,
 ) -> Result<PartitionOffsets, ClientError> {
-    let mut by_topic = BTreeMap::<&String, Vec<PartitionIndex>>::new();
+    let mut by_topic = BTreeMap::<&String, BTreeSet<PartitionIndex>>::new();
     for (topic, index) in partitions {
-        by_topic.entry(topic).or_default().push(*index);
+        by_topic.entry(topic).or_default().insert(*index);
     }
     let mut found = PartitionOffsets::new();
     for (topic, mut indexes) in by_topic {
         if leaderless == Leaderless::Skip {
             let metadata = admin.client().refreshed_topic(topic, false).await?;
-            let all = &metadata.partitions;
-            indexes.retain(|index| all.iter().any(|it| it.index == *index && it.leader.is_some()));
+            indexes
+                .retain(|index| metadata.partition(*index).is_some_and(|it| it.leader.is_some()));
         }
+        let indexes = Vec::from_iter(indexes);
         for (index, result) in admin.list_offsets(topic, &indexes, spec).await? {
             found.extend(result?.offset.map(|offset| ((topic.clone(), index), offset)));
         }

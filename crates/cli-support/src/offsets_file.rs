@@ -121,8 +121,12 @@ fn parse_headerless_row(number: usize, line: &str) -> Result<Option<OffsetRow>, 
     for separator in SEPARATORS {
         let cells = cells(line, separator).map_err(|message| LineError::new(number, message))?;
         let columns = match cells.len() {
-            3 => Columns { separator, group: None, topic: 0, partition: 1, offset: 2 },
-            4 => Columns { separator, group: Some(0), topic: 1, partition: 2, offset: 3 },
+            width @ 3 => {
+                Columns { separator, width, group: None, topic: 0, partition: 1, offset: 2 }
+            }
+            width @ 4 => {
+                Columns { separator, width, group: Some(0), topic: 1, partition: 2, offset: 3 }
+            }
             _ => continue,
         };
         match columns.read(number, &cells) {
@@ -140,6 +144,8 @@ fn parse_headerless_row(number: usize, line: &str) -> Result<Option<OffsetRow>, 
 #[derive(Clone, Copy, Debug)]
 struct Columns {
     separator: char,
+    /// The number of columns.
+    width: usize,
     group: Option<usize>,
     topic: usize,
     partition: usize,
@@ -162,6 +168,7 @@ impl Columns {
             };
             Some(Self {
                 separator,
+                width: names.len(),
                 group: at(&["group", "group-id", "consumer-group"]),
                 topic: at(&["topic"])?,
                 partition: at(&["partition"])?,
@@ -176,6 +183,20 @@ impl Columns {
         // Tables show a dash where a group has no offset.
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
+        }
+        // A thousands separator splits an offset into two cells. In a tool's table, surplus cells are spaces in a later
+        // column, such as the client ID.
+        let is_table = self.separator == ' ' && self.offset + 1 < self.width;
+        let is_number = |cell: &String| cell.starts_with(|ch: char| ch.is_ascii_digit());
+        if self.width < cells.len()
+            && !is_table
+            && cells.get(self.offset + 1).is_some_and(is_number)
+        {
+            let (found, expected) = (cells.len(), self.width);
+            let message = format!(
+                "found {found} columns, but the header has {expected}; remove any thousands separators"
+            );
+            return Err(LineError::new(number, message));
         }
         self.read(number, &cells).map(Some)
     }
@@ -304,7 +325,7 @@ mod tests {
             "orders\t0\t2\norders\t1\t3",
             "orders:0:2\norders:1:3",
             "orders 0 2\norders   1 3",
-            "topic,partition,offset\norders,0,2.0\norders,1,3",
+            "topic,partition,offset\norders,0,2.0\norders,1,3,a note",
             "Saved on Monday;;\n\nOffset;Partition;Topic\n2;0;orders\n3;1;orders",
             "# by hand\norders,0,2\n#orders,0,1\norders,1,3",
         ] {
@@ -331,7 +352,7 @@ mod tests {
         assert_eq!(
             summarize(
                 "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID\n\
-                 g     t     0         7              9              2   -\n\
+                 g     t     0         7              9              2   my client\n\
                  g     t     1         -              9              -   -"
             ),
             "g/t-0=7"
@@ -340,6 +361,8 @@ mod tests {
 
     #[test]
     fn errors_report_line_number() {
+        let split_offset =
+            "line 2: found 4 columns, but the header has 3; remove any thousands separators";
         for (text, expected) in [
             ("", "line 1: the file has no offsets"),
             ("\n  \n", "line 1: the file has no offsets"),
@@ -353,6 +376,8 @@ mod tests {
             ),
             ("t,0,1\n\"t,1,1", "line 2: unterminated quote"),
             ("topic,partition,offset\nt,0,", "line 2: missing offset"),
+            ("topic,partition,offset\nt,0,1,234", split_offset),
+            ("topic partition offset\nt 0 1 234", split_offset),
             ("t,0,1\nt,1,2,3", "line 2: found 4 columns, but previous lines have 3"),
         ] {
             assert_eq!(summarize(text), expected, "{text}");

@@ -81,15 +81,11 @@ fn unknown_partition_errors(
     let mut errors = BTreeMap::new();
     let mut reported = BTreeSet::new();
     for ((topic, index), (_, line)) in plans.values().flatten() {
-        let found =
-            metadata.topic(topic).map(|found| &found.partitions).filter(|it| !it.is_empty());
-        let message = match found {
+        let message = match metadata.topic(topic).filter(|it| !it.partitions.is_empty()) {
             None => unknown_topic(topic, all.iter().copied()),
-            Some(partitions) if partitions.iter().any(|partition| partition.index == *index) => {
-                continue;
-            }
-            Some(partitions) => {
-                let count = partitions.len();
+            Some(found) if found.partition(*index).is_some() => continue,
+            Some(found) => {
+                let count = found.partitions.len();
                 format!("{topic} has no partition {index}: it has {count}, numbered from 0")
             }
         };

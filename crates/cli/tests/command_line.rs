@@ -65,6 +65,7 @@ fn missing_invalid_or_conflicting_arguments_are_rejected() {
         "consume t --offset 3 --from-beginning",
         "consume t --group g --partition 1",
         "group reset-offsets g",
+        "group reset-offsets g --to-timestamp=-3",
         "group reset-offsets g --to-earliest --to-latest",
         "storage format -t a -c x --standalone --no-initial-controllers",
         "storage format -c x",

@@ -245,8 +245,7 @@ impl Client {
     ) -> Result<NodeId, ClientError> {
         let cached = self.shared_topic(topic, false).await?;
         let what = || format!("{topic}-{partition}");
-        let found = cached.partitions.iter().find(|it| it.index == partition);
-        let found = found.ok_or_else(|| BrokerError {
+        let found = cached.partition(partition).ok_or_else(|| BrokerError {
             what: what(),
             code: ErrorCode::UnknownTopicOrPartition,
             message: Some(partition_range_message(topic, cached.partitions.len())),

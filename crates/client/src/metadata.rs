@@ -102,6 +102,11 @@ impl Node {
 }
 
 impl TopicMetadata {
+    /// The partition with this index, found by binary search.
+    pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionMetadata> {
+        self.partitions.get(self.partitions.binary_search_by_key(&index, |it| it.index).ok()?)
+    }
+
     fn from_wire(topic: metadata_response::MetadataResponseTopic) -> Self {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
         let what = || format!("topic {name}");

@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{DevNode, ProgramOutput, run_with_timeout, use_binary};
+use ottla_testkit::{
+    DevNode, Process, ProgramOutput, TempDir, run_with_timeout, use_binary, wait_until,
+};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -178,6 +180,21 @@ fn group_commands() {
     let not_found = node.expect_failure(6, &["group", "describe", "readers"]);
     assert!(not_found.contains("readers"), "{not_found}");
     node.expect_failure(6, &["group", "delete", "readers", "-y"]);
+}
+
+#[test]
+fn resetting_the_offsets_of_an_active_group_names_the_cause() {
+    let node = TestNode::start().unwrap();
+    node.stdout(&["topic", "create", "t"]);
+    node.stdout_with_input(&["produce", "t"], "record-1\n");
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["-b", node.dev.bootstrap(), "consume", "t", "--group", "g", "--from-beginning"]);
+    let directory = TempDir::new("cli").unwrap();
+    let consumer = Process::start(&mut command, &directory.path().join("consumer.log")).unwrap();
+    wait_until("the record", TIMEOUT, || consumer.output().contains("record-1")).unwrap();
+    let error =
+        node.expect_failure(1, &["group", "reset-offsets", "g", "-t", "t", "--to-latest", "-y"]);
+    assert!(error.contains("group g has active members"), "{error}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
 use ottla_cli_support::pluralize;
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::Admin;
-use ottla_types::{Offset, PartitionIndex, Timestamp};
+use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
@@ -85,7 +85,7 @@ pub(crate) struct ResetArgs {
     #[arg(long, group = "target", value_name = "OFFSET")]
     to_offset: Option<u64>,
     /// Reset to the first record at or after this timestamp, in milliseconds
-    #[arg(long, group = "target", value_name = "MILLISECONDS")]
+    #[arg(long, group = "target", value_name = "MILLISECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     to_timestamp: Option<i64>,
     /// Shift the offsets by N records; negative values move back
     #[arg(long, group = "target", value_name = "N", allow_hyphen_values = true)]
@@ -277,7 +277,14 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             terminal.print(&moves)?;
             terminal.confirm(false, &format!("Change the offsets of {} as shown?", args.group))?;
         }
-        offsets.alter(admin, &args.group, &targets).await?;
+        offsets.alter(admin, &args.group, &targets).await.map_err(|error| match error.code() {
+            // The coordinator accepts a commit from a non-member only while the group is empty.
+            Some(ErrorCode::UnknownMemberId) => {
+                Failure::new(Exit::Failed, format!("group {} has active members", args.group))
+                    .with_hint("Stop its consumers first; `ottla group describe` lists them.")
+            }
+            _ => error.into(),
+        })?;
         moves.applied = true;
         if !args.yes {
             return Ok(Exit::Ok);

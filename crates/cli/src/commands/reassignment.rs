@@ -275,8 +275,7 @@ async fn verify_outcomes(
         let metadata = admin.client().metadata(None, false).await?;
         remaining.retain(|entry| {
             let topic = metadata.topic(&entry.partition.topic);
-            let mut partitions = topic.iter().flat_map(|topic| &topic.partitions);
-            let found = partitions.find(|it| it.index == entry.partition.partition);
+            let found = topic.and_then(|topic| topic.partition(entry.partition.partition));
             found.is_none_or(|found| found.replicas != entry.to)
         });
         if remaining.is_empty() || MAX_METADATA_LAG < completed_at.elapsed() {

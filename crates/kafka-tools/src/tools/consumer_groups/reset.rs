@@ -1,5 +1,7 @@
 //! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of inactive groups.
 
+use std::collections::BTreeMap;
+
 use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError, OffsetsByGroup};
 use ottla_client::Admin;
@@ -244,10 +246,14 @@ pub(in crate::tools) async fn ensure_partitions_have_leaders(
     partitions: &Partitions,
 ) -> ToolResult<()> {
     let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
+    let mut topics = BTreeMap::new();
     for (topic, index) in partitions {
-        let metadata = admin.client().topic(topic, false).await.map_err(runtime_exception)?;
+        if !topics.contains_key(topic) {
+            let metadata = admin.client().topic(topic, false).await.map_err(runtime_exception)?;
+            topics.insert(topic, metadata);
+        }
         let name = format!("{topic}-{index}");
-        match metadata.partitions.iter().find(|partition| partition.index == *index) {
+        match topics.get(topic).and_then(|metadata| metadata.partition(*index)) {
             None => missing.push(name),
             Some(partition) if partition.leader.is_none() => leaderless.push(name),
             Some(_) => {}
