@@ -40,11 +40,7 @@ pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
 /// Reads the TLS and SASL settings from a client properties file.
 fn read_security(path: &Path) -> Result<Security, Failure> {
     let invalid = |error: &dyn std::error::Error| {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        let (file, mut text) = (path.display(), error.to_string());
-        if !text.ends_with(&cause) {
-            text += &cause;
-        }
+        let (file, text) = (path.display(), ottla_types::with_causes(error));
         Failure::usage(format!("{file}: {text}"))
             .with_hint(format!("{file} was specified by --command-config or OTTLA_CLIENT_CONFIG."))
     };

@@ -4,6 +4,7 @@ use std::fmt;
 
 use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
+pub use ottla_types::with_causes;
 
 /// Exit codes; scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,15 +115,6 @@ impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         Self::new(Exit::Failed, error.to_string())
     }
-}
-
-/// Formats an error followed by its causes, skipping any cause that the message already contains.
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| cause.source());
-    causes.fold(error.to_string(), |message, cause| {
-        let text = cause.to_string();
-        if message.contains(&text) { message } else { format!("{message}: {text}") }
-    })
 }
 
 pub(crate) fn exit_for_code(code: ErrorCode) -> Exit {

@@ -39,6 +39,7 @@ pub(crate) struct HttpArgs {
 }
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The resolved destination of a request.
@@ -142,7 +143,7 @@ impl Target {
         let header = self.authorization.as_deref().map(|value| ("authorization", value));
         let body = post.unwrap_or_default().into();
         let response = connection.send(method, path, header.as_slice(), body).await?;
-        Ok((response.status(), response.status_text(), response.body(usize::MAX).await?))
+        Ok((response.status(), response.status_text(), response.body(MAX_RESPONSE_BYTES).await?))
     }
 
     /// Connects, retrying for a while because the node may still be starting.

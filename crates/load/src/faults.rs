@@ -97,7 +97,7 @@ async fn send_command(address: &str, path: &str) -> Result<(), String> {
     let reason = match endpoint(address, path)?.submit(None, String::new()).await {
         Ok(response) if response.status == 200 => return Ok(()),
         Ok(response) => String::from_utf8_lossy(&response.body).trim().to_owned(),
-        Err(error) => error.to_string(),
+        Err(error) => ottla_types::with_causes(&error),
     };
     Err(format!("fault command {path} failed: {reason}"))
 }

@@ -10,6 +10,7 @@
 
 mod address;
 mod blame;
+mod causes;
 mod coordinator;
 mod error_code;
 mod hash;
@@ -22,6 +23,7 @@ mod uuid;
 
 pub use address::{HostPort, InvalidAddress};
 pub use blame::Blame;
+pub use causes::with_causes;
 pub use coordinator::{AppendFailure, AppendId, Now, Token};
 pub use error_code::ErrorCode;
 pub use hash::{java_string_hash, murmur2};

@@ -8,11 +8,11 @@ use ottla_config::{BrokerConfig, RawConfigs, RevocationConfig};
 use ottla_metrics::{Registry, label, table};
 use ottla_node_context::{ListenerSecurityError, tls_settings};
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
-use ottla_types::WallTime;
+use ottla_types::{WallTime, with_causes};
 use tokio::task::JoinHandle;
 
 use super::catch_up::has_caught_up;
-use super::reconfigure::{apply_security, with_cause};
+use super::reconfigure::apply_security;
 use crate::parts::NodeParts;
 
 /// How often certificate files are checked for changes.
@@ -142,7 +142,7 @@ fn log_reload(listener: &str, reloaded: Result<bool, TlsError>) {
         Ok(true) => tracing::info!(%listener, "reloaded TLS certificates"),
         Ok(false) => {}
         Err(error) => {
-            tracing::error!(%listener, error = %with_cause(&error), "failed to reload TLS certificates; keeping the previous ones")
+            tracing::error!(%listener, error = %with_causes(&error), "failed to reload TLS certificates; keeping the previous ones")
         }
     }
 }

@@ -7,11 +7,12 @@ use ottla_config::{BrokerConfig, Listener};
 use ottla_metadata_service::lifecycle::AdvertisedListener;
 use ottla_net::{ListenersHandle, run_blocking};
 use ottla_tls::ServerTls;
+use ottla_types::with_causes;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::listeners::{apply_connection_limits, bind_one, with_bound_ports};
-use super::reconfigure::{apply_security, with_cause};
+use super::reconfigure::apply_security;
 use crate::parts::NodeParts;
 
 /// How often to retry a listener that failed to open.
@@ -30,7 +31,7 @@ pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Resu
     let mut added =
         changed.listeners.all.iter().filter(is_added).filter(|it| !reuses_removed_port(it));
     added.try_for_each(|listener| {
-        bind_one(changed, listener, None).map(drop).map_err(|error| with_cause(&error))
+        bind_one(changed, listener, None).map(drop).map_err(|error| with_causes(&error))
     })
 }
 
@@ -149,7 +150,7 @@ impl ListenerReconciler {
         if listener.protocol.has_tls() != tls.is_some() {
             return Err("its security settings have not been applied".to_owned());
         }
-        let bound = bind_one(config, listener, tls).map_err(|error| with_cause(&error))?;
+        let bound = bind_one(config, listener, tls).map_err(|error| with_causes(&error))?;
         tracing::info!("listening on {} ({name})", bound.address());
         if config.listeners.advertised.iter().all(|it| it.name != *name) {
             tracing::warn!(

@@ -15,6 +15,7 @@ use ottla_config::{
 use ottla_net::run_blocking;
 use ottla_node_context::{OutgoingSecurity, tls_settings};
 use ottla_tls::{ServerTls, TlsError};
+use ottla_types::with_causes;
 
 use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
@@ -165,7 +166,7 @@ fn validate_certificates(
             Ok(())
         };
         check()
-            .map_err(|error: TlsError| format!("listener {listener}: {}", with_cause(&error)))?;
+            .map_err(|error: TlsError| format!("listener {listener}: {}", with_causes(&error)))?;
     }
     Ok(())
 }
@@ -278,7 +279,7 @@ fn outgoing_security(
             }
             tls.check_replacement(&settings, now).map(drop)
         };
-        check().map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
+        check().map_err(|error| format!("listener {listener}: {}", with_causes(&error)))?;
     }
     let security = match destination {
         Destination::Brokers => OutgoingSecurity::to_brokers(config, texts),
@@ -292,11 +293,6 @@ fn resolve_config(
     layers: &Layers,
 ) -> Result<(BrokerConfig, RawConfigs), String> {
     layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
-}
-
-/// Formats an error together with its source, such as the reason why a file is unreadable.
-pub(super) fn with_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
 #[cfg(test)]

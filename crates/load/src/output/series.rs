@@ -194,7 +194,10 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
             .compress_vec(&write_request(&latest.points))
             .map_err(|error| error.to_string())?
     };
-    let response = endpoint.send(&headers, body.into()).await.map_err(|error| error.to_string())?;
+    let response = endpoint
+        .send(&headers, body.into())
+        .await
+        .map_err(|error| ottla_types::with_causes(&error))?;
     let is_success = (200..300).contains(&response.status);
     match (format == OutputFormat::Otlp)
         .then(|| collector_error(is_success, &response.body))

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use ottla_net::{Endpoint, HttpConnection};
+use ottla_types::with_causes;
 use tokio::time::Instant;
 
 use super::Part;
@@ -122,7 +123,7 @@ impl Collector {
         };
         match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => CollectorResponse::Retry(None, error.to_string()),
+            Ok(Err(error)) => CollectorResponse::Retry(None, with_causes(&*error)),
             Err(_) => CollectorResponse::Retry(None, "the request timed out".to_owned()),
         }
     }
@@ -156,6 +157,20 @@ mod tests {
         let response = format!("HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n");
         stream.write_all(response.as_bytes()).await.unwrap();
         String::from_utf8(received).unwrap()
+    }
+
+    #[tokio::test]
+    async fn failure_names_the_cause_of_an_http_error() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri = format!("http://{}/v1", listener.local_addr().unwrap());
+        let server = async {
+            // Closing a socket with unread data resets the connection.
+            listener.accept().await.unwrap().0.read_u8().await.unwrap();
+        };
+        let mut collector = Collector::new(uri.clone());
+        let ((), response) = tokio::join!(server, collector.send(&uri, Bytes::new(), false));
+        let CollectorResponse::Retry(None, reason) = response else { panic!("not retried") };
+        assert!(reason.contains("reset by peer"), "{reason}");
     }
 
     #[tokio::test]
