@@ -426,8 +426,16 @@ impl Loader {
         // The key may be an environment variable name pasted into the file.
         let pasted =
             || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
-        let nearest =
-            nearest.or_else(pasted).or_else(|| security_checks::intended_listener_key(name));
+        // Or it may lack its last word, as in `authorizer.class`.
+        let truncated = || {
+            let is_stem = |stem: &str| stem == name && stem.contains('.');
+            let mut keys = table::broker_keys().map(|key| key.name);
+            keys.find(|key| key.rsplit_once('.').is_some_and(|(stem, _)| is_stem(stem)))
+        };
+        let nearest = nearest
+            .or_else(pasted)
+            .or_else(truncated)
+            .or_else(|| security_checks::intended_listener_key(name));
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
         if is_strict_error
             || nearest.is_some_and(|intended| self.is_fatal_misspelling(intended, setting))

@@ -47,7 +47,7 @@ pub(crate) fn unsupported_feature(name: &str, text: &str, secured: bool) -> Opti
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     let Status::Refused(feature) = key.status else { return None };
     let applies = secured || !key.is_of_secure_listeners();
-    (applies && is_customized(key, text)).then_some(feature)
+    (applies && is_customized(name, key, text)).then_some(feature)
 }
 
 /// Whether this setting has no effect, because there is no authorizer or no listener that uses TLS or SASL.
@@ -59,7 +59,7 @@ pub(crate) fn is_unused(name: &str, text: &str, config: &SecurityConfig) -> bool
         return false;
     }
     let key = table::broker_key(table::listener_base(name).unwrap_or(name));
-    key.is_some_and(|key| key.is_of_secure_listeners() && is_customized(key, text))
+    key.is_some_and(|key| key.is_of_secure_listeners() && is_customized(name, key, text))
 }
 
 /// The reason a security setting has no effect on a node that has TLS or SASL listeners.
@@ -112,16 +112,24 @@ pub(crate) fn why_inert(name: &str, texts: &RawConfigs, config: &SecurityConfig)
 }
 
 /// Whether the value is non-empty, differs from the default, and does not name a built-in class.
-fn is_customized(key: &Key, text: &str) -> bool {
+fn is_customized(name: &str, key: &Key, text: &str) -> bool {
     let Ok(value) = key.parse(text) else { return false };
     let is_empty = value == Value::Null || text.trim().is_empty();
-    !is_empty && value != key.default_value() && !is_built_in(key, text)
+    !is_empty && value != key.default_value() && !is_built_in(name, key, text)
 }
 
 /// Whether `text` names a Kafka class whose behavior Ottla has built in, under its current or a former name.
-fn is_built_in(key: &Key, text: &str) -> bool {
+fn is_built_in(name: &str, key: &Key, text: &str) -> bool {
     let built_in_classes: &[&str] = match key.name {
         "principal.builder.class" => &["DefaultKafkaPrincipalBuilder", "DefaultPrincipalBuilder"],
+        "ssl.engine.factory.class" => &["DefaultSslEngineFactory"],
+        "sasl.login.class" => &["DefaultLogin", "KerberosLogin", "OAuthBearerRefreshingLogin"],
+        // Only for PLAIN: OAUTHBEARER must not fall back to unsecured tokens because of another mechanism's handler.
+        "sasl.server.callback.handler.class"
+            if name.strip_suffix(key.name).is_some_and(|it| it.ends_with(".plain.")) =>
+        {
+            &["PlainServerCallbackHandler"]
+        }
         "sasl.server.callback.handler.class" => &[SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
         "sasl.login.callback.handler.class" => {
             &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"]

@@ -398,6 +398,7 @@ fn unknown_and_removed_keys_are_reported() {
 fn unsupported_security_feature_prevents_startup() {
     for (line, expected) in [
         ("authorizer.clas.name=com.acme.Authorizer", "did you mean authorizer.class.name?"),
+        ("authorizer.class=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("principal.builder.class=com.acme.Builder", "Java classes"),
         ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
         ("create.topic.policy.class.name=com.acme.Policy", "policy plug-ins"),
@@ -423,6 +424,25 @@ fn unsupported_security_feature_prevents_startup() {
     assert!(!check(&with_plain).contains('!'), "{}", check(&with_plain));
     let java = check(&format!("{with_plain}ssl.engine.factory.class=com.acme.Engine\n"));
     assert!(java.contains("ssl.engine.factory.class requires loading Java classes"), "{java}");
+    let handler = "sasl.server.callback.handler.class";
+    for (key, class, is_built_in) in [
+        ("ssl.engine.factory.class".to_owned(), "ssl.DefaultSslEngineFactory", true),
+        ("sasl.login.class".to_owned(), "authenticator.DefaultLogin", true),
+        (
+            format!("listener.name.sasl_plaintext.plain.{handler}"),
+            "plain.internals.PlainServerCallbackHandler",
+            true,
+        ),
+        (
+            format!("listener.name.sasl_plaintext.oauthbearer.{handler}"),
+            "plain.internals.PlainServerCallbackHandler",
+            false,
+        ),
+    ] {
+        let output =
+            check(&format!("{with_plain}{key}=org.apache.kafka.common.security.{class}\n"));
+        assert_eq!(!output.contains("loading Java classes"), is_built_in, "{key}: {output}");
+    }
 }
 
 #[test]

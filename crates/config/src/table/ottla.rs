@@ -7,8 +7,8 @@ use crate::key::{Check, Key, boolean, long, password, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"]).high().cluster_wide()
-        .doc("When a write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until it is in \
-             the page cache."),
+        .doc("When an acks=all write is acknowledged: with fsync, once it is on disk; with os, as in Kafka, once \
+             it is in the page cache."),
     string("ottla.http.listener").or("127.0.0.1:9404").check(Check::HttpListener)
         .doc("The address for /metrics, /jolokia/ and health checks, or none. If not set and the port is in use, the \
              node starts without it."),
