@@ -131,7 +131,7 @@ areas! {
         PARTITION_COUNT = gauge("kafka.server", "ReplicaManager", "PartitionCount"),
             "Number of partitions with a replica on this broker.";
         OFFLINE_REPLICAS = gauge("kafka.server", "ReplicaManager", "OfflineReplicaCount"),
-            "Number of replicas that this broker cannot open; excludes logs that failed after they were opened.";
+            "Number of replicas that are offline because their log cannot be opened or has failed.";
         UNDER_REPLICATED_PARTITIONS = gauge("kafka.server", "ReplicaManager", "UnderReplicatedPartitions"),
             "Number of partitions led by this broker whose ISR is smaller than the replica set.";
         UNDER_MIN_ISR = gauge("kafka.server", "ReplicaManager", "UnderMinIsrPartitionCount"),

@@ -59,7 +59,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         sum_over_partitions(s, |stats| stats.is_leader.into())
     });
     register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
-        count(s.replicas.directories.offline_count())
+        count(crate::storage::offline_replica_count(s))
     });
     let leader: [(_, LeaderPredicate); 4] = [
         (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),

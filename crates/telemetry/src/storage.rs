@@ -87,12 +87,17 @@ pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
 /// The [`shortages`], plus offline log directories and replicas.
 pub(crate) fn problems(telemetry: &Telemetry) -> Vec<String> {
     let directories = &telemetry.replicas.directories;
-    let failed = telemetry.replicas.partitions.all().iter().filter(|it| it.is_failed()).count();
     let offline = [
         ("offline log directories", directories.offline_directory_count()),
-        ("offline replicas", directories.offline_count() + failed),
+        ("offline replicas", offline_replica_count(telemetry)),
     ];
     let offline = offline.into_iter().filter(|(_, count)| 0 < *count);
     let offline = offline.map(|(label, count)| format!("{label}: {count}"));
     shortages(telemetry).into_iter().chain(offline).collect()
+}
+
+/// Replicas whose log could not be opened, or failed later.
+pub(crate) fn offline_replica_count(telemetry: &Telemetry) -> usize {
+    let failed = telemetry.replicas.partitions.all().iter().filter(|it| it.is_failed()).count();
+    telemetry.replicas.directories.offline_count() + failed
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
-use ottla_testkit::{DiskCall, Node, NodeOptions, TempDir, fail_disk_call, wait_until};
+use ottla_testkit::{
+    DiskCall, Node, NodeOptions, TempDir, fail_disk_call, free_port, http_get, wait_until,
+};
 use ottla_types::{NodeId, PartitionIndex};
 use serde_json::Value;
 
@@ -338,7 +340,8 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     let dirs = ["a", "b"].map(|name| temp_dir.path().join(name));
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
     let metadata = temp_dir.path().join("metadata").display().to_string();
-    let options = NodeOptions::default().with("log.dirs", &list);
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let options = NodeOptions::default().with("log.dirs", &list).with("ottla.http.listener", &http);
     let mut brokers = vec![
         formatted_broker(11, &controllers, options.with("metadata.log.dir", &metadata))?,
         formatted_broker(12, &controllers, NodeOptions::default())?,
@@ -400,6 +403,10 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
         broker_dirs.iter().filter(|dir| dir["error"].is_string()).count() == 1,
         "{broker_dirs:?}"
     );
+    let offline = format!("kafka_server_replicamanager_offlinereplicacount {lost}\n");
+    wait_until(&offline, TIMEOUT, || {
+        http_get(&http, "/metrics").is_ok_and(|(_, text)| text.contains(&offline))
+    })?;
 
     brokers[0].stop()?;
     brokers[0].restart()?;
