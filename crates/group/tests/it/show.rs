@@ -27,7 +27,9 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Heartbeat(result) => format!("heartbeat {}", format_result(result)),
         Response::LeaveGroup(leave_response) => leave(leave_response),
         Response::OffsetCommit(topics) => {
-            let topics = topics.iter().map(|topic| results(&topic.topic, &topic.partitions));
+            let topics = topics
+                .iter()
+                .map(|topic| format_partition_results(&topic.topic, &topic.partitions));
             format!("commit {}", topics.collect::<Vec<_>>().join(" "))
         }
         Response::OffsetFetch(Err(error)) => format!("fetch {error:?}"),
@@ -42,7 +44,9 @@ pub(crate) fn response(response: &Response) -> String {
         }
         Response::OffsetDelete(Err(error)) => format!("offset-delete {error:?}"),
         Response::OffsetDelete(Ok(topics)) => {
-            let topics = topics.iter().map(|topic| results(&topic.topic, &topic.partitions));
+            let topics = topics
+                .iter()
+                .map(|topic| format_partition_results(&topic.topic, &topic.partitions));
             format!("offset-delete {}", topics.collect::<Vec<_>>().join(" "))
         }
         Response::DescribeGroups(groups) => {
@@ -125,7 +129,10 @@ fn describe(group: &DescribedGroup) -> String {
     out
 }
 
-fn results(topic: &str, partitions: &[(PartitionIndex, Result<(), GroupError>)]) -> String {
+fn format_partition_results(
+    topic: &str,
+    partitions: &[(PartitionIndex, Result<(), GroupError>)],
+) -> String {
     let partition = |(partition, result): &(PartitionIndex, Result<(), GroupError>)| {
         format!("{topic}-{partition}={}", format_result(result))
     };

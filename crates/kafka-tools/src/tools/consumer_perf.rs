@@ -47,8 +47,6 @@ pub(crate) const OPTIONS: &[OptionSpec] = &[
     flag("show-detailed-stats", "Print statistics for each interval instead of once at the end."),
     flag("hide-header", "Do not print the header line."),
     flag("print-metrics", "Print the consumer's metrics at the end."),
-    flag("help", "Print usage information."),
-    flag("version", "Print the version."),
 ];
 
 /// Cumulative consumption up to `time`. Times are in milliseconds.

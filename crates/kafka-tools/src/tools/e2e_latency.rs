@@ -9,7 +9,7 @@ use ottla_client::{Admin, Client, Consumer, NewTopic, OffsetSpec, OutgoingRecord
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::latencies::LatencyHistogram;
 use crate::output::print_line;
 
@@ -33,8 +33,6 @@ pub(crate) const OPTIONS: &[OptionSpec] = &[
         "bytes",
         "The size of each header value; -1 for a null value.",
     ),
-    flag("help", "Print usage information."),
-    flag("version", "Print the version."),
 ];
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);

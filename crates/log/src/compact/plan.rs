@@ -61,7 +61,7 @@ pub(crate) fn first_dirty(
     }
 }
 
-/// How far the age of the oldest timestamp exceeds `lag_max`. Timestamps of 0 or less are ignored.
+/// How long compaction is overdue: the age of the oldest record minus `lag_max`. Timestamps of 0 or less are ignored.
 pub(crate) fn delay(
     first_timestamps: impl Iterator<Item = i64>,
     lag_max: Duration,
