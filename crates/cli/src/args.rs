@@ -77,7 +77,7 @@ pub struct ConnectionArgs {
     #[arg(skip)]
     pub(crate) quiet: bool,
 
-    /// Timeout for each operation, in seconds
+    /// Timeout for each operation on the brokers, in seconds; `ottla doctor` uses at most 5
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
     pub timeout: u64,
 
@@ -123,7 +123,7 @@ pub(crate) enum Command {
     /// Manage topics: list, describe, create, alter, delete, trim
     #[command(subcommand)]
     Topic(TopicCommand),
-    /// Manage partitions: list, reassign, elect leaders
+    /// Manage partitions: list, move, throttle, elect
     #[command(subcommand)]
     Partition(PartitionCommand),
     /// Produce records from stdin or a file, one per line
@@ -133,7 +133,7 @@ pub(crate) enum Command {
     /// Load-test any Kafka cluster and check for data loss: run, producer, consumer, e2e
     #[command(subcommand)]
     Load(LoadCommand),
-    /// Manage consumer groups: list, describe, history, reset-offsets, delete
+    /// Manage groups: list, describe, history, delete, reset-offsets, delete-offsets, release, archive
     #[command(subcommand)]
     Group(GroupCommand),
     /// Manage transactions: list, describe, find open transactions, abort, fence
@@ -184,8 +184,8 @@ pub(crate) enum Command {
     ///
     /// Checks the bootstrap address, advertised listeners, partitions, internal topics, the metadata quorum, clocks,
     /// disks and, on the broker's machine, the open file limit. With --config, also checks a local node's
-    /// configuration, directories, certificates and ports. Makes no changes. The clock check compares this machine with
-    /// the quorum leader; it does not check whether NTP is running.
+    /// configuration, directories, certificates and, if no broker responds, ports. Makes no changes. The clock check
+    /// compares this machine with the quorum leader; it does not check whether NTP is running.
     Doctor(DoctorArgs),
     /// Generate Grafana dashboards, Prometheus alerting rules and man pages
     #[command(subcommand)]
@@ -243,11 +243,11 @@ pub enum LogFormat {
 /// Arguments of `ottla dev`.
 #[derive(Clone, Debug, Args)]
 pub struct DevArgs {
-    /// Number of brokers; with more than one, each runs in its own process
+    /// Number of brokers, at most 100; with several brokers or with --controllers, each node runs in its own process
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     pub nodes: u32,
 
-    /// Number of dedicated controllers; with 0, each broker is also a controller
+    /// Number of dedicated controllers, at most 9; by default, each broker is also a controller
     #[arg(long, default_value_t = 0, value_name = "N", hide_default_value = true, value_parser = clap::value_parser!(u32).range(0..=9))]
     pub controllers: u32,
 
@@ -323,7 +323,7 @@ pub struct StorageFormatArgs {
     #[arg(short = 'g', long)]
     pub ignore_formatted: bool,
 
-    /// Release that determines the initial feature levels
+    /// Release that determines the initial feature levels; defaults to the latest
     #[arg(short, long, value_name = "VERSION")]
     pub release_version: Option<String>,
 
@@ -355,7 +355,7 @@ pub struct StorageInfoArgs {
     #[arg(short = 'c', long = "config", value_name = "FILE")]
     pub config: PathBuf,
 
-    /// Set a config, overriding the file (repeatable)
+    /// Set a config, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 }

@@ -22,7 +22,7 @@ pub(crate) enum AclCommand {
     List {
         #[command(flatten)]
         resource: ResourceArgs,
-        /// Only list ACLs for this principal, such as User:alice
+        /// Only list ACLs for exactly this principal, such as User:alice or User:*
         #[arg(long, value_name = "PRINCIPAL")]
         principal: Option<String>,
     },
@@ -32,9 +32,9 @@ pub(crate) enum AclCommand {
     Revoke(AclArgs),
     /// Show whether a user is authorized for an operation, which rule applies, and how to allow it
     ///
-    /// Makes no changes, and authenticates as you, not as that user. Reading ACLs requires describe on the cluster, and
-    /// reading the brokers' super.users requires describe-configs on the cluster; the output notes anything that could
-    /// not be read.
+    /// Makes no changes, and authenticates as you, not as that user. You need describe on the cluster to read the ACLs.
+    /// Without describe-configs on the cluster, super.users and allow.everyone.if.no.acl.found are ignored, and a
+    /// denial says so.
     Explain(explain::ExplainArgs),
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct AclArgs {
     /// Treat the resource name as a prefix
     #[arg(long, conflicts_with = "cluster")]
     prefixed: bool,
-    /// Apply only to connections from this address
+    /// Apply only to connections from this IP address
     #[arg(long, value_name = "ADDRESS", default_value = WILDCARD, hide_default_value = true)]
     host: String,
     /// Deny instead of allow; takes precedence over ACLs that allow

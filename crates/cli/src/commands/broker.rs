@@ -53,7 +53,7 @@ pub(crate) struct DrainArgs {
     /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
-    /// Start the reassignments without waiting for them to complete
+    /// Do not wait for the reassignments; a throttle then remains until `ottla partition throttle none`
     #[arg(long)]
     no_wait: bool,
     /// Show the planned reassignments without starting them

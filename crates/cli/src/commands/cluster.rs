@@ -48,12 +48,12 @@ pub(crate) enum ClusterCommand {
     Upgrade(upgrade::UpgradeCommand),
     /// Perform a rolling restart, waiting for all replicas to be in sync before each node
     ///
-    /// Brokers are restarted first and the active controller last. Without --command, prints the restart order and
-    /// exits with code 10 if it is not safe to restart a node now.
+    /// Restarts brokers first and the active controller last, then elects the preferred leaders. Without --command,
+    /// prints the restart order, and exits with code 10 if a broker is fenced or a replica or controller is lagging.
     Roll(roll::RollArgs),
     /// Show the API versions that the bootstrap broker supports
     ApiVersions,
-    /// Show log directories and their contents
+    /// Show each log directory's replica count, size and free space; JSON and YAML output also list the replicas
     LogDirs {
         /// Only show this broker
         #[arg(long, value_name = "ID")]

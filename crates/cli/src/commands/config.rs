@@ -25,7 +25,7 @@ pub(crate) enum ConfigCommand {
     Describe(DescribeArgs),
     /// Set or delete configs of a topic, broker or group
     Alter(AlterArgs),
-    /// List the resources that have dynamic configs
+    /// List config resources: all topics and brokers, and the groups and client metrics subscriptions with configs
     List {
         /// Only list this resource type
         #[arg(value_enum)]
@@ -39,16 +39,16 @@ pub(crate) enum ConfigCommand {
         #[arg(short = 'c', long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// List all config keys
+    /// List the broker, topic and group config keys
     Keys {
         /// Only list keys that contain this text
         pattern: Option<String>,
     },
-    /// Validate a server.properties and print the errors and warnings that it would cause at startup
+    /// Validate a server.properties, with any KAFKA_* environment variables, and print its errors and warnings
     Check {
         /// Path to server.properties
         file: PathBuf,
-        /// Set a config, overriding the file (repeatable)
+        /// Set a config, overriding the file and the environment (repeatable)
         #[arg(long = "override", value_name = "KEY=VALUE")]
         overrides: Vec<String>,
         /// Treat unknown keys as errors, like `ottla server --strict`

@@ -27,10 +27,10 @@ pub(crate) struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Start at the earliest offset; with --group, only for partitions without a committed offset
+    /// Start at the earliest offset instead of the end; with --group, only for partitions without a committed offset
     #[arg(long)]
     from_beginning: bool,
-    /// Start position: beginning, end, an offset, +N records after the beginning, -N before the end, or @MILLISECONDS
+    /// Start of each partition: beginning, end, an offset, +N after the beginning, -N before the end, or @EPOCH_MILLIS
     #[arg(
         long,
         value_name = "WHERE",
@@ -41,7 +41,7 @@ pub(crate) struct ConsumeArgs {
     /// Only consume this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
     partitions: Vec<u32>,
-    /// Join this consumer group and commit offsets
+    /// Join this consumer group and commit offsets; cannot be combined with --offset or --partition
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
     /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n \t
@@ -54,7 +54,7 @@ pub(crate) struct ConsumeArgs {
     /// new records and retry through outages
     #[arg(short, long)]
     exit_at_end: bool,
-    /// Skip records of open and aborted transactions
+    /// Skip records of aborted transactions, and read only up to the first open transaction
     #[arg(long)]
     read_committed: bool,
 }

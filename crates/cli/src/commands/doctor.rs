@@ -27,10 +27,10 @@ pub use endpoint::describe_port_owner;
 /// Arguments of `ottla doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Also check the local node with this server.properties: its directories, certificates and ports
+    /// Also check the local node with this server.properties; its listener becomes the default for --brokers
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Set a config, overriding the file (repeatable)
+    /// Set a config, overriding the --config file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
 }

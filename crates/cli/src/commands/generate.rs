@@ -46,7 +46,7 @@ pub(crate) struct GrafanaArgs {
     #[arg(short, long, value_name = "NAME")]
     dashboard: Option<String>,
 
-    /// Output directory for the ottla-NAME.json files; created if missing
+    /// Output directory for the ottla-NAME.json files, created if missing; required without --dashboard
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }

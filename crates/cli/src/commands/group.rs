@@ -44,11 +44,11 @@ pub(crate) enum GroupCommand {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Show what would be deleted without deleting it
+        /// Print the group IDs without checking or deleting the groups
         #[arg(long)]
         dry_run: bool,
     },
-    /// Reset the offsets of an empty group
+    /// Reset the offsets of an empty group; an offset outside the log becomes the earliest or latest offset
     ResetOffsets(ResetArgs),
     /// Delete a group's offsets for a topic
     DeleteOffsets {
@@ -60,9 +60,9 @@ pub(crate) enum GroupCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Release a record acquired by a share group member, so that it is redelivered
+    /// Release a record acquired by a share group member, so that it is redelivered (Ottla brokers only)
     Release(RecordArgs),
-    /// Archive a record that a share group is stuck on, as if a member had rejected it
+    /// Archive a record that a share group is stuck on, as if a member had rejected it (Ottla brokers only)
     Archive(RecordArgs),
 }
 
@@ -72,7 +72,7 @@ pub(crate) enum GroupCommand {
 pub(crate) struct ResetArgs {
     /// Group ID
     group: String,
-    /// Topic, or specific partitions as topic:0,1; defaults to all topics with committed offsets
+    /// Topic, or specific partitions as topic:0,1 (repeatable); defaults to all partitions with a committed offset
     #[arg(short, long = "topic", value_name = "TOPIC[:N,...]")]
     topics: Vec<String>,
     /// Reset to the earliest offset
@@ -84,7 +84,7 @@ pub(crate) struct ResetArgs {
     /// Reset to this offset
     #[arg(long, group = "target", value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// Reset to the first record at or after this timestamp, in milliseconds
+    /// Reset to the first record at or after this time, in epoch milliseconds; if there is none, to the latest offset
     #[arg(long, group = "target", value_name = "MILLISECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     to_timestamp: Option<i64>,
     /// Shift the offsets by N records; negative values move back

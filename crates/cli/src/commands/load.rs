@@ -23,11 +23,11 @@ pub(crate) enum LoadCommand {
     /// Run the scenarios in a file, verify the log, and print a k6-style report
     #[command(after_help = RUN_HELP)]
     Run(Box<RunArgs>),
-    /// Run kafka-producer-perf-test, with the same flags and output
+    /// Run Ottla's version of kafka-producer-perf-test
     Producer(ToolArgs),
-    /// Run kafka-consumer-perf-test, with the same flags and output
+    /// Run Ottla's version of kafka-consumer-perf-test
     Consumer(ToolArgs),
-    /// Run kafka-e2e-latency, with the same flags and output
+    /// Run Ottla's version of kafka-e2e-latency
     E2e(ToolArgs),
 }
 
@@ -43,7 +43,7 @@ Exit codes, as in k6: 99 threshold crossed, 100 setup timed out, 101 teardown ti
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Scenario file, in YAML or TOML
+    /// Scenario file, in YAML or, if its name ends in .toml, TOML
     #[arg(
         value_name = "FILE",
         required_unless_present = "omb_workload",
@@ -66,7 +66,7 @@ pub(crate) struct RunArgs {
     /// Fault injection address, as printed by `ottla dev --nodes N`
     #[arg(long, value_name = "HOST:PORT")]
     faults: Option<String>,
-    /// OpenMessaging Benchmark workload to run instead of FILE
+    /// OpenMessaging Benchmark workload to run instead of FILE; requires --omb-driver
     #[arg(long, value_name = "FILE", requires = "omb_driver")]
     omb_workload: Option<PathBuf>,
     /// OpenMessaging Benchmark driver file
@@ -82,7 +82,7 @@ pub(crate) struct RunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ToolArgs {
-    /// Flags for the Kafka tool; use --help to list them
+    /// The Kafka tool's flags; use --help to list them
     #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }

@@ -25,20 +25,20 @@ use crate::terminal::Terminal;
 /// Commands of `ottla log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Print and check the batches in .log files and the entries in .index, .timeindex and .txnindex files
+    /// Print and check the batches in .log files; print the entries in .index, .timeindex and .txnindex files
     Dump(DumpArgs),
-    /// Verify all batches of partitions, and check indexes and snapshots against them; makes no changes
+    /// Verify all batches of partitions, and check indexes and snapshots against them; makes no repairs
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///
     /// An incomplete batch at the end is truncated and saved in a .quarantine file; indexes and producer snapshots are
-    /// rebuilt. Corruption that is followed by more records is left untouched, because another replica may have the
-    /// records.
+    /// rebuilt. Other corruption, or a loss of flushed records, requires --accept-damage, because another replica may
+    /// still have the records.
     Repair(repair::RepairArgs),
     /// Manage a partition's indexes
     #[command(subcommand)]
     Index(IndexCommand),
-    /// Compact a partition of a stopped node, keeping only the latest record for each key
+    /// Compact a stopped node's partition, except its active segment, regardless of the topic's cleanup.policy
     Compact(repair::CompactArgs),
 }
 

@@ -15,7 +15,7 @@ use crate::terminal::Terminal;
 /// Commands of `ottla metrics`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// List metrics with their type and description
+    /// List metrics with their type and description; PART matches only names, not labels
     List(MetricSelector),
     /// Show current values
     Get(MetricSelector),

@@ -58,7 +58,7 @@ pub(crate) struct MoveArgs {
     /// Only reassign this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N")]
     partitions: Vec<u32>,
-    /// Target brokers; with several partitions, the preferred leader rotates among them
+    /// New replicas of each partition; with several partitions, the preferred leader rotates among them
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]
     to: Vec<u32>,
     /// New replication factor; brokers are chosen by rack and replica count
@@ -70,7 +70,7 @@ pub(crate) struct MoveArgs {
     /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES", conflicts_with = "cancel")]
     throttle: Option<u64>,
-    /// Start the reassignments without waiting for them to complete
+    /// Do not wait for the reassignments; a throttle then remains until `ottla partition throttle none`
     #[arg(long)]
     no_wait: bool,
     /// Show the planned reassignments without starting them
@@ -81,7 +81,7 @@ pub(crate) struct MoveArgs {
 /// Arguments of `ottla partition throttle`.
 #[derive(Debug, Args)]
 pub(crate) struct ThrottleArgs {
-    /// Throttle in bytes per second per broker, or none to remove it
+    /// Throttle in bytes per second per broker, or `none` to remove all throttles
     #[arg(value_name = "BYTES|none", value_parser = parse_throttle_rate)]
     limit: ThrottleRate,
 }
@@ -109,7 +109,7 @@ pub(crate) struct ElectArgs {
     /// Do not ask for confirmation before an unclean election
     #[arg(short, long)]
     yes: bool,
-    /// Show which partitions would get a new leader without running the election
+    /// Show which partitions need an election without running it
     #[arg(long)]
     dry_run: bool,
 }

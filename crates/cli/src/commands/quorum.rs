@@ -20,9 +20,9 @@ use crate::terminal::Terminal;
 pub(crate) enum QuorumCommand {
     /// Show the leader, voters and observers
     Describe,
-    /// Add a running controller as a voter once it has caught up
+    /// Add a running controller to a dynamic quorum as a voter, once it has caught up
     Add(AddArgs),
-    /// Remove a voter; the controller continues as an observer
+    /// Remove a voter from a dynamic quorum; the controller continues as an observer
     Remove(RemoveArgs),
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct RemoveArgs {
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u32).range(0..=0x7fff_ffff))]
     id: u32,
 
-    /// Metadata directory ID; only needed if several voters have this node ID
+    /// Metadata directory ID; defaults to that of the voter with this node ID
     #[arg(long, value_name = "ID")]
     directory: Option<Uuid>,
 

@@ -43,16 +43,16 @@ pub(crate) struct InitArgs {
     /// Output directory; must be new or empty
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Number of nodes; defaults to one per host
+    /// Number of nodes, at most 100; defaults to one per host
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: Option<u16>,
-    /// Advertised host of each node, as HOST,HOST,...; defaults to localhost
+    /// Advertised host of each node, as HOST,HOST,..., or one host for all nodes; defaults to localhost
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Create this user in addition to admin (repeatable)
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
-    /// Validity of the node certificates, in days
+    /// Validity of the node certificates, in days, at most 3650
     #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
     days: u32,
 }

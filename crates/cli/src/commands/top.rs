@@ -17,7 +17,7 @@ use crate::terminal::Terminal;
 /// Arguments of `ottla top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// Sampling interval, in seconds
+    /// How long to measure, in seconds, at most 60
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
     seconds: u64,
 

@@ -29,7 +29,7 @@ pub(crate) enum TopicCommand {
         #[arg(long)]
         internal: bool,
     },
-    /// Show the partitions, replicas and configs of topics
+    /// Show the partitions, replicas and config overrides of topics
     Describe {
         /// Topic names
         #[arg(required = true)]

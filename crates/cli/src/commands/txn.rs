@@ -39,7 +39,7 @@ pub(crate) enum TxnCommand {
         /// Only check these topics
         topics: Vec<String>,
     },
-    /// Abort a hanging transaction in a partition
+    /// Abort a hanging transaction in a partition; does not check that it is hanging
     Abort {
         /// Topic name
         topic: String,

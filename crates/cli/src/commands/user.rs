@@ -18,9 +18,9 @@ use crate::terminal::Terminal;
 pub(crate) enum UserCommand {
     /// List users and their SCRAM mechanisms
     List,
-    /// Add a user, reading the password from the first line of stdin
+    /// Add a user, reading the password from the first line of stdin, which must be a pipe or a file
     Add(AddArgs),
-    /// Change a user's password, reading the new one from the first line of stdin
+    /// Change a user's password, reading the new one from the first line of stdin, which must be a pipe or a file
     Password {
         /// User name
         #[arg(value_name = "USER")]
@@ -46,7 +46,7 @@ pub(crate) struct AddArgs {
     /// SCRAM mechanism
     #[arg(long, value_enum, default_value_t = Mechanism::ScramSha512, value_name = "NAME")]
     mechanism: Mechanism,
-    /// Number of hash iterations
+    /// Number of hash iterations, from 4096 to 16384
     #[arg(long, default_value_t = DEFAULT_ITERATIONS, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,

@@ -33,7 +33,7 @@ pub(crate) struct ExplainArgs {
     operation: Operation,
     #[command(flatten)]
     resource: ResourceArgs,
-    /// Client address; if omitted, only ACLs for all hosts are considered
+    /// Client IP address; if omitted, host-specific ACLs are ignored
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
 }

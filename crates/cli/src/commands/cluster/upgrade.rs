@@ -22,7 +22,7 @@ use crate::terminal::Terminal;
 pub(crate) enum UpgradeCommand {
     /// Show each node's release, the features that finalizing would enable, and the nodes that block them
     Status,
-    /// Enable the features of a release once every node supports them
+    /// Enable the features of a release, except kraft.version; fails unless every node supports them
     Finalize {
         /// Kafka release whose feature levels to use, such as 4.1; defaults to the latest
         #[arg(long, value_name = "VERSION", value_parser = parse_release)]

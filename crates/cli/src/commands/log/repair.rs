@@ -26,7 +26,7 @@ use crate::terminal::Terminal;
 pub(crate) struct RepairArgs {
     /// Partition directory
     dir: PathBuf,
-    /// Show the corruption and the planned repairs without making changes
+    /// Show the corruption and the planned repairs without making them
     #[arg(long)]
     dry_run: bool,
     /// Also truncate corrupt records and all records after them; the truncated bytes are saved
