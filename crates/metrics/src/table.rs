@@ -33,7 +33,7 @@ areas! {
         BYTES_IN = meter("kafka.server", "BrokerTopicMetrics", "BytesInPerSec").tags(label::Topic::NAMES),
             "Bytes of record batches appended by producers.";
         BYTES_OUT = meter("kafka.server", "BrokerTopicMetrics", "BytesOutPerSec").tags(label::Topic::NAMES),
-            "Bytes of records sent to consumers.";
+            "Bytes of records sent to consumers, including share consumers.";
         REPLICATION_BYTES_IN = meter("kafka.server", "BrokerTopicMetrics", "ReplicationBytesInPerSec"),
             "Bytes of record batches that this broker fetched from leaders as a follower.";
         REPLICATION_BYTES_OUT = meter("kafka.server", "BrokerTopicMetrics", "ReplicationBytesOutPerSec"),
@@ -150,7 +150,7 @@ areas! {
         FETCHER_MAX_LAG = gauge("kafka.server", "ReplicaFetcherManager", "MaxLag").tags(label::Fetcher::NAMES),
             "Maximum lag of this broker's follower replicas behind their leader's high watermark, in records.";
         FETCHER_FAILED = gauge("kafka.server", "ReplicaFetcherManager", "FailedPartitionsCount").tags(label::Fetcher::NAMES),
-            "Number of partitions that this broker stopped replicating because their log failed.";
+            "Number of follower replicas that this broker stopped replicating because their log failed.";
         FETCHER_MIN_RATE = gauge("kafka.server", "ReplicaFetcherManager", "MinFetchRate").tags(label::Fetcher::NAMES),
             "Lowest request rate of any replica fetcher, in requests per second over about one minute.";
         FETCHER_DEAD = gauge("kafka.server", "ReplicaFetcherManager", "DeadThreadCount").tags(label::Fetcher::NAMES),
@@ -269,7 +269,7 @@ areas! {
         LOG_DIRECTORY_CORDONED = gauge("kafka.log", "LogManager", "LogDirectoryCordoned").tags(label::Directory::NAMES),
             "1 if the log directory is cordoned and receives no new replicas, otherwise 0.";
         LOG_FLUSH_TIME = histogram("kafka.log", "LogFlushStats", "LogFlushRateAndTimeMs").shape(MetricType::Timer).scale(0.001),
-            "Time taken to flush a log to disk (fsync), in milliseconds.";
+            "Time taken to fsync a log or the shared journal, in milliseconds.";
     }
     "Log cleaner" {
         CLEANER_UTILIZATION = gauge("kafka.log", "LogCleaner", "max-buffer-utilization-percent"),
@@ -367,7 +367,7 @@ areas! {
         RAFT_VOTERS = gauge("kafka.server", "raft-metrics", "number-of-voters").attribute(),
             "Number of voters in the metadata quorum.";
         RAFT_OBSERVERS = gauge("kafka.server", "raft-metrics", "number-of-observers").attribute(),
-            "Number of observers of the metadata quorum.";
+            "Number of observers of the metadata quorum; 0 unless this node is the leader.";
         RAFT_VOTER_CHANGE = gauge("kafka.server", "raft-metrics", "uncommitted-voter-change").attribute(),
             "1 if a voter change is in progress, otherwise 0; meaningful only on the leader.";
         RAFT_COMMIT_LATENCY_AVG = gauge("kafka.server", "raft-metrics", "commit-latency-avg").attribute(),
@@ -395,7 +395,7 @@ areas! {
         METADATA_APPLIED_OFFSET = gauge("kafka.server", "broker-metadata-metrics", "last-applied-record-offset").attribute(),
             "Offset of the last metadata record that this broker applied.";
         METADATA_APPLIED_TIMESTAMP = gauge("kafka.server", "broker-metadata-metrics", "last-applied-record-timestamp").attribute(),
-            "Timestamp of the last metadata record that this broker applied, in milliseconds since the Unix epoch.";
+            "Timestamp of the last committed metadata record on this node, in milliseconds since the Unix epoch.";
         METADATA_IGNORED_VOTERS = gauge("kafka.server", "broker-metadata-metrics", "ignored-static-voters").attribute(),
             "1 if controller.quorum.voters is set but ignored because the voters are stored in the metadata \
              log, otherwise 0.";
@@ -414,7 +414,7 @@ areas! {
         SNAPSHOT_AGE = gauge("kafka.server", "SnapshotEmitter", "LatestSnapshotGeneratedAgeMs"),
             "Age of the latest metadata snapshot, in milliseconds.";
         METADATA_APPLIED_LAG = gauge("kafka.server", "broker-metadata-metrics", "last-applied-record-lag-ms").attribute(),
-            "Age of the last metadata record that this broker applied, in milliseconds.";
+            "Age of the last committed metadata record on this node, in milliseconds.";
     }
     "Share groups" {
         SHARE_GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "share-group-count").tags(label::State::NAMES).attribute(),
@@ -520,7 +520,7 @@ areas! {
         CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes accepted; their metrics are listed after the broker's own.";
         CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(MetricType::Counter),
-            "Number of client metrics pushes rejected as invalid or too large.";
+            "Number of client metrics pushes with undecodable OTLP data; excludes pushes over telemetry.max.bytes.";
     }
     "Transactions" {
         OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
