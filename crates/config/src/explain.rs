@@ -220,15 +220,15 @@ fn status_text(key: &Key) -> String {
     match key.status {
         Status::Refused(feature) if key.is_of_secure_listeners() => {
             format!(
-                "no effect while all listeners are PLAINTEXT; otherwise any value other than Kafka's built-in \
-                 ones requires {feature}, and the node refuses to start"
+                "no effect while all listeners are PLAINTEXT; otherwise the node refuses to start if the value \
+                 requires {feature}"
             )
         }
         Status::Used => "supported".to_owned(),
         Status::Meaningless(reason) => format!("no effect: {reason}"),
         Status::NotYet(feature) => format!("no effect: {feature} is not supported yet"),
         Status::Refused(feature) => {
-            format!("the node refuses to start with this setting, because it requires {feature}")
+            format!("the node refuses to start with a non-default value, which requires {feature}")
         }
     }
 }
@@ -247,15 +247,15 @@ Ottla reads Kafka's `server.properties` unchanged. Values come from the followin
 increasing order of precedence: the defaults below, the file, environment variables,
 `--override KEY=VALUE`, and dynamic configs. `KAFKA_NODE_ID=1` or `KAFKA_CFG_NODE_ID=1` sets `node.id`;
 in a variable name, write `_` for a dot, `__` for an underscore and `___` for a dash.
-`ottla config explain KEY` describes a key and shows where it is set. `ottla config check FILE`
-reports a file's errors and warnings without starting a node.
+`ottla config explain KEY` describes a key and shows where it is set. `ottla config check FILE` reports a file's errors
+and warnings without starting a node. Dynamic key store and trust store configs need the `listener.name.NAME.` prefix.
 
 The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
 `${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
 
 Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node refuses to start
-if a key requires tiered storage, a policy plug-in or an unsupported security feature. It also refuses a misspelled CRL
-key, and a misspelled key for its id, roles, quorum, listeners, directories or authorizer unless the correct key is set.
+if a key requires tiered storage, a policy plug-in or an unsupported security feature. A misspelled CRL key is also
+fatal. So is a misspelled id, role, quorum, listener, directory or authorizer key, unless the correct key is set too.
 
 With no file and no `process.roles`, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with its data in
 `./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only.

@@ -11,13 +11,13 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("all implemented group protocols are available, and feature flags enable them")
         .doc("The rebalance protocols that are enabled. The list must include classic."),
     int("group.coordinator.threads").or("4").at_least(1).high()
-        .no_effect("each partition of the offsets topic has its own driver task")
+        .no_effect("each request is handled on its connection's task")
         .doc("The number of group coordinator threads."),
     int("group.coordinator.background.threads").or("2").at_least(1).high()
         .no_effect("background work runs on the async runtime")
         .doc("The number of threads for the group coordinator's background work."),
     int("group.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .no_effect("the records of all pending requests are appended together, without a linger timer")
+        .no_effect("records are appended without a linger timer")
         .doc("The time the group coordinator waits to batch records before writing them; -1 uses an adaptive \
              linger time."),
     int("group.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
@@ -124,10 +124,10 @@ pub(super) const KEYS: &[Key] = &[
     string("group.share.persister.class.name").or("org.apache.kafka.server.share.persister.DefaultStatePersister").internal()
         .no_effect("share state is always stored in the share state topic")
         .doc("The Java class that persists share group state."),
-    int("share.coordinator.threads").or("1").at_least(1).no_effect("each request is handled on its connection's thread")
+    int("share.coordinator.threads").or("1").at_least(1).no_effect("each request is handled on its connection's task")
         .doc("The number of share coordinator threads."),
     int("share.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .no_effect("pending records are written together, without a linger timer")
+        .no_effect("records are appended without a linger timer")
         .doc("The time the share coordinator waits to batch records before writing them; -1 uses an adaptive \
              linger time."),
     int("share.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()

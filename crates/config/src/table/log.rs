@@ -16,8 +16,8 @@ pub(super) const KEYS: &[Key] = &[
     long("log.dir.failure.timeout.ms").or("30000").at_least(1).low()
         .doc("The time a broker keeps trying to report a failed log directory to the controller before it shuts down."),
     int("num.recovery.threads.per.data.dir").or("2").at_least(1).high().cluster_wide()
-        .doc("The number of threads per log directory that recover partitions, and the segments within a \
-             partition, at startup."),
+        .doc("The number of threads per log directory that recover logs at startup. A dynamic update may at most \
+             halve or double it."),
     int("num.replica.alter.log.dirs.threads").null().high()
         .no_effect("a single thread moves replicas one at a time, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
         .doc("The number of threads that move replicas between log directories. If not set, one per directory."),
@@ -45,42 +45,40 @@ pub(super) const KEYS: &[Key] = &[
     int("compression.zstd.level").or("3").between(-131_072, 22).cluster_wide()
         .doc("The zstd level used when the broker compresses batches."),
     int("log.segment.bytes").or("1073741824").at_least(1_048_576).high().cluster_wide()
-        .doc("The maximum size of a log segment file."),
+        .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     long("log.roll.ms").null().high().cluster_wide()
-        .doc("The maximum age of the active segment before a new one is rolled; at least 1. If not set, \
+        .doc("The age of the active segment after which the next append rolls a new one; at least 1. If not set, \
              log.roll.hours is used."),
     int("log.roll.hours").or("168").at_least(1).high()
-        .doc("The maximum age of the active segment, in hours, before a new one is rolled."),
+        .doc("Like log.roll.ms, but in hours."),
     long("log.roll.jitter.ms").null().high().cluster_wide()
         .doc("The maximum random jitter subtracted from the segment roll time; at least 0. If not set, \
              log.roll.jitter.hours is used."),
     int("log.roll.jitter.hours").or("0").at_least(0).high()
         .doc("The maximum random jitter, in hours, subtracted from the segment roll time."),
     long("log.retention.ms").null().high().cluster_wide()
-        .doc("How long a log segment is retained; -1 means no time limit, and 0 is invalid. If not set, \
+        .doc("How long the delete policy keeps a segment; -1 means no limit, and 0 is invalid. If not set, \
              log.retention.minutes is used."),
     int("log.retention.minutes").null().high()
         .doc("Like log.retention.ms, but in minutes. If not set, log.retention.hours is used."),
     int("log.retention.hours").or("168").high()
         .doc("Like log.retention.ms, but in hours."),
     long("log.retention.bytes").or("-1").high().cluster_wide()
-        .doc("The size of a partition above which its oldest segments are deleted; -1 means no size limit."),
+        .doc("The size to which the delete policy trims a partition, rounded up to whole segments; -1 means no limit."),
     long("log.retention.check.interval.ms").or("300000").at_least(1)
         .doc("The interval between checks for segments that are eligible for deletion."),
     list("log.cleanup.policy").or("delete").list(&["compact", "delete"], true).cluster_wide()
         .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables cleanup."),
     int("log.index.size.max.bytes").or("10485760").at_least(4).cluster_wide()
-        .doc("The maximum size of a segment's index file."),
+        .doc("The maximum size of a segment's offset index and of its time index. A full index rolls the segment."),
     int("log.index.interval.bytes").or("4096").at_least(0).cluster_wide()
         .doc("The number of bytes of records appended between index entries."),
     long("log.flush.interval.messages").or("9223372036854775807").at_least(1).high().cluster_wide()
-        .doc("The number of records appended to a partition before it is fsynced."),
+        .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
     long("log.flush.interval.ms").null().high().cluster_wide()
-        .doc("The maximum time a record stays unflushed before it is fsynced. If not set, \
-             log.flush.scheduler.interval.ms is used."),
+        .doc("With ottla.durability=os, the age at which unflushed records are fsynced, checked every second."),
     long("log.flush.scheduler.interval.ms").or("9223372036854775807").high()
-        .doc("The default for log.flush.interval.ms. Regardless of this value, the broker checks for due flushes \
-             every second."),
+        .doc("The value used if log.flush.interval.ms is not set. It does not change how often the broker checks."),
     int("log.flush.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
         .doc("The interval at which each log directory's recovery points are checkpointed."),
     int("log.flush.start.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
@@ -96,19 +94,18 @@ pub(super) const KEYS: &[Key] = &[
     string("log.message.timestamp.type").or("CreateTime").one_of(&["CreateTime", "LogAppendTime"]).cluster_wide()
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     long("log.message.timestamp.before.max.ms").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("The maximum amount by which a record's timestamp may be earlier than the broker's clock."),
+        .doc("The maximum amount by which a CreateTime timestamp may be earlier than the broker's clock."),
     long("log.message.timestamp.after.max.ms").or("3600000").at_least(0).cluster_wide()
-        .doc("The maximum amount by which a record's timestamp may be later than the broker's clock."),
+        .doc("The maximum amount by which a CreateTime timestamp may be later than the broker's clock."),
     int("min.insync.replicas").or("1").at_least(1).high().cluster_wide()
-        .doc("The minimum number of in-sync replicas for a write with acks=all to succeed, capped at the partition's \
-             replication factor."),
+        .doc("The number of in-sync replicas that a write with acks=all requires, capped at the replication factor."),
     boolean("unclean.leader.election.enable").or("false").high().cluster_wide()
         .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \
              can lose records."),
     boolean("log.cleaner.enable").or("true")
         .doc("Whether the log cleaner runs. If false, topics with cleanup.policy=compact grow without bound."),
     int("log.cleaner.threads").or("1").at_least(0).cluster_wide()
-        .doc("The maximum number of log cleaner threads. Threads run only while there are logs to compact."),
+        .doc("The maximum number of log cleaner threads. A dynamic update may at most halve or double it."),
     long("log.cleaner.dedupe.buffer.size").or("134217728").cluster_wide()
         .doc("The total memory for key deduplication across all log cleaner threads. It must exceed 1 MiB per thread."),
     int("log.cleaner.io.buffer.size").or("524288").at_least(0).cluster_wide()
@@ -120,9 +117,9 @@ pub(super) const KEYS: &[Key] = &[
     long("log.cleaner.backoff.ms").or("15000").at_least(0).cluster_wide()
         .doc("The interval between checks for logs to compact."),
     long("log.cleaner.delete.retention.ms").or("86400000").at_least(0).cluster_wide()
-        .doc("How long tombstones are retained in compacted topics."),
+        .doc("How long tombstones are retained after they are first compacted."),
     double("log.cleaner.min.cleanable.ratio").or("0.5").between_f(0.0, 1.0).cluster_wide()
-        .doc("The minimum ratio of uncompacted bytes to total bytes at which a log becomes eligible for compaction."),
+        .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
     long("log.cleaner.min.compaction.lag.ms").or("0").at_least(0).cluster_wide()
         .doc("The minimum age a record must reach before compaction may remove it; at most \
              log.cleaner.max.compaction.lag.ms."),
@@ -132,10 +129,9 @@ pub(super) const KEYS: &[Key] = &[
     long("log.local.retention.ms").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
     long("log.local.retention.bytes").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
-        .doc("The maximum local size of a tiered partition before local segments are deleted; -2 uses the \
-             topic's retention size."),
+        .doc("The local size of a tiered partition above which local segments are deleted; -2 uses retention.bytes."),
     int("producer.id.expiration.ms").or("86400000").at_least(1).low().cluster_wide()
-        .doc("The idle time after which a producer id and its sequence state expire."),
+        .doc("The idle time after which a partition forgets a producer id, unless it has an open transaction."),
     int("producer.id.expiration.check.interval.ms").or("600000").at_least(1).low().internal()
         .no_effect("producer ids are expired during the retention check; see log.retention.check.interval.ms")
         .doc("The interval between checks for expired producer ids."),

@@ -8,7 +8,8 @@ use crate::key::{Key, int, list, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("listeners").or("PLAINTEXT://:9092").list(&[], false).high().per_broker()
-        .doc("The addresses to listen on, as NAME://host:port. An empty host binds to all interfaces."),
+        .doc("The addresses to listen on, as NAME://host:port. An empty host binds to all interfaces. If not set, \
+             loopback is used."),
     list("advertised.listeners").null().list(&[], false).high()
         .doc("The addresses advertised to clients and other nodes (not 0.0.0.0). If not set, listeners is used."),
     string("listener.security.protocol.map").or("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low().per_broker()
@@ -16,8 +17,7 @@ pub(super) const KEYS: &[Key] = &[
     string("inter.broker.listener.name").null()
         .doc("The name of the listener used for inter-broker communication. It must be an advertised listener."),
     string("security.inter.broker.protocol").or("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
-        .doc("The security protocol for inter-broker communication. Set either this or \
-             inter.broker.listener.name, not both."),
+        .doc("The security protocol between brokers. Set either this or inter.broker.listener.name, not both."),
     list("early.start.listeners").null().list(&[], true).high()
         .doc("The controller listeners that accept super users before ACLs are loaded; all by default. Broker \
              listeners always wait."),
@@ -42,7 +42,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The timeout for connecting to another node. Quorum replication and metadata fetches use their own \
              timeouts."),
     long("socket.connection.setup.timeout.max.ms").or("30000")
-        .no_effect("every attempt uses socket.connection.setup.timeout.ms")
+        .no_effect("the timeout is the same for every attempt")
         .doc("The upper limit for the connection setup timeout, which grows after each failed attempt."),
     int("max.connections").or("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),

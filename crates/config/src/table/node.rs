@@ -45,7 +45,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The time without contact after which a voter starts an election, or a leader that cannot reach a \
              majority resigns."),
     int("controller.quorum.fetch.max.bytes").or("1048576").at_least(1).low()
-        .doc("The maximum number of bytes in one response to a Fetch of the metadata log."),
+        .doc("The maximum size of the records in a metadata log Fetch response, unless its first batch is larger."),
     int("controller.quorum.fetch.snapshot.max.bytes").or("1048576").at_least(1).low()
         .doc("The maximum number of bytes of a metadata snapshot in one FetchSnapshot response."),
     int("controller.quorum.request.timeout.ms").or("2000").at_least(0)
@@ -55,8 +55,7 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("controllers push updates to each other without waiting for responses, and resend whatever is lost")
         .doc("The backoff before retrying a failed quorum request."),
     int("controller.socket.timeout.ms").or("30000")
-        .doc("The time this node waits for the active controller's response to a request, other than a metadata \
-             Fetch."),
+        .doc("The timeout for this node's requests to the active controller, except metadata Fetch requests."),
     long("controller.performance.sample.period.ms").or("60000").at_least(100).internal()
         .no_effect("event processing times are exported as histograms at /metrics, so there is no periodic report")
         .doc("The interval at which the controller logs a report on slow events."),
@@ -68,7 +67,7 @@ pub(super) const KEYS: &[Key] = &[
     int("metadata.log.segment.bytes").or("1073741824").at_least(8_388_608).high()
         .doc("The maximum size of a metadata log segment file."),
     long("metadata.log.segment.ms").or("604800000").high()
-        .doc("The maximum age of the active metadata log segment before a new one is rolled."),
+        .doc("The age of the active metadata log segment after which the next append rolls a new one."),
     long("metadata.log.max.record.bytes.between.snapshots").or("20971520").at_least(1).high()
         .doc("The number of bytes of new metadata records after which a snapshot is written."),
     long("metadata.log.max.snapshot.interval.ms").or("3600000").at_least(0).high()
@@ -77,29 +76,28 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The interval at which an idle active controller writes a no-op record to advance the metadata log; \
              0 disables this."),
     long("metadata.max.retention.bytes").or("104857600").high()
-        .doc("The maximum combined size of the metadata log and its snapshots before old segments and snapshots \
-             are deleted."),
+        .doc("The size of the metadata log plus snapshots above which the oldest are deleted, up to the latest \
+             snapshot; -1 means no limit."),
     long("metadata.max.retention.ms").or("604800000").high()
-        .doc("How long metadata log segments and snapshots are retained before they are deleted."),
+        .doc("The age at which metadata snapshots and log segments older than the latest snapshot are deleted; -1 \
+             means no limit."),
     long("internal.metadata.delete.delay.millis").or("60000").low().internal()
         .no_effect("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
         .doc("The delay before an obsolete metadata log file is removed."),
     int("internal.metadata.log.segment.bytes").null().low().internal()
         .doc("For testing only: overrides metadata.log.segment.bytes without its lower bound."),
     int("internal.metadata.max.batch.size.in.bytes").or("8388608").low().internal()
-        .no_effect("each proposal is one batch, whose size is bounded by the request limits")
+        .no_effect("a batch is always limited to 8 MiB and 10,000 records")
         .doc("The maximum size of a batch in the metadata log."),
     long("server.max.startup.time.ms").or("9223372036854775807").at_least(0).internal()
         .no_effect("startup takes as long as recovery requires")
         .doc("The maximum time that startup may take before the process exits."),
     long("leader.imbalance.check.interval.seconds").or("300").at_least(1).high()
-        .doc("The interval at which the active controller checks for partitions that are not led by their \
-             preferred replica."),
+        .doc("The interval between checks for partitions that are not led by their preferred replica."),
     boolean("auto.leader.rebalance.enable").or("true").high()
         .doc("Whether the controller periodically moves partition leadership back to the preferred replicas."),
     long("unclean.leader.election.interval.ms").or("300000").at_least(1).internal()
-        .doc("The interval at which the active controller checks for leaderless partitions that allow unclean \
-             leader election."),
+        .doc("The interval between checks for leaderless partitions that allow unclean leader election."),
     boolean("unstable.api.versions.enable").or("false").high().internal()
         .no_effect("only stable API versions are advertised")
         .doc("Whether to enable API versions that are still in development."),
@@ -110,7 +108,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The timeout for requests to other brokers (except replica fetches), automatic topic creation and \
              transaction log writes."),
     int("background.threads").or("10").at_least(1).high().cluster_wide()
-        .no_effect("background work runs on the async runtime, with one task per type of work")
+        .no_effect("background work runs on the async runtime and on dedicated threads")
         .doc("The number of threads for background tasks."),
     int("num.io.threads").or("8").at_least(1).high().cluster_wide()
         .no_effect("requests are processed on the async runtime's worker threads, one per core")

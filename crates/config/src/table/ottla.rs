@@ -30,9 +30,9 @@ pub(super) const KEYS: &[Key] = &[
     string("ottla.http.ssl.keystore.type").or("JKS")
         .doc("The format of the HTTP listener's key store: JKS, PKCS12 or PEM."),
     password("ottla.http.ssl.keystore.password").null()
-        .doc("The password of the HTTP listener's key store."),
+        .doc("The password of the HTTP listener's key store; required for JKS and PKCS12, and rejected for PEM."),
     password("ottla.http.ssl.key.password").null()
-        .doc("The password of the private key in the HTTP listener's key store."),
+        .doc("The password of the HTTP listener's private key. If not set, the key store's password is used."),
     string("ottla.ssl.crl.location").null().per_broker()
         .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
              current CRL is rejected."),
@@ -51,8 +51,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
     string("ottla.produce.validation").or("header").one_of(&["header", "records"])
-        .doc("header checks batch headers and checksums; records checks every record, like Kafka. Compacted topics \
-             always use records."),
+        .doc("header checks batch headers and checksums; records checks every record, like Kafka. Compaction and \
+             recompression imply records."),
     long("ottla.scrub.bytes.per.second").or("4194304").at_least(0).cluster_wide()
         .doc("The rate, in bytes per second, at which closed segments are verified in the background; 0 disables \
              scrubbing."),
@@ -64,8 +64,7 @@ pub(super) const KEYS: &[Key] = &[
 #[rustfmt::skip] // keep one entry per key
 pub(super) const DYNAMIC_ONLY: &[Key] = &[
     long("leader.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
-        .doc("The maximum rate, in bytes per second, at which this broker serves replication traffic for \
-             throttled leader replicas."),
+        .doc("The limit, in bytes per second, on what this broker's throttled leader replicas send to followers."),
     long("follower.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
         .doc("The maximum rate, in bytes per second, at which this broker fetches for throttled follower replicas."),
     long("replica.alter.log.dirs.io.max.bytes.per.second").or("9223372036854775807").at_least(0).cluster_wide()

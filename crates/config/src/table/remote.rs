@@ -79,7 +79,7 @@ pub(super) const KEYS: &[Key] = &[
     int("remote.log.reader.threads").or("10").at_least(1).cluster_wide().not_yet("tiered storage")
         .doc("The number of threads that read from remote storage."),
     int("remote.log.reader.max.pending.tasks").or("100").at_least(1).not_yet("tiered storage")
-        .doc("The maximum number of remote reads that may be queued for a reader thread."),
+        .doc("The maximum number of remote reads that may be queued for the reader thread pool."),
     int("remote.fetch.max.wait.ms").or("500").at_least(1).cluster_wide().not_yet("tiered storage")
         .doc("The maximum time a Fetch request waits for remote storage."),
     long("remote.list.offsets.request.timeout.ms").or("30000").at_least(1).cluster_wide()

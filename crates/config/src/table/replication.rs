@@ -23,15 +23,15 @@ pub(super) const KEYS: &[Key] = &[
     int("replica.fetch.backoff.ms").or("1000").at_least(0)
         .doc("The maximum time a follower backs off after a failed Fetch request."),
     int("replica.socket.timeout.ms").or("30000").high()
-        .doc("The timeout for a follower's connection to a leader."),
+        .doc("The timeout for a follower's requests to a leader."),
     int("replica.socket.receive.buffer.bytes").or("65536").high()
         .not_yet("sizing the socket buffers of followers")
         .doc("The SO_RCVBUF size of a follower's connection to a leader."),
     long("replica.high.watermark.checkpoint.interval.ms").or("5000").high()
         .doc("The interval at which each log directory's high watermarks are checkpointed."),
     string("replica.selector.class").null()
-        .doc("With org.apache.kafka.common.replica.RackAwareReplicaSelector, consumers fetch from a replica in their \
-             rack. Others are ignored."),
+        .doc("Only org.apache.kafka.common.replica.RackAwareReplicaSelector has an effect: consumers fetch from a \
+             replica in their rack."),
     boolean("follower.fetch.last.tiered.offset.enable").or("false").cluster_wide()
         .not_yet("tiered storage")
         .doc("Whether a new follower starts replicating at the last tiered offset."),

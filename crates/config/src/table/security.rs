@@ -22,7 +22,7 @@ pub(super) const KEYS: &[Key] = &[
     string("security.providers").null().low().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java classes that supply security providers."),
     password("delegation.token.secret.key").null()
-        .doc("The secret key used to generate and verify delegation tokens."),
+        .doc("The secret key used to generate and verify delegation tokens. If not set, they are disabled."),
     long("delegation.token.max.lifetime.ms").or("604800000").at_least(1)
         .doc("The maximum lifetime of a delegation token."),
     long("delegation.token.expiry.time.ms").or("86400000").at_least(1)
@@ -34,35 +34,34 @@ pub(super) const KEYS: &[Key] = &[
     boolean("ssl.allow.san.changes").or("false").low()
         .doc("Whether an updated certificate may omit subject alternative names that the current one has."),
     list("ssl.cipher.suites").or("").list(&[], true).per_broker()
-        .doc("The enabled TLS cipher suites. If empty, all supported suites are enabled."),
+        .doc("The enabled TLS cipher suites; unsupported ones are ignored. If empty, all supported ones are enabled."),
     string("ssl.client.auth").or("none").one_of(&["required", "requested", "none"]).per_broker()
         .doc("Whether TLS client authentication is required, requested or off. On SASL_SSL listeners it needs \
              the listener.name prefix."),
     list("ssl.enabled.protocols").or("TLSv1.2,TLSv1.3").list(&[], true).per_broker()
-        .doc("The enabled TLS protocol versions."),
+        .doc("The enabled TLS versions: TLSv1.2, TLSv1.3 or both. Other entries are ignored."),
     string("ssl.protocol").or("TLSv1.3").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The preferred TLS protocol version."),
     string("ssl.provider").null().per_broker().no_effect("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
         .doc("The Java security provider used for TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
-        .doc("The algorithm for verifying a server's hostname against its certificate. An empty value disables \
-             hostname verification."),
+        .doc("Any non-empty value makes this node verify a server's hostname against its certificate."),
     class("ssl.engine.factory.class").null().low().per_broker().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that creates TLS engines."),
+        .doc("The Java class that creates TLS engines. DefaultSslEngineFactory is built in."),
     password("ssl.key.password").null().per_broker()
-        .doc("The password of the private key."),
+        .doc("The password of the private key. If not set, ssl.keystore.password is used."),
     string("ssl.keymanager.algorithm").or("SunX509").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The key manager algorithm for TLS connections."),
     password("ssl.keystore.certificate.chain").null().per_broker()
-        .doc("The certificate chain in PEM format."),
+        .doc("The certificate chain of ssl.keystore.key, in PEM format. Set both or neither."),
     password("ssl.keystore.key").null().per_broker()
-        .doc("The private key in PEM format."),
+        .doc("The private key in PEM format, instead of ssl.keystore.location. Requires ssl.keystore.type=PEM."),
     string("ssl.keystore.location").null().per_broker()
         .doc("The path of the key store, which contains the private key and its certificate chain."),
     password("ssl.keystore.password").null().per_broker()
-        .doc("The password of the key store."),
+        .doc("The password of the key store; required for JKS and PKCS12, and rejected for PEM."),
     string("ssl.keystore.type").or("JKS").per_broker()
-        .doc("The file format of the key store."),
+        .doc("The format of the key store: JKS, PKCS12 or PEM."),
     string("ssl.principal.mapping.rules").or("DEFAULT").low()
         .doc("The rules that map a client certificate's distinguished name to a principal name."),
     string("ssl.secure.random.implementation").null().low().per_broker().no_effect("it configures Java's TLS implementation")
@@ -70,15 +69,15 @@ pub(super) const KEYS: &[Key] = &[
     string("ssl.trustmanager.algorithm").or("PKIX").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The trust manager algorithm for TLS connections."),
     password("ssl.truststore.certificates").null().per_broker()
-        .doc("The trusted certificates in PEM format."),
+        .doc("The trusted certificates, instead of ssl.truststore.location. Requires ssl.truststore.type=PEM."),
     string("ssl.truststore.location").null().per_broker()
-        .doc("The path of the trust store, which contains the trusted certificates."),
+        .doc("The path of the trust store. If no trust store is configured, the default CAs are trusted."),
     password("ssl.truststore.password").null().per_broker()
-        .doc("The password of the trust store."),
+        .doc("The password of a JKS or PKCS12 trust store; rejected for PEM."),
     string("ssl.truststore.type").or("JKS").per_broker()
-        .doc("The file format of the trust store."),
+        .doc("The format of the trust store: JKS, PKCS12 or PEM."),
     list("sasl.enabled.mechanisms").or("GSSAPI").list(&[], true).per_broker()
-        .doc("The SASL mechanisms that clients may use to authenticate."),
+        .doc("The mechanisms that clients may use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI."),
     string("sasl.mechanism.inter.broker.protocol").or("GSSAPI").per_broker()
         .doc("The SASL mechanism used for inter-broker communication."),
     string("sasl.mechanism.controller.protocol").or("GSSAPI").high()
@@ -86,29 +85,28 @@ pub(super) const KEYS: &[Key] = &[
     password("sasl.jaas.config").null().per_broker()
         .doc("The JAAS login module and its options."),
     class("sasl.client.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that handles client-side SASL callbacks."),
+        .doc("The Java class that handles client-side SASL callbacks. No class is built in."),
     class("sasl.server.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that handles server-side SASL callbacks. Kafka's PLAIN and OAUTHBEARER handlers are built in."),
+        .doc("The Java class that handles server-side SASL callbacks. Kafka's PLAIN, GSSAPI and OAUTHBEARER handlers are built in."),
     int("sasl.server.max.receive.size").or("524288")
         .doc("The maximum size of a request that the broker accepts before SASL authentication completes."),
     class("sasl.login.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles SASL login callbacks. Kafka's OAUTHBEARER handlers are built in."),
     class("sasl.login.class").null().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that performs the SASL login."),
+        .doc("The Java class for SASL login. DefaultLogin, KerberosLogin and OAuthBearerRefreshingLogin are built in."),
     int("sasl.login.connect.timeout.ms").null().low()
-        .doc("The timeout for connecting to the identity provider."),
+        .doc("The timeout for connecting to the identity provider's token endpoint; 10 seconds if not set."),
     int("sasl.login.read.timeout.ms").null().low()
-        .doc("The timeout for reading a response from the identity provider."),
+        .doc("The timeout for a response from the identity provider's token endpoint; 10 seconds if not set."),
     short("sasl.login.refresh.buffer.seconds").or("300").per_broker()
-        .doc("How long before its expiry a login credential is refreshed at the latest. Ignored for short-lived \
-             credentials."),
+        .doc("The minimum time between an OAuth token's refresh and its expiry. Ignored for short-lived tokens."),
     short("sasl.login.refresh.min.period.seconds").or("60").per_broker()
-        .doc("The minimum time before a login credential is refreshed. Ignored if it expires within this time plus \
-             the refresh buffer."),
+        .doc("The minimum time before an OAuth token is refreshed. Ignored if it expires within this time plus the \
+             refresh buffer."),
     double("sasl.login.refresh.window.factor").or("0.8").per_broker()
-        .doc("The fraction of a login credential's lifetime after which it is refreshed."),
+        .doc("The fraction of an OAuth token's lifetime after which it is refreshed."),
     double("sasl.login.refresh.window.jitter").or("0.05").per_broker()
-        .doc("The maximum random jitter, as a fraction of the credential's lifetime, added to the refresh time."),
+        .doc("The maximum random jitter, as a fraction of the OAuth token's lifetime, added to the refresh time."),
     long("sasl.login.retry.backoff.ms").or("100").low()
         .doc("The initial backoff between login attempts to the identity provider. It doubles after each failure."),
     long("sasl.login.retry.backoff.max.ms").or("10000").low()
@@ -120,7 +118,7 @@ pub(super) const KEYS: &[Key] = &[
     list("sasl.kerberos.principal.to.local.rules").or("DEFAULT").list(&[], true).per_broker()
         .doc("The rules that map a Kerberos principal to a short name."),
     string("sasl.kerberos.service.name").null().per_broker()
-        .doc("The service name in the broker's Kerberos principal."),
+        .doc("The Kerberos service name of the nodes that this node connects to. Overrides the JAAS serviceName."),
     double("sasl.kerberos.ticket.renew.jitter").or("0.05").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The random jitter, as a fraction, added to a Kerberos ticket's renewal time."),
     double("sasl.kerberos.ticket.renew.window.factor").or("0.8").per_broker().no_effect(NO_TICKET_RENEWAL)
@@ -132,7 +130,7 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.oauthbearer.assertion.claim.exp.seconds").or("300").between(0, 86_400).low()
         .doc("The lifetime of the client assertion, which determines its exp claim."),
     string("sasl.oauthbearer.assertion.claim.iss").null()
-        .doc("The issuer (iss) claim of the client assertion."),
+        .doc("The issuer (iss) claim of the client assertion. If set, an assertion replaces the client secret."),
     boolean("sasl.oauthbearer.assertion.claim.jti.include").or("false")
         .doc("Whether each client assertion includes a unique id (jti) claim."),
     int("sasl.oauthbearer.assertion.claim.nbf.seconds").or("60").between(0, 3600).low()
@@ -140,7 +138,7 @@ pub(super) const KEYS: &[Key] = &[
     string("sasl.oauthbearer.assertion.claim.sub").null()
         .doc("The subject (sub) claim of the client assertion."),
     string("sasl.oauthbearer.assertion.file").null()
-        .doc("The path of a file that contains a pre-generated client assertion."),
+        .doc("The path of a pre-generated client assertion. If set, the other assertion configs are ignored."),
     string("sasl.oauthbearer.assertion.private.key.file").null()
         .doc("The path of the file that contains the private key for signing the client assertion."),
     password("sasl.oauthbearer.assertion.private.key.passphrase").null()
@@ -154,9 +152,10 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.oauthbearer.clock.skew.seconds").or("30").low()
         .doc("The tolerated clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").or("").list(&[], true).high()
-        .doc("The accepted audiences. If set, a token's aud claim must contain at least one of them."),
+        .doc("A token's aud claim must contain one of these audiences. If empty, tokens with an aud claim are \
+             rejected."),
     string("sasl.oauthbearer.expected.issuer").null().high()
-        .doc("The issuer that a token's iss claim must match."),
+        .doc("The issuer that a token's iss claim must match. If not set, any issuer is accepted."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").or("3600000").low()
         .doc("The interval between refreshes of the key set (JWKS); at least 1. A file: URL is reread at least every \
              10 seconds."),
@@ -165,14 +164,14 @@ pub(super) const KEYS: &[Key] = &[
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").or("10000").low()
         .doc("The maximum backoff before retrying a failed JWKS request; at least the initial backoff."),
     string("sasl.oauthbearer.jwks.endpoint.url").null()
-        .doc("The https:, http: or file: URL of the key set (JWKS) used to verify the identity provider's token \
-             signatures."),
+        .doc("The https:, http: or file: URL of the key set (JWKS) that verifies tokens. Without it, OAUTHBEARER \
+             accepts unsigned tokens."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that retrieves tokens."),
+        .doc("The Java class that retrieves tokens. Kafka's public JwtRetriever classes are built in."),
     class("sasl.oauthbearer.jwt.validator.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
         .unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that validates tokens."),
+        .doc("The Java class that validates tokens. DefaultJwtValidator and BrokerJwtValidator are built in."),
     string("sasl.oauthbearer.scope").null()
         .doc("The scope to request from the identity provider."),
     string("sasl.oauthbearer.scope.claim.name").or("scope").low()

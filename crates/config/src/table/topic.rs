@@ -24,7 +24,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The zstd level used when the broker compresses batches."),
     long("delete.retention.ms").or("86400000").at_least(0)
         .from(&[same("log.cleaner.delete.retention.ms")])
-        .doc("How long tombstones are retained if the topic is compacted."),
+        .doc("How long tombstones are retained after they are first compacted."),
     boolean("errors.deadletterqueue.group.enable").or("false")
         .doc("Whether share groups may use this topic as their dead letter topic."),
     long("file.delete.delay.ms").or("60000").at_least(0)
@@ -32,20 +32,19 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
     long("flush.messages").or("9223372036854775807").at_least(1)
         .from(&[same("log.flush.interval.messages")])
-        .doc("The number of records appended to a partition before it is fsynced."),
+        .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
     long("flush.ms").or("9223372036854775807").at_least(0)
         .from(&[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")])
-        .doc("The maximum time a record stays unflushed before it is fsynced."),
+        .doc("With ottla.durability=os, the age at which unflushed records are fsynced, checked every second."),
     list("follower.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
-        .doc("The replicas whose replication is throttled on the follower side, as partition:broker entries; * \
-             throttles all."),
+        .doc("The replicas that follower.replication.throttled.rate limits while they are out of sync."),
     int("index.interval.bytes").or("4096").at_least(0).from(&[same("log.index.interval.bytes")])
         .doc("The number of bytes of records appended between index entries."),
     int("internal.segment.bytes").null().internal()
         .doc("For testing only: overrides segment.bytes without its lower bound."),
     list("leader.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
-        .doc("The replicas whose replication is throttled on the leader side, as partition:broker entries; * \
-             throttles all."),
+        .doc("The leader replicas that leader.replication.throttled.rate limits when they serve out-of-sync \
+             followers."),
     long("local.retention.bytes").or("-2").at_least(-2)
         .from(&[same("log.local.retention.bytes")])
         .not_yet("tiered storage")
@@ -55,7 +54,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("How long the local copy of a tiered segment is retained; -2 uses retention.ms."),
     long("max.compaction.lag.ms").or("9223372036854775807").at_least(1)
         .from(&[same("log.cleaner.max.compaction.lag.ms")])
-        .doc("The maximum time a record may remain uncompacted before its log must be compacted."),
+        .doc("The age of an uncompacted record at which its log becomes eligible for compaction. In a compacted \
+             topic, it also caps segment.ms."),
     int("max.message.bytes").or("1048588").at_least(0).from(&[same("message.max.bytes")])
         .doc("The maximum size of a record batch, after compression, that the broker accepts."),
     long("message.timestamp.after.max.ms").or("3600000").at_least(0)
@@ -69,7 +69,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     double("min.cleanable.dirty.ratio").or("0.5").between_f(0.0, 1.0)
         .from(&[same("log.cleaner.min.cleanable.ratio")])
-        .doc("The minimum ratio of uncompacted bytes to total bytes at which a log becomes eligible for compaction."),
+        .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
     long("min.compaction.lag.ms").or("0").at_least(0)
         .from(&[same("log.cleaner.min.compaction.lag.ms")])
         .doc("The minimum age a record must reach before compaction may remove it; at most max.compaction.lag.ms."),
@@ -90,14 +90,14 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether remote data is deleted when tiered storage is disabled for the topic."),
     boolean("remote.storage.enable").or("false")
         .not_yet("tiered storage")
-        .doc("Whether old segments are kept in remote storage. Setting it to true is rejected."),
+        .doc("Whether old segments are kept in remote storage. Only false is accepted."),
     long("retention.bytes").or("-1").from(&[same("log.retention.bytes")])
-        .doc("The partition size above which the delete policy removes the oldest segments; -1 means no size limit."),
+        .doc("The size to which the delete policy trims a partition, rounded up to whole segments; -1 means no limit."),
     long("retention.ms").or("604800000").at_least(-1)
         .from(&[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
-        .doc("How long a log segment is retained before it is deleted; -1 means no time limit."),
+        .doc("If cleanup.policy includes delete, how long a segment is kept after its newest record; -1 is no limit."),
     int("segment.bytes").or("1073741824").at_least(1_048_576).from(&[same("log.segment.bytes")])
-        .doc("The maximum size of a log segment file."),
+        .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     int("segment.index.bytes").or("10485760").at_least(4)
         .from(&[same("log.index.size.max.bytes")])
         .doc("The maximum size of a segment's offset index and of its time index. A full index rolls the segment."),
