@@ -436,6 +436,8 @@ impl Loader {
             .or_else(pasted)
             .or_else(truncated)
             .or_else(|| security_checks::intended_listener_key(name));
+        let nearest =
+            is_authorizer_class(&setting.text).then_some("authorizer.class.name").or(nearest);
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
         if is_strict_error
             || nearest.is_some_and(|intended| self.is_fatal_misspelling(intended, setting))
@@ -456,12 +458,13 @@ impl Loader {
         let Some(family) = CRITICAL_KEYS.iter().find(|family| family.contains(&intended)) else {
             return false;
         };
-        // An environment variable may belong to another program, so it is fatal only if its value looks like a listener
-        // or a path.
+        // An environment variable may belong to another program, so it is fatal only if its value looks like a listener,
+        // a path or an authorizer.
         let text = &setting.text;
         let looks_intended = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
-            || text.starts_with('/');
+            || text.starts_with('/')
+            || is_authorizer_class(text);
         looks_intended && !text.trim().is_empty() && !family.iter().any(is_set)
     }
 
@@ -573,3 +576,7 @@ const CRITICAL_KEYS: &[&[&str]] = &[
     &["metadata.log.dir"],
     &["authorizer.class.name"],
 ];
+
+fn is_authorizer_class(text: &str) -> bool {
+    text.contains('.') && text.trim().ends_with("Authorizer")
+}

@@ -120,15 +120,18 @@ fn is_customized(name: &str, key: &Key, text: &str) -> bool {
 
 /// Whether `text` names a Kafka class whose behavior Ottla has built in, under its current or a former name.
 fn is_built_in(name: &str, key: &Key, text: &str) -> bool {
+    // The form is `listener.name.LISTENER.MECHANISM.KEY`.
+    let mechanism = name.split('.').nth(3).unwrap_or_default();
     let built_in_classes: &[&str] = match key.name {
         "principal.builder.class" => &["DefaultKafkaPrincipalBuilder", "DefaultPrincipalBuilder"],
         "ssl.engine.factory.class" => &["DefaultSslEngineFactory"],
         "sasl.login.class" => &["DefaultLogin", "KerberosLogin", "OAuthBearerRefreshingLogin"],
-        // Only for PLAIN: OAUTHBEARER must not fall back to unsecured tokens because of another mechanism's handler.
-        "sasl.server.callback.handler.class"
-            if name.strip_suffix(key.name).is_some_and(|it| it.ends_with(".plain.")) =>
-        {
+        // A handler is built in only for its own mechanism.
+        "sasl.server.callback.handler.class" if mechanism == "plain" => {
             &["PlainServerCallbackHandler"]
+        }
+        "sasl.server.callback.handler.class" if mechanism == "gssapi" => {
+            &["SaslServerCallbackHandler"]
         }
         "sasl.server.callback.handler.class" => &[SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
         "sasl.login.callback.handler.class" => {

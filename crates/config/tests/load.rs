@@ -398,6 +398,7 @@ fn unknown_and_removed_keys_are_reported() {
 fn unsupported_security_feature_prevents_startup() {
     for (line, expected) in [
         ("authorizer.clas.name=com.acme.Authorizer", "did you mean authorizer.class.name?"),
+        ("authorizer=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("authorizer.class=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("principal.builder.class=com.acme.Builder", "Java classes"),
         ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
@@ -409,6 +410,8 @@ fn unsupported_security_feature_prevents_startup() {
         assert!(output.contains("! f:5:") && output.contains(expected), "{line}: {output}");
         assert!(!output.contains("secret;") && !output.contains("=secret"), "{output}");
     }
+    let output = check(&format!("{COMBINED}---\nenv KAFKA_AUTHORIZER_CLASS=com.acme.Authorizer\n"));
+    assert!(output.contains('!') && output.contains("authorizer.class.name?"), "{output}");
     let map = "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT";
     let secured = format!(
         "{COMBINED}listeners=SASL_SSL://:1,CONTROLLER://:2\n{map}\ninter.broker.listener.name=SASL_SSL\n"

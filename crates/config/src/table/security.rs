@@ -87,7 +87,8 @@ pub(super) const KEYS: &[Key] = &[
     class("sasl.client.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles client-side SASL callbacks. No class is built in."),
     class("sasl.server.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that handles server-side SASL callbacks. Kafka's PLAIN, GSSAPI and OAUTHBEARER handlers are built in."),
+        .doc("The Java class that handles server-side SASL callbacks. Kafka's PLAIN, GSSAPI and OAUTHBEARER \
+             handlers are built in."),
     int("sasl.server.max.receive.size").or("524288")
         .doc("The maximum size of a request that the broker accepts before SASL authentication completes."),
     class("sasl.login.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
