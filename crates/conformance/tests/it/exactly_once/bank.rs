@@ -34,7 +34,8 @@ fn sums_are_constant_in_every_snapshot() -> Result<()> {
             let mut driver = Driver::start(cluster.bootstrap())?;
             let config = json!({
                 "transactional.id": format!("clerk{producer}"), "transaction.timeout.ms": "6000",
-                "request.timeout.ms": "5000",
+                // One batch per transfer: otherwise the last stable offset could fall between its two records.
+                "request.timeout.ms": "5000", "linger.ms": "50",
             });
             let transfer = json!({"do": "transfer", "topic": "bank", "count": TRANSFERS, "seed": producer, "config": config});
             producers.push(scope.spawn(move || driver.call(&transfer)));
