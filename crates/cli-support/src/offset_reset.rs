@@ -68,7 +68,8 @@ pub async fn plan(
         ResetTarget::Explicit(requested) => {
             return Ok((clamp_to_log_range(admin, requested).await?, Vec::new()));
         }
-        ResetTarget::Timestamp(time) => lookup(OffsetSpec::At(time)).await?,
+        // Negative timestamps are sentinels in ListOffsets.
+        ResetTarget::Timestamp(time) => lookup(OffsetSpec::At(Timestamp(time.0.max(0)))).await?,
         ResetTarget::Committed(committed) => {
             partitions.iter().filter_map(|key| Some((key.clone(), *committed.get(key)?))).collect()
         }

@@ -187,10 +187,10 @@ impl Columns {
         // A thousands separator splits an offset into two cells. In a tool's table, surplus cells are spaces in a later
         // column, such as the client ID.
         let is_table = self.separator == ' ' && self.offset + 1 < self.width;
-        let is_number = |cell: &String| cell.starts_with(|ch: char| ch.is_ascii_digit());
+        let is_digit_group = |cell: &String| cell.len() == 3 && cell.parse::<u16>().is_ok();
         if self.width < cells.len()
             && !is_table
-            && cells.get(self.offset + 1).is_some_and(is_number)
+            && cells.get(self.offset + 1).is_some_and(is_digit_group)
         {
             let (found, expected) = (cells.len(), self.width);
             let message = format!(
@@ -325,7 +325,7 @@ mod tests {
             "orders\t0\t2\norders\t1\t3",
             "orders:0:2\norders:1:3",
             "orders 0 2\norders   1 3",
-            "topic,partition,offset\norders,0,2.0\norders,1,3,a note",
+            "topic,partition,offset\norders,0,2.0\norders,1,3,2024-01-01",
             "Saved on Monday;;\n\nOffset;Partition;Topic\n2;0;orders\n3;1;orders",
             "# by hand\norders,0,2\n#orders,0,1\norders,1,3",
         ] {

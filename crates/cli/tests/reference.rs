@@ -93,7 +93,8 @@ fn long_about(command: &Command) -> String {
 fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
     let mut rows = String::new();
     for arg in all {
-        writeln!(rows, "| {} | {} |", argument_syntax(arg), cell(&description(arg))).unwrap();
+        writeln!(rows, "| {} | {} |", cell(&argument_syntax(arg)), cell(&description(arg)))
+            .unwrap();
     }
     match rows.as_str() {
         "" => rows,

@@ -50,7 +50,7 @@ struct CachedToken {
 /// An error in obtaining a token. Contains no secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("failed to get a token from {from}: {source}{}", certificate_hint(.source))]
+    #[error("failed to get a token from {from}: {}{}", ottla_types::with_causes(.source), certificate_hint(.source))]
     Fetch { from: String, source: FetchError },
     #[error(
         "failed to get a token from {from}: the server responded with status {status}{}",

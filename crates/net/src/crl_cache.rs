@@ -153,7 +153,8 @@ fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
     endpoint.connect_timeout = WAIT_MAX;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let bytes = runtime.map_err(|error| error.to_string())?.block_on(endpoint.get());
-    let crls = Crl::parse_all(&bytes.map_err(|error| error.to_string())?, "the response");
+    let crls =
+        Crl::parse_all(&bytes.map_err(|error| ottla_types::with_causes(&error))?, "the response");
     crls.map_err(|error| error.to_string())
 }
 

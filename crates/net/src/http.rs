@@ -274,7 +274,7 @@ impl Endpoint {
         let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
         response.map_err(|error| match error.kind() {
             io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
-            _ => FetchError::Http(error.to_string()),
+            _ => FetchError::Http(ottla_types::with_causes(&error)),
         })
     }
 
@@ -290,6 +290,7 @@ impl Endpoint {
         if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
             let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
             if let Ok(Err(error)) = reloaded {
+                let error = ottla_types::with_causes(&error);
                 tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
             }
         }
@@ -309,7 +310,7 @@ impl Endpoint {
         };
         let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
         let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
-        connection.map_err(|error| FetchError::Http(error.to_string()))
+        connection.map_err(|error| FetchError::Http(ottla_types::with_causes(&error)))
     }
 }
 

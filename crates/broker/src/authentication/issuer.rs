@@ -134,7 +134,9 @@ impl Issuer {
     async fn fetch(&self, clock: Clock) {
         let (listener, from) = (&self.listener, &self.endpoint);
         let document = from.get().await;
-        let document = document.map_err(|error| format!("{error}{}", certificate_hint(&error)));
+        let document = document.map_err(|error| {
+            format!("{}{}", ottla_types::with_causes(&error), certificate_hint(&error))
+        });
         let keys = document.and_then(|document| {
             JsonWebKeys::parse(&String::from_utf8_lossy(&document))
                 .map_err(|error| error.to_string())

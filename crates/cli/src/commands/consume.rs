@@ -266,7 +266,7 @@ impl StartPosition {
                 Some(("+", count)) => number(count).map(Self::AfterStart),
                 Some(("-", count)) => number(count).map(Self::BeforeEnd),
                 Some(("@", millis)) => {
-                    let millis = millis.parse().ok();
+                    let millis = millis.parse().ok().filter(|millis| 0 <= *millis);
                     millis.map(|millis| Self::Spec(OffsetSpec::At(Timestamp(millis))))
                 }
                 _ => number(text).map(Self::Offset),
@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(parse("+3"), StartPosition::AfterStart(3));
         assert_eq!(parse("-3"), StartPosition::BeforeEnd(3));
         assert_eq!(parse("@17"), StartPosition::Spec(OffsetSpec::At(Timestamp(17))));
-        for bad in ["", "x", "-", "@", "+x", "é"] {
+        for bad in ["", "x", "-", "@", "@-1", "+x", "é"] {
             assert!(StartPosition::parse(bad).is_err(), "{bad:?}");
         }
     }

@@ -69,7 +69,7 @@ pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, F
     }
     if events.is_empty() {
         let hint = "A group's history is kept on its coordinator and restarts when the coordinator changes; \
-             `ottla group describe` shows the coordinator.";
+             try the other brokers with --http.";
         let subject = args.group.as_deref().unwrap_or("any group");
         let message = format!("this node has no history for {subject}");
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));

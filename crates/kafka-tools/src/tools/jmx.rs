@@ -158,7 +158,7 @@ impl<'a> MBeanQuery<'a> {
         let reads: Value =
             self.objects.iter().map(|name| json!({"type": "read", "mbean": name})).collect();
         let response = self.endpoint.submit(self.authorization.as_deref(), reads.to_string()).await;
-        let response = response.map_err(|error| read_error(error.to_string()))?;
+        let response = response.map_err(|error| read_error(ottla_types::with_causes(&error)))?;
         if response.status == 401 {
             return Err(EarlyExit::stderr(
                 "Authentication failed. Pass the node's ottla.http.user and password as --jmx-auth-prop USER=PASSWORD",
