@@ -220,8 +220,8 @@ fn status_text(key: &Key) -> String {
     match key.status {
         Status::Refused(feature) if key.is_of_secure_listeners() => {
             format!(
-                "no effect while all listeners are PLAINTEXT; otherwise the node refuses to start if the value \
-                 requires {feature}"
+                "a node with a TLS or SASL listener refuses to start if the value requires {feature}; other nodes \
+                 ignore it"
             )
         }
         Status::Used => "supported".to_owned(),
@@ -249,6 +249,7 @@ increasing order of precedence: the defaults below, the file, environment variab
 in a variable name, write `_` for a dot, `__` for an underscore and `___` for a dash.
 `ottla config explain KEY` describes a key and shows where it is set. `ottla config check FILE` reports a file's errors
 and warnings without starting a node. Dynamic key store and trust store configs need the `listener.name.NAME.` prefix.
+As in Kafka, the update mode describes the key without that prefix: with it, SASL keys are also per-broker and dynamic.
 
 The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
 `${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
