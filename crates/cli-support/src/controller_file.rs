@@ -29,7 +29,7 @@ impl ControllerFile {
         Self::from_settings(&|key| last(key).map(|entry| entry.value.clone()))
     }
 
-    /// Like [`Self::read`], but from settings that are already loaded.
+    /// Like [`Self::read`], but looks up each `server.properties` key with `setting` instead of reading the file.
     pub fn from_settings(setting: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let id = node_id(setting)?;
         let directory = metadata_directory(setting)?;

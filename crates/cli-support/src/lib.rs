@@ -1,7 +1,8 @@
 //! Code shared by the `ottla` commands and the Kafka-compatible tools: file readers, common request sequences, and the
 //! wait and signal handling of long-running commands.
 //!
-//! Argument parsing, tables and error messages are not shared: they differ between the two, and scripts depend on them.
+//! The `ottla` commands and the Kafka-compatible tools each keep their own argument parsing, tables and error messages,
+//! because scripts depend on the exact form of each.
 
 #![doc = include_str!("../README.md")]
 #![allow(clippy::print_stderr, reason = "waits are reported on stderr")]

@@ -17,7 +17,7 @@ impl Lookup for SystemLookup {
     }
 }
 
-/// Whether `KAFKA_OPTS` enables revocation checks. Used for HTTPS connections that have no client config.
+/// Whether `KAFKA_OPTS` enables certificate revocation checks, for HTTPS connections that have no client config.
 pub fn checks_revocation() -> bool {
     ottla_config::RevocationConfig::is_set_for_java(&SystemLookup)
 }

@@ -12,7 +12,7 @@ use crate::segment_file::walk_batches;
 /// The metadata loaded from the files.
 #[derive(Debug, Default)]
 pub struct MetadataFiles {
-    /// The image.
+    /// The cluster metadata after applying all records that were read.
     pub image: ClusterImage,
     /// Timestamp of the last batch read.
     pub last_timestamp: Timestamp,
@@ -81,8 +81,8 @@ impl MetadataFiles {
         corruption.map_or(Ok(()), |reason| Err(invalid(reason)))
     }
 
-    /// Applies a file's batches, starting at the image's end offset. On a running node, the last batch may be
-    /// incomplete.
+    /// Applies a segment's batches from the image's end offset up to `limit`. An incomplete last batch is ignored,
+    /// because a running node may still be writing it.
     fn replay(&mut self, path: &Path, limit: Offset) -> io::Result<()> {
         let apply = |batch: &Batch, valid: bool| {
             let (header, end) = (batch.header(), self.image.end());
@@ -94,7 +94,7 @@ impl MetadataFiles {
             if !valid {
                 Err(invalid(format!("the batch at offset {base} is corrupt")))
             } else if end < base {
-                Err(invalid(format!("the records between {end} and {base} are missing")))
+                Err(invalid(format!("the records from offset {end} to {base} are missing")))
             } else if header.attributes.is_control() {
                 self.image.advance(header.next_offset(), epoch);
                 Ok(())

@@ -31,7 +31,7 @@ impl ResetTarget {
         Self::Explicit(partitions.iter().map(|key| (key.clone(), offset)).collect())
     }
 
-    /// The committed offsets, shifted by `by`. The error is the first partition without a committed offset.
+    /// Adds `by` to each committed offset. Fails with the first partition that has no committed offset.
     pub fn shift<'a>(
         partitions: &'a [Partition],
         committed: &PartitionOffsets,
@@ -54,8 +54,8 @@ pub enum Leaderless {
     Fail,
 }
 
-/// Returns the new offsets, and the partitions that fell back to the latest offset. Fails if a partition has no
-/// leader, so that none is skipped.
+/// Returns the new offsets, and the partitions that got the latest offset because `target` has none for them. A lookup
+/// on a leaderless partition fails the whole plan, so that no partition is silently skipped.
 pub async fn plan(
     admin: &Admin,
     partitions: &[Partition],
@@ -68,7 +68,7 @@ pub async fn plan(
         ResetTarget::Explicit(requested) => {
             return Ok((clamp_to_log_range(admin, requested).await?, Vec::new()));
         }
-        // Negative timestamps are sentinels in ListOffsets.
+        // Clamp to 0, because ListOffsets gives negative timestamps special meanings, such as -1 for latest.
         ResetTarget::Timestamp(time) => lookup(OffsetSpec::At(Timestamp(time.0.max(0)))).await?,
         ResetTarget::Committed(committed) => {
             partitions.iter().filter_map(|key| Some((key.clone(), *committed.get(key)?))).collect()

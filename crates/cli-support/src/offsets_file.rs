@@ -1,8 +1,8 @@
 //! Parses offset files: `topic,partition,offset`, with a leading group column if the file covers several groups.
 //! Accepts the output of `kafka-consumer-groups --export`, even after an editor or spreadsheet has reformatted it.
 //!
-//! The separator is the first candidate that splits the line into a valid row. A header line defines the column order,
-//! so tables printed by tools can be read too. Ambiguous lines are reported as errors with a line number.
+//! Each of `SEPARATORS` is tried until one splits the line into a valid row. A header line defines the column order, so
+//! tables printed by tools can be read too. Ambiguous lines are errors, reported with their line number.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(crate) struct OffsetRow {
 /// Offsets by partition, each with its line number.
 pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 
-/// Parses a file's text.
+/// Parses the rows of an offset file, skipping headers, comments and blank lines.
 ///
 /// # Errors
 /// Fails at the first invalid line, or if the file contains no offsets.
@@ -105,7 +105,7 @@ pub(crate) fn by_group(
         let previous = offsets.insert((row.topic, row.partition), (row.offset, row.line));
         if let Some((offset, line)) = previous.filter(|(offset, _)| *offset != row.offset) {
             let message =
-                format!("{name} had offset {offset} in line {line}; {} is used", row.offset);
+                format!("{name} had offset {offset} in line {line}; using {}", row.offset);
             duplicates.push(LineError::new(row.line, message));
         }
     }
@@ -140,11 +140,10 @@ fn parse_headerless_row(number: usize, line: &str) -> Result<Option<OffsetRow>, 
     }))
 }
 
-/// Positions of the columns.
+/// The layout of a row: its separator, and the index of each column.
 #[derive(Clone, Copy, Debug)]
 struct Columns {
     separator: char,
-    /// The number of columns.
     width: usize,
     group: Option<usize>,
     topic: usize,
@@ -184,8 +183,8 @@ impl Columns {
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
         }
-        // A thousands separator splits an offset into two cells. In a tool's table, surplus cells are spaces in a later
-        // column, such as the client ID.
+        // Detect an offset that a thousands separator split into two cells. A tool's space-separated table is exempt:
+        // there, extra cells come from spaces in a later column, such as the client ID.
         let is_table = self.separator == ' ' && self.offset + 1 < self.width;
         let is_digit_group = |cell: &String| cell.len() == 3 && cell.parse::<u16>().is_ok();
         if self.width < cells.len()
@@ -389,7 +388,7 @@ mod tests {
         let (plans, duplicates) =
             by_group(rows("t,0,1\nt,0,2\nt,0,2").unwrap(), Some("g")).unwrap();
         assert_eq!(plans["g"][&("t".to_owned(), PartitionIndex(0))], (Offset(2), 3));
-        assert_eq!(duplicates[0].to_string(), "line 2: t-0 had offset 1 in line 1; 2 is used");
+        assert_eq!(duplicates[0].to_string(), "line 2: t-0 had offset 1 in line 1; using 2");
         assert_eq!(duplicates.len(), 1);
         assert_eq!(by_group(rows("\nt,0,1").unwrap(), None).unwrap_err().line, 2);
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::ClientError;
 
-/// Tracks when an outage began and how long to keep retrying.
+/// The retry state of a consumer that cannot reach any broker.
 #[derive(Debug, Default)]
 pub struct Outage {
     since: Option<Instant>,
@@ -44,7 +44,7 @@ impl Outage {
         self.timeout.is_none_or(|timeout| elapsed < timeout).then_some(self.last_backoff)
     }
 
-    /// Whether the timeout has elapsed since `since`.
+    /// Whether `since` is at least the timeout ago; always false if there is no timeout.
     pub fn has_timed_out(&self, since: Instant) -> bool {
         self.timeout.is_some_and(|timeout| timeout <= since.elapsed())
     }

@@ -17,7 +17,7 @@ pub type OffsetsByGroup = BTreeMap<String, PartitionOffsets>;
 /// Why a file's offsets cannot be applied.
 #[derive(Debug)]
 pub enum LoadOffsetsError {
-    /// The file is unreadable. The string is text to append to the file name in a message.
+    /// The file is unreadable. Holds the reason, to be appended to the file name; empty if the file does not exist.
     Unreadable(String),
     /// The file has invalid lines; each message includes the file name and line number.
     Invalid(Vec<String>),
@@ -25,8 +25,8 @@ pub enum LoadOffsetsError {
     Client(ClientError),
 }
 
-/// Loads the offsets of `groups` from a file, along with any warnings. `named` lists the groups named on the command
-/// line: the file must contain all of them, and a file without a group column requires exactly one.
+/// Loads the offsets of `groups` from a file, and warnings about repeated partitions. `named` lists the groups on the
+/// command line: each must be in the file, and if the file has no group column, there must be exactly one.
 pub async fn load(
     client: &Client,
     path: &str,

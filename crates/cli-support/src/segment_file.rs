@@ -11,11 +11,11 @@ use serde::Serialize;
 pub enum FileKind {
     /// Batches: a segment, or a snapshot of the metadata log.
     Log,
-    /// Positions by offset.
+    /// The offset index, which maps offsets to byte positions in the segment.
     Index,
-    /// Offsets by timestamp.
+    /// The time index, which maps timestamps to offsets.
     TimeIndex,
-    /// Aborted transactions.
+    /// The transaction index, which lists aborted transactions.
     TxnIndex,
 }
 
@@ -95,8 +95,8 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
     corruption
 }
 
-/// Parses the entries of an index. All-zero entries are preallocated space and are skipped; a segment's first batch is
-/// never indexed.
+/// Parses the entries of an index. All-zero offset and time entries are skipped as preallocated space: a real entry for
+/// position 0 cannot exist, because a segment's first batch is never indexed.
 pub fn index_entries(data: &[u8], kind: FileKind) -> Vec<IndexEntry> {
     let offset = |entry: &[u8; 8]| {
         let (offset, position) = entry.split_at(4);

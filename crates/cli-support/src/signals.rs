@@ -2,14 +2,14 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives both signals.
+/// Listens for SIGINT and SIGTERM.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    /// Installs the handlers; from then on, the command is responsible for exiting.
+    /// Installs the handlers. From then on, the signals no longer terminate the process: the command must exit itself.
     ///
     /// # Errors
     /// Fails if the handlers cannot be installed.

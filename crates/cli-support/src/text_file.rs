@@ -28,7 +28,7 @@ impl fmt::Display for LineError {
     }
 }
 
-/// Reads a text file. The error is text to append to the file name in a message, and is empty for a missing file.
+/// Reads a text file. The error is the reason, to be appended to the file name; it is empty if the file does not exist.
 pub fn read_text(path: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => String::new(),

@@ -25,7 +25,7 @@ pub struct PartitionMove {
 /// The source and destination brokers of each partition being reassigned.
 pub type MoveMap = BTreeMap<TopicPartition, PartitionMove>;
 
-/// Combines ongoing reassignments with proposed ones.
+/// Combines the ongoing reassignments (`current`) with the `proposed` ones; `replicas` is the present assignment.
 pub fn moves(
     current: &[Reassignment],
     proposed: &[(TopicPartition, Vec<i32>)],
@@ -51,7 +51,7 @@ pub fn moves(
     moves
 }
 
-/// The throttled replicas of each topic, in the format of the topic configs.
+/// Each topic's throttled replicas as `partition:broker,...`; `side` selects the source or the destination brokers.
 fn throttled_replicas(
     moves: &MoveMap,
     side: fn(&PartitionMove) -> &BTreeSet<i32>,

@@ -17,8 +17,8 @@ pub fn report_waits(client: &Client) {
     });
 }
 
-/// Waits until records sent with acks=0 have reached the leaders. A leader responds to a later request on the same
-/// connection only after it has read them.
+/// Waits until records sent with acks=0 have reached the leaders, by sending each leader a Metadata request: a broker
+/// responds to it only after reading the earlier requests on that connection.
 pub async fn wait_until_sent(client: &Client, topic: &str) {
     let Ok(metadata) = client.topic(topic, false).await else { return };
     let leaders: BTreeSet<NodeId> =
@@ -44,5 +44,5 @@ pub const METADATA_MAX_AGE: Duration = Duration::from_secs(10);
 /// How long a node may take to start listening.
 pub const MAX_STARTUP_TIME: Duration = Duration::from_secs(5);
 
-/// Shorter waits are not reported.
+/// How long the client must wait before `report_waits` reports it.
 const REPORT_THRESHOLD: Duration = Duration::from_secs(2);

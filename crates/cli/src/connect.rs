@@ -1,4 +1,4 @@
-//! Creates a client from the connection arguments, and reports its waits on stderr.
+//! Creates a client from the connection arguments. Unless `--quiet` is set, slow operations are reported on stderr.
 
 use std::path::Path;
 use std::time::Duration;
@@ -52,7 +52,7 @@ fn read_security(path: &Path) -> Result<Security, Failure> {
     Security::from_properties(&properties).map_err(|error| invalid(&error))
 }
 
-/// Like [`client`], for administrative calls.
+/// Like [`client`], but wraps the client in an [`Admin`].
 pub(crate) fn admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
     Ok(Admin::new(client(args)?))
 }

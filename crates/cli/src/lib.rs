@@ -8,8 +8,8 @@
 //! appear only on a terminal; destructive commands prompt on a terminal and require `--yes` otherwise; exit codes are
 //! defined by [`Exit`].
 //!
-//! Boundaries: apart from reading a node's files, the crate uses only the APIs that a broker offers to every client.
-//! The only node files that it writes are partition files, for `ottla log`.
+//! The crate talks to brokers only through the APIs that they offer to every client. It also reads a node's files, but
+//! writes only partition files, for `ottla log`.
 
 #![doc = include_str!("../README.md")]
 #![allow(

@@ -14,7 +14,7 @@ use crate::commands;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
-/// Commands that need the broker, which only the binary links.
+/// Commands that the `ottla` binary executes itself, because they need broker code that this crate does not link.
 #[derive(Clone, Debug)]
 pub enum BinaryCommand {
     /// Run a node.
@@ -59,7 +59,7 @@ impl Cli {
         Ok(cli)
     }
 
-    /// Returns the command if the binary must execute it, rather than [`run`].
+    /// Returns the command if the `ottla` binary must execute it itself; `None` if [`run`] executes it.
     pub fn binary_command(&self) -> Option<BinaryCommand> {
         match &self.command {
             None => Some(BinaryCommand::Server(ServerArgs::default())),
@@ -142,7 +142,7 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         }
     };
     match result {
-        // The reader closed the pipe, as `| head` does.
+        // A failure with `Exit::Ok` means that stdout was closed early, as by `| head`; exit without a message.
         Err(failure) if failure.exit == Exit::Ok => Ok(Exit::Ok),
         result => result,
     }

@@ -66,7 +66,7 @@ pub(crate) fn config_hint(rejected: &Rejected) -> &'static str {
     }
 }
 
-/// Collects the configuration sources.
+/// Reads the config file, the `KAFKA_*` environment variables and the overrides, without validating the configs.
 pub(crate) fn input(
     file: Option<&Path>,
     overrides: &[String],

@@ -14,7 +14,7 @@ pub struct Terminal {
     format: OutputFormat,
     no_header: bool,
     color: bool,
-    /// Whether stderr gets only warnings and errors.
+    /// Whether `--quiet` is set, which limits stderr to warnings and errors.
     quiet: bool,
 }
 
@@ -122,7 +122,7 @@ impl Terminal {
         self.confirm_with_warning(yes, None, question)
     }
 
-    /// Like [`Self::confirm`], but first warns about the consequences, even if there is no terminal.
+    /// Like [`Self::confirm`], but unless `yes` is set, first prints `warning`, even if there is no terminal to ask on.
     pub(crate) fn confirm_with_warning(
         &self,
         yes: bool,

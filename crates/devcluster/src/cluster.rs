@@ -1,5 +1,5 @@
-//! The nodes and the network between them. One task on the main thread owns them: it starts and stops nodes, and
-//! executes control commands.
+//! A running dev cluster: its nodes and the network between them. One task on the main thread owns the cluster, starts
+//! and stops its nodes, and executes control commands.
 
 use std::io;
 use std::path::Path;
@@ -25,14 +25,13 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for all nodes to shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The nodes, and the network between them.
 pub(crate) struct Cluster {
     id: String,
     nodes: Vec<NodeProcess>,
     network: Network,
     /// SIGCHLD, which signals that a child process may have exited.
     child_exits: Signal,
-    /// Prevents other clusters from taking the ports of stopped nodes.
+    /// Keeps the port blocks reserved, so that another cluster cannot take the ports of a stopped node.
     _ports: FreePorts,
 }
 
@@ -165,8 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Stops all nodes concurrently, so that each can still reach the others during its controlled shutdown. Another
-    /// message on `stops` cancels the wait.
+    /// Removes network faults and stops all nodes concurrently, so that each can still reach the others during its
+    /// controlled shutdown. On timeout or another message on `stops`, the remaining nodes are killed.
     pub(crate) async fn stop(mut self, mut stops: mpsc::Receiver<()>) -> Exit {
         let faulty: Vec<_> = self.network.faulty_routes().into_keys().collect();
         self.network.change(&faulty, |route| *route = Route::default());

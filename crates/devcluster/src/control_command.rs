@@ -23,7 +23,7 @@ GET  /                  show the cluster's state
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ControlCommand {
-    /// Only return the state.
+    /// Change nothing; only return the cluster's state.
     Show,
     /// Change the state of a node.
     Node(NodeId, NodeAction),
@@ -42,8 +42,8 @@ pub(crate) enum NodeAction {
     Slow(Duration),
 }
 
-/// Selects node pairs: all pairs, those involving one node, or a single pair. If `is_bidirectional` is false, only the
-/// direction from the first node is selected.
+/// Selects the routes from `first` to `second`, where `None` matches any node. If `is_bidirectional` is true, the
+/// routes in the opposite direction are selected too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PairSelector {
     pub(crate) first: Option<NodeId>,
@@ -119,7 +119,6 @@ impl PairSelector {
 }
 
 impl RouteChange {
-    /// Applies the change to one route.
     pub(crate) fn apply(self, route: &mut Route) {
         match self {
             Self::SetState(state) => route.state = state,

@@ -4,7 +4,7 @@
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
-/// The node's side: reads delays until EOF, and calls `apply` with each.
+/// Runs in the node process: reads fsync delays from `input` until EOF, and calls `apply` with each.
 pub fn read_sync_delays(input: impl BufRead, apply: impl Fn(Duration)) {
     let numbers = input.lines().map_while(Result::ok).filter_map(|line| line.parse().ok());
     numbers.map(Duration::from_millis).for_each(apply);

@@ -124,7 +124,7 @@ impl EmbeddedCluster {
         send_signal(self.pid(node).ok_or_else(|| io::Error::other("not running"))?, notice)
     }
 
-    /// Reaps a node that has exited and returns its exit status, only once.
+    /// Reaps a node and returns its exit status; `None` if it is still running or has already been reaped.
     pub fn take_exit_status(&mut self, node: NodeId) -> Option<ExitStatus> {
         self.node_mut(node).take_exit_status()
     }
@@ -137,7 +137,7 @@ impl EmbeddedCluster {
         self.node_mut(node).set_sync_delay(delay)
     }
 
-    /// Sets the state of the network in one direction. Clients are not affected.
+    /// Sets the state of the link from node `from` to node `to`. Clients are not affected.
     pub fn set_link(&self, from: NodeId, to: NodeId, state: LinkState) {
         let state = match state {
             LinkState::Open => RouteState::Open,

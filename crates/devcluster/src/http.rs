@@ -41,14 +41,14 @@ async fn respond(
     let Some(command) = ControlCommand::parse(uri.path()) else {
         return text(StatusCode::NOT_FOUND, HELP.to_owned());
     };
-    // Browsers set this header. A web page open on this machine must not be able to inject faults.
+    // Browsers send `Origin`. Reject such requests, so that a web page open on this machine cannot inject faults.
     let is_from_browser = headers.contains_key(header::ORIGIN);
     if command != ControlCommand::Show && (method != Method::POST || is_from_browser) {
         let advice = format!("curl -X POST {}\n", uri.path());
         return text(StatusCode::METHOD_NOT_ALLOWED, advice);
     }
-    let (respond, reply_rx) = oneshot::channel();
-    let sent = commands.send((command, respond)).await;
+    let (reply_tx, reply_rx) = oneshot::channel();
+    let sent = commands.send((command, reply_tx)).await;
     match reply_rx.await {
         Ok(Ok(state)) if sent.is_ok() => {
             let json = [(header::CONTENT_TYPE, "application/json")];

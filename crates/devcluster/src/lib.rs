@@ -1,7 +1,7 @@
 //! `ottla dev --nodes N`: a throwaway multi-process cluster on this machine, with fault injection.
 //!
 //! [`run`] must be called from the `ottla` binary, since it re-executes the current program as `ottla server` for each
-//! node. It only signals running processes that it started, and never searches for others.
+//! node. It sends signals only to its own running child processes.
 
 #![doc = include_str!("../README.md")]
 #![allow(

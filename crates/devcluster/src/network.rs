@@ -23,11 +23,10 @@ use tokio::time::Instant;
 const CHUNK_BYTES: usize = 64 * 1024;
 const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
-/// Number of attempts to find a connection's owner before assuming that it has closed, and the pause between attempts.
+/// How many times to search the socket table for the process that opened a connection, and the pause in between.
 const LOOKUP_ATTEMPTS: u32 = 100;
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(5);
 
-/// Backoff after a failed `accept`.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The state of the network from one node to another.
@@ -70,8 +69,8 @@ impl Network {
         Ok(port)
     }
 
-    /// Starts a node and records its process ID. The lock is held throughout, because on a loaded machine the node may
-    /// connect to others before `start` returns, and its connections would be mistaken for a client's.
+    /// Starts a node and records its process ID. `processes` stays locked throughout: on a loaded machine, the node may
+    /// connect to others before `start` returns, and its connections would then be mistaken for a client's.
     pub(crate) fn start_node(
         &self,
         node: NodeId,
@@ -84,7 +83,7 @@ impl Network {
         Ok(())
     }
 
-    /// Updates the routes of these pairs, dropping those that no longer have a fault.
+    /// Applies `change` to the route of each (from, to) pair. Only routes with a fault are stored.
     pub(crate) fn change(&self, pairs: &[(NodeId, NodeId)], change: impl Fn(&mut Route)) {
         self.routes.send_modify(|routes| {
             for pair in pairs {
@@ -94,7 +93,6 @@ impl Network {
         });
     }
 
-    /// The routes that have a fault.
     pub(crate) fn faulty_routes(&self) -> Routes {
         self.routes.borrow().clone()
     }

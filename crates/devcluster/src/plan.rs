@@ -13,7 +13,6 @@ const MAX_REPLICATION_FACTOR: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterSize {
-    /// Number of brokers.
     pub(crate) brokers: u32,
     /// Number of dedicated controllers; if 0, each broker is also a controller.
     pub(crate) controllers: u32,
@@ -36,7 +35,7 @@ pub(crate) struct NodeSpec {
     pub(crate) dir: PathBuf,
 }
 
-/// An inter-node listener, with the proxy port used for network fault injection.
+/// An inter-node listener, and the proxy in front of it that injects network faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
     /// The port that the node binds.

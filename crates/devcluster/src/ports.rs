@@ -1,8 +1,8 @@
-//! Allocates ports for programs that need them before they start, and need the same ones after a restart.
+//! Allocates node ports, which must be known before a node starts and must still be free when it restarts.
 //!
-//! The kernel assigns ephemeral ports to outgoing connections, so a restarting node could lose a port in that range.
-//! The allocator therefore takes blocks of ports below that range. It keeps the first port of each block bound for its
-//! lifetime, so that allocators in other processes skip the block.
+//! An ephemeral port could go to an outgoing connection while its node is down, so the allocator takes blocks of ports
+//! below the ephemeral range. It reserves a block by keeping the block's first port bound, which makes allocators in
+//! other processes skip it.
 
 use std::io;
 use std::net::TcpListener;

@@ -39,7 +39,7 @@ impl NodeProcess {
 
     /// Starts the process and returns its ID. Must be called on the main thread.
     pub(crate) fn start(&mut self) -> io::Result<u32> {
-        // This path refers to the running program even after a build has replaced its file.
+        // `/proc/self/exe` refers to the running program even after a rebuild has replaced its file.
         let self_exe = Path::new("/proc/self/exe");
         self.start_program(&if self_exe.exists() {
             self_exe.to_owned()
@@ -84,10 +84,10 @@ impl NodeProcess {
         input.map_or(Ok(()), |input| write_sync_delay(input, delay))
     }
 
-    pub(crate) fn send_signal(&mut self, notice: ProcessSignal) -> io::Result<()> {
+    pub(crate) fn send_signal(&mut self, signal: ProcessSignal) -> io::Result<()> {
         let pid = self.pid().ok_or_else(|| io::Error::other("not running"))?;
-        send_signal(pid, notice)?;
-        match notice {
+        send_signal(pid, signal)?;
+        match signal {
             ProcessSignal::Pause => self.paused = true,
             ProcessSignal::Continue => self.paused = false,
             _ => {}
@@ -103,7 +103,7 @@ impl NodeProcess {
         child.wait().map(|_| ())
     }
 
-    /// Reaps the process if it has exited and returns its exit status, only once.
+    /// Reaps the process and returns its exit status; `None` if it is still running or has already been reaped.
     pub(crate) fn take_exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
@@ -142,7 +142,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // Fails if the process has already exited, which is fine.
+        // `kill` fails if the node is not running, which is fine.
         let _ = self.kill();
     }
 }

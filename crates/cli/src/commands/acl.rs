@@ -67,7 +67,7 @@ impl ResourceArgs {
         found.or_else(|| self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME)))
     }
 
-    /// Returns the resource, or a usage error whose hint shows the arguments in `example`.
+    /// Returns the selected resource. If there is none, fails with a usage error that suggests `ottla acl {example}`.
     fn required(&self, example: &str) -> Result<(ResourceType, &str), Failure> {
         self.resource().ok_or_else(|| {
             let message =

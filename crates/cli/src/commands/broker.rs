@@ -287,10 +287,10 @@ async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Ex
     if reassignments.is_empty() {
         terminal.info(format!("broker {id} has no replicas"));
     }
-    let extent = match (args.dry_run, args.no_wait) {
+    let mode = match (args.dry_run, args.no_wait) {
         (true, _) => ExecutionMode::DryRun,
         (_, true) => ExecutionMode::NoWait,
         _ => ExecutionMode::Wait,
     };
-    execute_throttled(args.throttle, admin, &reassignments, extent, terminal).await
+    execute_throttled(args.throttle, admin, &reassignments, mode, terminal).await
 }

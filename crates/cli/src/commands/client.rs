@@ -34,7 +34,7 @@ pub(crate) struct ListArgs {
     http: HttpArgs,
 }
 
-/// One connection, as the node reports it.
+/// One client connection, as listed by the node's `/clients` endpoint.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Connection {
@@ -80,7 +80,7 @@ impl TableRow for Client {
             self.host.clone(),
             self.connections.to_string(),
             self.connected_seconds.to_string(),
-            // "sent" and "read" are from the client's point of view.
+            // The columns take the client's point of view: "sent" is what the node received.
             format_bytes(self.received_bytes),
             format_bytes(self.sent_bytes),
         ]

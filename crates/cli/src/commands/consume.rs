@@ -73,7 +73,7 @@ struct RecordOutput<'a> {
     headers: Vec<(String, Option<String>)>,
 }
 
-/// UTF-8 is emitted as text and other bytes as base64, under different field names so that the two cannot be confused.
+/// A record's key: `key` if it is null or valid UTF-8, and `key_base64` otherwise.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum KeyField {
@@ -126,7 +126,7 @@ pub(crate) async fn run(
     // With --exit-at-end the command must terminate, so outages are bounded by the timeout.
     let timeout = args.exit_at_end.then(|| Duration::from_secs(connection.timeout.max(1)));
     let outage = Outage::new(timeout);
-    let result = print_all(&mut source, &args, &format, outage, terminal).await;
+    let result = print_records(&mut source, &args, &format, outage, terminal).await;
     if let RecordSource::GroupMember(member) = source {
         let leave_result = member.leave().await;
         if result.is_ok() {
@@ -136,7 +136,7 @@ pub(crate) async fn run(
     result
 }
 
-async fn print_all(
+async fn print_records(
     source: &mut RecordSource,
     args: &ConsumeArgs,
     format: &Format,
@@ -216,8 +216,8 @@ impl RecordSource {
         }
     }
 
-    /// Whether all records up to the end offsets have been returned. The end offsets are fetched at the first empty
-    /// poll, because an acknowledged record is not visible until it is synced.
+    /// Whether all records up to the end offsets have been returned. `ends` is looked up once, when the consumer first
+    /// runs out of records; that alone is not the end, because an acknowledged record is invisible until it is synced.
     async fn has_reached_end(&self, ends: &mut Option<EndOffsets>) -> Result<bool, ClientError> {
         let at_end = match self {
             Self::Standalone(consumer) => consumer.is_at_end(),
@@ -247,7 +247,6 @@ impl RecordSource {
     }
 }
 
-/// Start position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StartPosition {
     Spec(OffsetSpec),
@@ -370,7 +369,6 @@ fn record_output(record: &ConsumedRecord) -> RecordOutput<'_> {
     }
 }
 
-/// Standard base64 with padding.
 pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -117,10 +117,10 @@ impl Report {
     }
 }
 
-/// Free space, in bytes, below which a node may be unable to roll a new segment.
+/// With less free space than this, a node may be unable to roll a new segment.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
-/// Warn when less than 1/20 of the disk is free.
+/// Free space is low if it is less than the disk size divided by this number (5%).
 const LOW_SPACE_DIVISOR: u64 = 20;
 
 /// Timeout of each request; a broker that takes longer is reported as failed.

@@ -137,12 +137,13 @@ pub(crate) async fn run(
         }
         GroupCommand::ResetOffsets(args) => reset(&admin, &args, terminal).await,
         GroupCommand::DeleteOffsets { group, topic, yes } => {
-            terminal.confirm(yes, &format!("Delete the offsets of {group} in {topic}?"))?;
+            terminal
+                .confirm(yes, &format!("Delete the offsets of group {group} for topic {topic}?"))?;
             let offsets = GroupOffsets::read(&admin, &group).await?;
             let topic_keys = offsets.offsets.keys().filter(|(name, _)| *name == topic);
             let indexes: Vec<_> = topic_keys.map(|(_, index)| *index).collect();
             if indexes.is_empty() {
-                let message = format!("group {group} has no offsets in {topic}");
+                let message = format!("group {group} has no offsets for topic {topic}");
                 let topics = offsets.offsets.keys().map(|(name, _)| name.as_str());
                 return Err(with_suggestion(&topic, topics, Failure::new(Exit::NotFound, message)));
             }
@@ -275,7 +276,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
         if !args.yes {
             moves.applied = false;
             terminal.print(&moves)?;
-            terminal.confirm(false, &format!("Change the offsets of {} as shown?", args.group))?;
+            terminal.confirm(false, &format!("Reset group {} to these offsets?", args.group))?;
         }
         offsets.alter(admin, &args.group, &targets).await.map_err(|error| match error.code() {
             // The coordinator accepts a commit from a non-member only while the group is empty.

@@ -93,7 +93,7 @@ impl Render for Vec<GroupReport> {
                 text.table(&table);
             }
             group_records::render_in_flight(&group.in_flight, text);
-            show_tasks(&group.members, text);
+            render_tasks(&group.members, text);
             let idle = group.members.iter().filter(|member| member.partitions == 0).count();
             if 0 < idle {
                 text.blank_line();
@@ -103,7 +103,7 @@ impl Render for Vec<GroupReport> {
     }
 }
 
-fn show_tasks(members: &[MemberRow], text: &mut Text) {
+fn render_tasks(members: &[MemberRow], text: &mut Text) {
     let threads = Vec::from_iter(members.iter().filter_map(|it| Some((it, it.thread.as_ref()?))));
     if threads.is_empty() {
         return;

@@ -22,7 +22,7 @@ pub(crate) struct HistoryArgs {
     http: HttpArgs,
 }
 
-/// One event, as the node reports it.
+/// One membership or rebalance event, as listed by the node's `/groups/history` endpoint.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Event {
@@ -68,7 +68,7 @@ pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, F
         events.retain(|event| event.group == *group);
     }
     if events.is_empty() {
-        let hint = "A group's history is kept on its coordinator and restarts when the coordinator changes; \
+        let hint = "A group's history is kept on its coordinator and is lost when the coordinator changes; \
              try the other brokers with --http.";
         let subject = args.group.as_deref().unwrap_or("any group");
         let message = format!("this node has no history for {subject}");

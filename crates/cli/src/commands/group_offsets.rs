@@ -12,8 +12,8 @@ pub(super) struct GroupOffsets {
     pub(super) share: Option<GroupDescription>,
     /// Committed offsets, or a share group's start offsets.
     pub(super) offsets: BTreeMap<PartitionKey, Offset>,
-    /// Lag per share-partition, as reported by the broker, since records after the start offset may already be
-    /// processed. Empty for other groups.
+    /// Lag per share-partition, as reported by the broker; empty for other group types. It cannot be computed from the
+    /// start offset, because some later records may already be processed.
     pub(super) lags: BTreeMap<PartitionKey, u64>,
 }
 

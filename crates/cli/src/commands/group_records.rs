@@ -1,4 +1,4 @@
-//! A share group's in-flight records: their listing in `ottla group describe`, and `ottla group release|archive`.
+//! Lists a share group's in-flight records for `ottla group describe`, and implements `ottla group release|archive`.
 
 use clap::Args;
 use ottla_client::{Admin, GroupDescription};

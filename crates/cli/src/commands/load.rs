@@ -163,7 +163,7 @@ async fn run_scenarios(
     if args.dry_run {
         return Ok(Exit::Ok);
     }
-    // Every client opens its own connections.
+    // Raise the open file limit if possible, because every simulated client opens its own connections.
     let _ = ottla_sys::raise_open_files_max();
     let (mut signals, (interrupt, interrupted)) =
         (Signals::new()?, tokio::sync::oneshot::channel());
@@ -256,7 +256,7 @@ impl ProgressDisplay {
                 self.draw(time, scenarios)
             }
             Event::Running(time, scenarios) if self.next_line_at <= time => {
-                self.next_line_at += LINE_INTERVAL;
+                self.next_line_at += PROGRESS_LINE_INTERVAL;
                 scenarios.iter().for_each(|it| {
                     self.terminal.info(format!(
                         "{} [{:3.0}%] {}",
@@ -319,4 +319,4 @@ fn status_line(
     )
 }
 
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(10);

@@ -350,7 +350,7 @@ mod tests {
         std::fs::write(&path, data).unwrap();
         let mut text = Text::default();
         dump(&path, true).unwrap().text(&mut text);
-        // The directory varies between runs, so mask it. The compressed size may vary too.
+        // Mask the temporary directory, which varies between runs.
         text.into_string().replace(&dir.path().display().to_string(), "DIR")
     }
 

@@ -1,7 +1,7 @@
 //! `ottla metadata hash`: hashes the metadata in a directory without a running node.
 //!
 //! Nodes with the same hash at the same offset have the same metadata, whether they loaded it from the log or from a
-//! snapshot. A running node exposes the hash of its published metadata as a metric.
+//! snapshot. A running node exposes a short form of the hash as the `ottla_metadata_hash` metric.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -55,8 +55,10 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
     });
     let image = read?.image;
     if let Some(limit) = limit.filter(|limit| image.end() != *limit) {
-        let text =
-            format!("offset {limit} is not a batch boundary; a batch ends at {}", image.end());
+        let text = format!(
+            "offset {limit} is not a batch boundary; the last batch before it ends at offset {}",
+            image.end()
+        );
         return Err(Failure::new(Exit::NotFound, text));
     }
     let hash = image.hash();

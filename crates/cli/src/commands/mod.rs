@@ -1,4 +1,4 @@
-//! The commands, one module each, with arguments, implementation and output format.
+//! One module per command, each with the command's arguments, implementation and output format.
 
 pub(crate) mod acl;
 pub(crate) mod broker;

@@ -1,4 +1,4 @@
-//! `ottla partition`: list, move, elect.
+//! `ottla partition`: list, move, throttle, elect.
 
 use std::collections::BTreeMap;
 

@@ -118,7 +118,7 @@ pub(crate) async fn run(
     };
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
-        // A request sent just before the delivery timeout may take another full timeout.
+        // Wait over twice `timeout`: a request sent just before the delivery timeout may take another full timeout.
         () = sender.await_all(timeout * 2 + timeout / 4) => {
             if matches!(args.acks, AcksArg::Zero) {
                 wait_until_sent(&client, &args.topic).await;
@@ -205,7 +205,7 @@ impl LineProducer {
         Ok(())
     }
 
-    /// Waits for outstanding acknowledgements; stops when none arrives within `timeout`.
+    /// Waits for all pending acknowledgements. If none arrives for `timeout`, counts the rest as unacknowledged.
     async fn await_all(&mut self, mut timeout: Duration) {
         while !self.pending.is_empty() {
             if tokio::time::timeout(timeout, self.await_oldest()).await.is_err() {
@@ -268,7 +268,7 @@ impl LineProducer {
                 Failure::new(Exit::Connection, "some records were not acknowledged"),
             ),
         };
-        // A connection or read error on the first line is unrelated to that line, so omit the line number.
+        // Omit the line number and the count if connecting or reading failed before any record was sent.
         let has_started = 1 < line || self.first_error.is_some() || failure.exit == Exit::Usage;
         if has_started && !whole {
             failure.message = format!("line {line}: {}", failure.message);
@@ -333,7 +333,7 @@ fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, Progress
             let mut all = Vec::new();
             let read = input.read_to_end(&mut all);
             if !matches!(read, Ok(0)) {
-                // The receiver is dropped after a failure.
+                // Sending fails only if the command has already stopped reading.
                 let _ = sender.blocking_send(read.map(|_| all));
             }
             return;

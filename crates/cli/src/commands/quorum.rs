@@ -193,7 +193,7 @@ async fn remove(
             .with_hint("Run `ottla quorum describe` to list the voters."));
     };
     if !args.dry_run {
-        // The voters of a static quorum have no directory id, which makes the request invalid.
+        // In a static quorum, voters have no directory ID, so the request is rejected with INVALID_REQUEST.
         let is_static = quorum.voters.iter().all(|voter| voter.directory == Uuid::ZERO);
         let removed = admin.remove_voter(NodeId(args.id), directory).await;
         removed.map_err(|error| match error.code() {

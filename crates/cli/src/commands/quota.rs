@@ -66,7 +66,7 @@ pub(crate) struct AlterArgs {
 }
 
 impl AlterArgs {
-    /// The quota entity; a component without a name is the default entity of its type.
+    /// The quota entity as (type, name) pairs; a name of `None` selects the default for that type.
     fn entity(&self) -> Vec<(QuotaType, Option<&str>)> {
         let all = [
             (QuotaType::User, &self.user, self.user_defaults),
@@ -84,7 +84,6 @@ fn parse_quota(text: &str) -> Result<(String, f64), String> {
     Ok((key, value))
 }
 
-/// A configured quota.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct QuotaRow {
@@ -189,7 +188,7 @@ pub(crate) async fn run(
     Ok(Exit::Ok)
 }
 
-/// Rewords the controller's errors about IP quotas, which copy Kafka's messages and do not name the actual mistake.
+/// Replaces the controller's errors about IP quotas with specific ones; Kafka's wording does not name the mistake.
 fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
     const IP_QUOTA: &str = "connection_creation_rate";
     let is_invalid = error.code() == Some(ErrorCode::InvalidRequest);

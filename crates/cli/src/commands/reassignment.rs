@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a broker's metadata may lag behind the controller's after a reassignment completes.
 const MAX_METADATA_LAG: Duration = Duration::from_secs(5);
 
-/// Chooses brokers for replicas, preferring a rack without another replica, then the broker with the fewest replicas.
+/// Chooses brokers for replicas: first by a rack that has no replica of the partition yet, then by fewest replicas.
 #[derive(Debug)]
 pub(super) struct PlacementPlanner {
     brokers: BTreeMap<NodeId, BrokerLoad>,
@@ -147,7 +147,7 @@ impl TableRow for ReassignmentRow {
     }
 }
 
-/// Like [`execute`], with an optional replication throttle in bytes per second per broker.
+/// Like [`execute`], but first applies `max_rate` (bytes per second per broker) as a replication throttle.
 pub(super) async fn execute_throttled(
     max_rate: Option<u64>,
     admin: &Admin,
@@ -168,8 +168,8 @@ pub(super) async fn execute_throttled(
         return execute(admin, plan, mode, terminal).await;
     }
     let exit = execute(admin, plan, mode, terminal).await?;
-    // Keep the broker throttles while other reassignments are ongoing; they only affect replicas that a topic lists as
-    // throttled.
+    // Clear the topics' throttled replica lists, but keep the brokers' rates while other reassignments may need them. A
+    // rate applies only to replicas on such a list.
     let topics: BTreeSet<&str> = plan.iter().map(|entry| entry.partition.topic.as_str()).collect();
     throttle::clear_topics(admin, topics).await?;
     if admin.list_reassignments(None).await?.is_empty() {

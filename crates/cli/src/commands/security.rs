@@ -64,7 +64,6 @@ const CA_VALIDITY_DAYS: i64 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";
 
-/// The output of `ottla security init`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct InitReport {

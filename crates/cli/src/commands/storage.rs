@@ -1,4 +1,4 @@
-//! `ottla storage`: the commands that do not access a directory.
+//! The `ottla storage` commands that access no directory; the binary implements `format` and `info`.
 
 use ottla_cli_support::random_uuid;
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};

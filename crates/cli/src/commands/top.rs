@@ -133,7 +133,7 @@ fn parse_counters(text: &str) -> Counts {
         let (labels, kind) =
             kinds.iter().find_map(|(name, kind)| Some((line.strip_prefix(name)?, *kind)))?;
         let (labels, value) = labels.rsplit_once("} ")?;
-        // Topic names contain no quotes.
+        // Extract the label values. Splitting at quotes is safe, because topic names cannot contain them.
         let names: Vec<_> = labels.split('"').skip(1).step_by(2).collect();
         Some(((kind, names.join("-")), value.parse().ok()?))
     };
@@ -144,7 +144,7 @@ fn build_report(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> 
     let rate = |kind: CounterKind, name: &str| {
         let key = (kind, name.to_owned());
         let value = |counts: &Counts| counts.get(&key).copied().unwrap_or_default();
-        // A client's counters decrease when it closes connections.
+        // Saturate, because a client's counters are sums over its open connections and drop when one closes.
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };
     let all = |kinds: &[CounterKind], traffic: &dyn Fn(&str) -> Traffic| {

@@ -484,12 +484,16 @@ async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit
     let topic = require_topic(admin, &args.topic).await?;
     let indexes = requested_partitions(&topic, &args.partitions)?;
     let targets: BTreeMap<_, _> = indexes.into_iter().map(|index| (index, before)).collect();
-    let scope = before.map_or_else(|| "all records".to_owned(), |o| format!("records before {o}"));
-    let question =
-        format!("Delete {scope} in {} of {}?", pluralize(targets.len(), "partition"), args.topic);
+    let scope =
+        before.map_or_else(|| "all records".to_owned(), |o| format!("records before offset {o}"));
+    let question = format!(
+        "Delete {scope} in {} of topic {}?",
+        pluralize(targets.len(), "partition"),
+        args.topic
+    );
     if args.dry_run {
         terminal.info(format!(
-            "would delete {scope} in {} of {}",
+            "would delete {scope} in {} of topic {}",
             pluralize(targets.len(), "partition"),
             args.topic
         ));

@@ -52,7 +52,7 @@ pub(crate) struct AddArgs {
     iterations: u32,
 }
 
-/// The default in Kafka's tools.
+/// The default SCRAM iteration count in Kafka's tools.
 const DEFAULT_ITERATIONS: u32 = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -41,13 +41,13 @@ pub(crate) struct ExplainArgs {
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 
-/// The access to check.
+/// The operation to authorize: who performs it, on which resource, and from which host.
 struct AccessQuery {
     principal: Principal,
     operation: Operation,
     resource_type: ResourceType,
     name: String,
-    /// `*` means no specific host.
+    /// The client's IP address, or `*` if `--host` was omitted.
     host: String,
 }
 
@@ -61,7 +61,6 @@ struct AuthorizerState {
     allows_without_acl: Option<bool>,
 }
 
-/// The command's output.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Explanation {
@@ -77,7 +76,7 @@ struct Explanation {
     acls: Vec<AclRow>,
     /// Commands that would allow the access.
     commands: Vec<String>,
-    /// Caveats about what was not taken into account.
+    /// Notes about configs and ACLs that the decision ignored.
     notes: Vec<String>,
 }
 
@@ -168,8 +167,8 @@ impl AccessQuery {
         }
     }
 
-    /// Decides as brokers do: Create on the cluster allows creating any topic, and Write on any topic implies
-    /// IdempotentWrite.
+    /// Authorizes the query as a broker does, including two implied permissions: Create on the cluster allows creating
+    /// any topic, and Write on at least one topic allows IdempotentWrite.
     fn decide<'a>(&self, authorizer: &'a Authorizer) -> Decision<'a> {
         let direct = authorizer.authorize(self.client(), self.action());
         if direct.is_allowed() {
@@ -250,7 +249,7 @@ impl AccessQuery {
     }
 }
 
-/// The note about config keys that the brokers hide from the caller.
+/// A note that lists the `keys` flagged as hidden from the caller; `None` if none is hidden.
 fn hidden_configs_note(keys: &[(bool, &str)]) -> Option<String> {
     let hidden: Vec<_> = keys.iter().filter(|(hidden, _)| *hidden).map(|(_, key)| *key).collect();
     (!hidden.is_empty()).then(|| {

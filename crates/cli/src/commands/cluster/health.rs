@@ -24,7 +24,6 @@ const MAX_LAG: Duration = Duration::from_secs(10);
 /// Maximum number of names listed on one line.
 const MAX_NAMES: usize = 8;
 
-/// The cluster state from which the findings are derived.
 #[derive(Debug, Default)]
 struct ClusterState {
     metadata: ClusterMetadata,
@@ -124,7 +123,7 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
         brokers: admin.describe_cluster().await?.brokers,
         ..ClusterState::default()
     };
-    // Listing reassignments fails without an active controller; the quorum finding reports that.
+    // Ignore errors: listing fails without an active controller, which `check_active_controller` reports.
     state.reassignments = reassignments(admin).await.unwrap_or_default();
     state.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
     for topic in &metadata.topics {
@@ -134,7 +133,7 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
             state.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
         }
         if topic.partitions.iter().any(|partition| partition.leader.is_none()) {
-            // Older brokers do not support this request, in which case the advice is less specific.
+            // Older brokers cannot list eligible leader replicas; the advice is then based on the ISR alone.
             let eligible = admin.eligible_leaders(&topic.name).await.unwrap_or_default();
             let with_topic = |(index, ids)| (TopicPartition::new(topic.name.as_str(), index), ids);
             state.eligible.extend(eligible.into_iter().map(with_topic));
@@ -191,7 +190,7 @@ fn names<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
-fn ids(ids: &BTreeSet<NodeId>) -> String {
+fn format_brokers(ids: &BTreeSet<NodeId>) -> String {
     let noun = if ids.len() == 1 { "broker" } else { "brokers" };
     format!("{noun} {}", names(ids).join(", "))
 }
@@ -228,14 +227,14 @@ fn check_offline_partitions(state: &ClusterState) -> Option<Finding> {
     let mut advice = String::new();
     if !down.is_empty() {
         advice += &format!(
-            "Start {} for the partitions that are waiting for an eligible replica. ",
-            ids(&down)
+            "Start {} to bring an eligible leader replica back online. ",
+            format_brokers(&down)
         );
     }
     if !running.is_empty() {
         advice += &format!(
             "An eligible replica is offline on {}; search the broker log for `offline`. ",
-            ids(&running)
+            format_brokers(&running)
         );
     }
     if has_no_candidate {
@@ -293,7 +292,7 @@ fn check_under_replicated(state: &ClusterState) -> Option<Finding> {
         detail: format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
         advice: format!(
             "Check {}: start any broker that is down; otherwise see its log for why it is lagging.",
-            ids(&missing)
+            format_brokers(&missing)
         ),
         affected: names(under.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
@@ -331,7 +330,7 @@ fn check_stuck_reassignments(state: &ClusterState) -> Option<Finding> {
         ),
         advice: format!(
             "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
-            ids(&down)
+            format_brokers(&down)
         ),
         affected: names(stuck.into_iter().map(|reassignment| &reassignment.partition)),
     })
@@ -341,7 +340,7 @@ fn check_stuck_reassignments(state: &ClusterState) -> Option<Finding> {
 /// finding. Unregistered brokers are ignored: the leader keeps listing them for a few minutes.
 fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Finding> {
     let all = || quorum.voters.iter().chain(&quorum.observers);
-    // Use the leader's clock: it reports the current time as its own last fetch time.
+    // Take "now" from the leader's clock: the leader reports its current time as its own last fetch time.
     let now = all().filter_map(|replica| replica.last_fetch).max()?;
     let is_lagging = |replica: &&QuorumReplica| {
         let since = |then: ottla_types::Timestamp| now.0.saturating_sub(then.0);
@@ -459,7 +458,7 @@ mod tests {
         let mut with_eligible = two_down;
         let topic_partition = TopicPartition::new("t", PartitionIndex(1));
         with_eligible.eligible.insert(topic_partition, nodes(&[3]));
-        let offline = ("offline_partitions", "t-1", "Start broker 3 for the partitions");
+        let offline = ("offline_partitions", "t-1", "Start broker 3 to bring an eligible");
         check(&with_eligible, &[offline, others[0], others[1], fenced]);
         assert!(!findings(&with_eligible)[0].advice.contains("unclean"));
     }

@@ -12,8 +12,8 @@ pub(super) struct ClusterNode {
     pub(super) is_broker: bool,
     pub(super) is_voter: bool,
     pub(super) is_quorum_leader: bool,
-    /// The broker's client address, or else the controller's address. `None` if the quorum does not report it, as in
-    /// old releases.
+    /// The client address of a broker, or the controller address of a dedicated controller. `None` if DescribeQuorum
+    /// does not report controller addresses, as in old releases.
     pub(super) address: Option<HostPort>,
 }
 

@@ -61,7 +61,7 @@ impl TableRow for RestartRow {
 }
 
 struct RollingRestart {
-    /// Timeout for each wait, in seconds.
+    /// How long to wait for a node to stop, start or catch up.
     timeout_secs: u64,
     admin: Admin,
     terminal: Terminal,
@@ -74,9 +74,12 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let mut progress = Progress::read(&args.state, admin.describe_cluster().await?.id)?;
     let mut nodes = nodes_in_restart_order(admin, &progress).await?;
-    // Bootstrap from all brokers, because the one that the user specified is restarted too.
-    let roll =
-        RollingRestart { timeout_secs: args.wait, admin: admin_via(admin, &nodes), terminal };
+    // Bootstrap from all brokers, because the roll also takes down the bootstrap broker that the user specified.
+    let roll = RollingRestart {
+        timeout_secs: args.wait,
+        admin: admin_for_brokers(admin, &nodes),
+        terminal,
+    };
     let downtime = safety::expected_downtime(admin, &nodes).await?;
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
@@ -106,12 +109,12 @@ pub(super) async fn run(
         progress.write(&args.state)?;
         if node.is_broker {
             // Ask the restarted broker, because other brokers may still list it as in sync from before the restart.
-            roll.wait_in_sync(&admin_via(admin, std::slice::from_ref(node))).await?;
+            roll.wait_in_sync(&admin_for_brokers(admin, std::slice::from_ref(node))).await?;
         }
         roll.wait_in_sync(&roll.admin).await?;
         nodes = nodes_in_restart_order(&roll.admin, &progress).await?;
     }
-    // The broker that was restarted last leads no partitions now.
+    // Restore the preferred leaders, since the broker that was restarted last leads no partitions.
     if let Err(error) = roll.admin.elect_leaders(Election::Preferred, None).await {
         terminal.warn(format!(
             "preferred leader election failed; run `ottla partition elect` to retry: {error}"
@@ -148,7 +151,7 @@ fn restart_rows(nodes: &[ClusterNode], progress: &Progress) -> Vec<RestartRow> {
 }
 
 /// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
-fn admin_via(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
+fn admin_for_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
     let mut options = admin.client().options().clone();
     options.bootstrap = nodes
         .iter()
@@ -218,7 +221,7 @@ impl RollingRestart {
 const RESUME_HINT: &str =
     "No further nodes were restarted. Fix the problem, then run the same command to resume.";
 
-/// Checks the connection with a request, which also keeps the node from closing it as idle.
+/// Whether the node still responds on this connection. The request also keeps the connection from idling out.
 async fn is_open(connection: &Connection) -> bool {
     connection.send_capped(&ApiVersionsRequest::default(), 0, Duration::from_secs(30)).await.is_ok()
 }

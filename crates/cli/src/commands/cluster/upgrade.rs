@@ -1,7 +1,7 @@
 //! `ottla cluster upgrade`: the release that each node runs, and the feature levels that enable new functionality.
 //!
-//! The output is based on the nodes that respond. The controller makes the final decision, based on the registrations
-//! of all nodes.
+//! The status covers only the nodes that respond. Whether a level change is allowed is finally decided by the
+//! controller, which knows the supported features of all registered nodes.
 
 use std::collections::BTreeMap;
 
@@ -219,7 +219,7 @@ async fn fetch_software_version(connection: &Connection, member: &ClusterNode) -
     let response =
         connection.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?;
     let configs = &response.results.first().filter(|result| result.error_code == 0)?.configs;
-    // Kafka hides the values of unknown keys.
+    // A Kafka broker returns no value for `ottla.*` keys, even if they are set, because it does not know them.
     let value =
         |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
     // Ottla 0.1.0 has no `ottla.version`, so it is recognised by `ottla.durability`.
@@ -266,7 +266,7 @@ fn plan_level_changes(
             Feature::Transaction => "protection against hanging transactions (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
             Feature::EligibleLeaderReplicas => "eligible leader replicas (KIP-966)",
-            // Dead letter queues (level 2) are enabled manually; leave them enabled.
+            // No release enables level 2 (dead letter queues) by default, so keep it if an operator has enabled it.
             Feature::Share
                 if levels.get(feature.name()) == Some(&2) && release == MetadataVersion::LATEST =>
             {
@@ -323,7 +323,7 @@ impl LevelChange {
     }
 }
 
-/// Fails if a non-empty group uses the consumer protocol. The controller would disable the protocol without checking.
+/// Fails if a non-empty group uses `group.protocol=consumer`; the controller does not check this before disabling it.
 async fn check_consumer_protocol_unused(admin: &Admin) -> Result<(), Failure> {
     let groups = admin.list_groups().await?.into_iter();
     let active_groups = groups
@@ -333,7 +333,7 @@ async fn check_consumer_protocol_unused(admin: &Admin) -> Result<(), Failure> {
         return Ok(());
     }
     let text =
-        format!("group.version 0 would stop the members of these groups: {}", list(&active_groups));
+        format!("group.version 0 disables the protocol of these groups: {}", list(&active_groups));
     Err(Failure::new(Exit::Conflict, text)
         .with_hint("Restart them with group.protocol=classic first."))
 }

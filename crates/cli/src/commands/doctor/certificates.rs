@@ -13,12 +13,12 @@ use crate::exit::with_causes;
 
 const CHECK: &str = "certificates";
 
-/// A listener's TLS settings and advertised host.
+/// A listener whose certificate is to be checked.
 struct TlsListener<'a> {
     listener: &'a str,
     tls: &'a TlsConfig,
     revocation: RevocationConfig,
-    /// The advertised host.
+    /// The advertised host, which the certificate must be valid for.
     host: Option<&'a str>,
     /// Whether other nodes connect to this listener, using the same TLS settings.
     is_inter_node: bool,
@@ -131,7 +131,7 @@ impl TlsListener<'_> {
             } else {
                 certificate.hosts.join(", ")
             };
-            // If hostname verification is disabled on the node, the cluster's clients may skip it too.
+            // Only warn if the node has hostname verification disabled, since its clients may have disabled it too.
             let verdict = if settings.verify_host { Verdict::Failed } else { Verdict::Warning };
             let detail = format!("{subject} is not valid for the advertised host {host}");
             let advice = format!(

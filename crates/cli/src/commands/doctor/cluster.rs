@@ -87,8 +87,8 @@ fn check_cluster_id(
     }
 }
 
-/// Checks a broker's advertised address. A common mistake is a working bootstrap address with unreachable advertised
-/// addresses.
+/// Checks that a broker's advertised address is reachable and leads to this cluster. A common mistake is a working
+/// bootstrap address with unreachable advertised addresses.
 async fn check_advertised_listener(
     admin: &Admin,
     node: &Node,
@@ -271,7 +271,7 @@ fn millis(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Clocks synchronized with NTP differ by only milliseconds.
+/// The clock skew that causes a warning or a failure. Clocks synchronized with NTP differ by only milliseconds.
 const CLOCK_SKEW_WARN_MS: u64 = 2_000;
 const CLOCK_SKEW_FAIL_MS: u64 = 60_000;
 
@@ -279,7 +279,7 @@ async fn check_log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
     const CHECK: &str = "log directories";
     let dirs = match admin.describe_log_dirs(node.id).await {
         Ok(dirs) => dirs,
-        // Already reported as an unreachable address.
+        // `check_advertised_listener` has already reported that the broker is unreachable.
         Err(ClientError::Advertised { .. }) => return,
         Err(error) => return report.add_error(CHECK, &error),
     };
@@ -341,7 +341,7 @@ fn open_files_verdict(open: u64, max: Option<u64>) -> Verdict {
     }
 }
 
-/// Open file limits below these values are too low: a few hundred clients and partitions need more than 1024.
+/// The open file limits below which the check fails or warns. A few hundred clients and partitions need over 1024.
 const FILE_LIMIT_FAIL: u64 = 1024;
 const FILE_LIMIT_WARN: u64 = 4096;
 

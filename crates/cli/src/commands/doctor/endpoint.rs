@@ -12,7 +12,6 @@ use tokio::time::timeout;
 
 use super::{Report, Verdict};
 
-/// Timeout of each probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds a finding about the service that listens at an address.
@@ -53,7 +52,7 @@ pub fn describe_port_owner(port: u16) -> String {
     }
 }
 
-/// Whether an address belongs to this machine. Returns false behind NAT or a proxy.
+/// Whether connecting to `address` reaches this machine. False if the connection fails or goes through NAT.
 pub(super) async fn is_local_address(address: &HostPort) -> bool {
     connect(address).await.is_some_and(|stream| is_local(&stream))
 }

@@ -35,7 +35,7 @@ pub(super) async fn check(
         ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
     let response = match async { admin.client().node(node.id).await?.send(&request).await }.await {
         Ok(response) => response,
-        // Already reported as an unreachable address.
+        // `check_advertised_listener` has already reported that the broker is unreachable.
         Err(ClientError::Advertised { .. }) => return,
         Err(error) => return report.add_error(CHECK, &error),
     };

@@ -16,11 +16,11 @@ use crate::settings::{config_hint, input, validate_config};
 /// The local node described by a configuration file.
 pub(super) struct LocalNode {
     config: BrokerConfig,
-    /// Whether the metrics port is configured explicitly. If not, a port conflict is only a warning.
+    /// Whether `ottla.http.listener` is set explicitly. If not, a conflict on its port is only a warning.
     is_http_port_explicit: bool,
     /// The file's path, as given on the command line.
     file: String,
-    /// The cluster that its directories belong to.
+    /// The cluster ID in the `meta.properties` of the node's directories.
     pub(super) cluster_id: Option<String>,
 }
 
@@ -101,7 +101,7 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     let dir = Path::new(path);
     if !dir.exists() {
         let detail = format!("{path} does not exist");
-        report.add_with_advice(CHECK, Verdict::Failed, detail, format_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(&node.file));
         return None;
     }
     if !dir.is_dir() {
@@ -136,7 +136,7 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     check_meta_properties(dir, node, report)
 }
 
-fn format_advice(file: &str) -> String {
+fn unformatted_dir_advice(file: &str) -> String {
     format!(
         "If it should contain data, fix log.dirs or mount the disk. To create a new single-node cluster, run \
          `ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --config {file}`."
@@ -149,7 +149,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
     let path = dir.display();
     let Ok(text) = std::fs::read_to_string(dir.join("meta.properties")) else {
         let detail = format!("{path} is not formatted");
-        report.add_with_advice(CHECK, Verdict::Failed, detail, format_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(&node.file));
         return None;
     };
     let entries = properties::parse(&text).unwrap_or_default();
@@ -169,7 +169,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
              log.dirs to a new directory.",
         );
     }
-    // Kafka called it broker.id before KRaft.
+    // Before KRaft, `meta.properties` stored the node ID as `broker.id`.
     let stored_id = value("node.id").or_else(|| value("broker.id")).unwrap_or_default();
     if stored_id != node_id.to_string() {
         report.add_with_advice(

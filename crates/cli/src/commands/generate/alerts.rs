@@ -7,13 +7,11 @@ use ottla_metrics::table::*;
 
 use super::expression::Expression;
 
-/// A group of related alerts.
 pub(super) struct AlertGroup {
     pub(super) name: &'static str,
     pub(super) alerts: &'static [Alert],
 }
 
-/// An alert, and the expression that triggers it.
 pub(super) struct Alert {
     /// Name of the alert and of its runbook page.
     pub(super) name: &'static str,
@@ -45,7 +43,7 @@ static CLUSTER: &[Alert] = &[
         name: "OttlaNodeDown",
         severity: Severity::Critical,
         pending_for: "2m",
-        // Only jobs that had an Ottla node within the last day.
+        // `up` exists for every scrape target, so keep only jobs that exported an Ottla metric within the last day.
         expression: promql(
             "up == 0 and on (job) count by (job) (last_over_time(%[1d]))",
             &[&METADATA_HASH],
@@ -159,7 +157,7 @@ static PARTITIONS: &[Alert] = &[
         name: "OttlaUncleanElection",
         severity: Severity::Critical,
         pending_for: "0m",
-        // Also check nodes that have just started: after a long outage, the counter's first sample may already include
+        // The second condition covers nodes that started in the last 15 minutes: their first sample may already count
         // the election, so `increase` misses it.
         expression: promql(
             "increase(%[15m]) > 0 or % > 0 and on (job, instance) time() - % < 900",

@@ -41,7 +41,7 @@ pub(super) struct Panel {
     /// Grafana's unit ID.
     pub(super) unit: &'static str,
     pub(super) healthy_range: HealthyRange,
-    /// Description: what is shown, which values are bad, and what to do about them.
+    /// What the panel shows, which values are bad, and what to do about them.
     pub(super) description: &'static str,
     pub(super) queries: &'static [Query],
 }
@@ -103,7 +103,7 @@ impl Panel {
     }
 }
 
-/// Creates a query. Each `%` in its text is replaced by the next metric, filtered to the selected nodes.
+/// Creates a query. Each `%` in `text` stands for the next of `metrics`, filtered to the nodes selected in Grafana.
 pub(super) const fn query(
     legend: &'static str,
     text: &'static str,

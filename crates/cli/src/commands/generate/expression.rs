@@ -15,12 +15,12 @@ impl Expression {
         self.render_with_labels("")
     }
 
-    /// Renders the expression with a label filter of the form `a='b',c='d'`.
+    /// Renders the expression, adding `labels` (such as `a='b',c='d'`) to the selector of every metric.
     pub(super) fn render_with_labels(&self, labels: &str) -> String {
         let mut parts = self.text.split('%');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for (metric, part) in self.metrics.iter().zip(parts) {
-            // `%_count` and `%_sum` are other series of the same metric.
+            // Keep a suffix after the placeholder, as in `%_count` or `%_sum`, as part of the metric name.
             let suffix = part.find(|char: char| char != '_' && !char.is_ascii_alphabetic());
             let (suffix, rest) = part.split_at(suffix.unwrap_or(part.len()));
             out += &metric.prometheus_name();

@@ -40,7 +40,7 @@ pub(super) fn json(dashboard: &Dashboard) -> String {
 }
 
 fn variables(label_variable: Option<&LabelVariable>) -> Vec<Json> {
-    // Every node has these series, regardless of its roles.
+    // List jobs and instances from this metric, because every node exports it regardless of its roles.
     let node = ottla_metrics::table::METADATA_HASH.prometheus_name();
     let mut all = vec![
         json!({
@@ -64,7 +64,7 @@ fn variables(label_variable: Option<&LabelVariable>) -> Vec<Json> {
 }
 
 fn variable(name: &str, label: &str, is_multi: bool, query: &str) -> Json {
-    // "All" is `.+` because `.*` would also match the totals, which lack the label.
+    // "All" expands to `.+`, because `.*` would also match the aggregate series, which lack the label.
     let (all, current) = match is_multi {
         true => (json!(".+"), json!({"selected": true, "text": ["All"], "value": ["$__all"]})),
         false => (Json::Null, json!({})),
@@ -110,16 +110,16 @@ fn panels(rows: &[Row]) -> Vec<Json> {
 }
 
 fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
-    let is_number = panel.kind == PanelKind::Stat;
+    let is_stat = panel.kind == PanelKind::Stat;
     let target = |(query, letter): (&Query, char)| {
         json!({
             "refId": letter, "datasource": datasource(), "editorMode": "code",
             "expr": query.expression.render_with_labels(NODE_FILTER), "legendFormat": query.legend,
-            "instant": is_number, "range": !is_number,
+            "instant": is_stat, "range": !is_stat,
         })
     };
     let thresholds = json!({"mode": "absolute", "steps": threshold_steps(panel.healthy_range)});
-    let (kind, defaults, options) = if is_number {
+    let (kind, defaults, options) = if is_stat {
         let defaults = json!({
             "unit": panel.unit, "color": {"mode": "thresholds"}, "thresholds": thresholds,
         });

@@ -84,7 +84,7 @@ fn expressions_use_only_known_metrics() {
     }
 }
 
-/// Inline commands in backticks may omit required arguments.
+/// Every `ottla` command in the texts must parse; only those in backticks may omit required arguments.
 #[test]
 fn commands_in_descriptions_and_runbooks_parse() {
     let check = |text: &str, line: &str, is_complete: bool| {

@@ -77,7 +77,7 @@ impl OfflinePartition {
             clean: false,
             recovery_point,
             log_start: log_start_offsets.get(&self.partition).copied().unwrap_or_default(),
-            // The topic's cleanup policy is unknown here; `compact` tolerates offset gaps.
+            // The topic's cleanup policy is unknown here, so assume a compacted log, in which offset gaps are valid.
             config: Arc::new(LogConfig { compact: true, ..config }),
             accept_damage: accept_corruption,
             now: now(),
@@ -88,8 +88,8 @@ impl OfflinePartition {
         Ok(recovered)
     }
 
-    /// Fails if the log is smaller than at the node's last clean shutdown. Recovery alone would mistake a missing
-    /// segment for compaction.
+    /// Fails if the log is smaller than at the node's last clean shutdown. Recovery cannot detect a missing segment,
+    /// because the gap looks like the result of compaction.
     pub(super) fn check_size(&self) -> Result<(), Failure> {
         if !self.directory.has_shrunk(&self.partition)? {
             return Ok(());

@@ -71,7 +71,7 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
         };
     }
     if let Some(base) = verified.lost_from() {
-        // Delete the corrupt segment's index: below the recovery point, recovery reads only segments without an index.
+        // Force recovery to read the corrupt segment: below the recovery point, it skips segments that have an index.
         if_exists(std::fs::remove_file(offline.dir.join(file_name(base, INDEX_SUFFIX))))?;
     }
     let (mut log, report) =
@@ -89,7 +89,7 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
             )
             .with_hint("Restore the partition from another replica or a backup."));
         }
-        // Recovery rebuilds only the indexes after the recovery point.
+        // Recovery rebuilt only the indexes after the recovery point; if problems remain, recover from offset 0.
         if !verified.findings.is_empty() {
             let (mut log, _) = offline.recover(Offset::ZERO, false, LogConfig::default())?;
             offline.close(&mut log)?;
@@ -117,7 +117,7 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: Terminal) -> Result<Exit, Fa
             Failure::new(Exit::Unhealthy, message).with_hint("Run `ottla log repair` first.")
         );
     }
-    // Only the batches are known to be intact, so recovery starts at the beginning of the log.
+    // Recover from offset 0, so that every index is rebuilt from the batches, which were just verified.
     let (mut log, report) = offline.recover(Offset::ZERO, false, LogConfig::default())?;
     let end = offline.close(&mut log)?;
     terminal.print(&RepairReport::new(&offline, end, &report))?;
@@ -158,7 +158,8 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
     Ok(Exit::Ok)
 }
 
-/// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map.
+/// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map. Returns the
+/// offset compacted up to (`None` if there was nothing to do), and the number of records removed for having no key.
 fn run_compaction_passes(
     log: &mut PartitionLog<FsStorage>,
     mut from: Option<Offset>,

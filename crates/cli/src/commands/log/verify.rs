@@ -59,7 +59,7 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
 }
 
-/// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches recovery points by log directory.
+/// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches each log directory's checkpoint.
 fn recovery_point(
     dir: &Path,
     checkpoints: &mut BTreeMap<PathBuf, Option<Offsets>>,
@@ -143,7 +143,6 @@ impl Render for Vec<PartitionReport> {
     }
 }
 
-/// The verification result for one partition.
 #[derive(Serialize)]
 pub(super) struct PartitionReport {
     partition: String,

@@ -17,9 +17,9 @@ const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLo
 const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const BASE_PORT: u16 = 9092;
 
-/// Everything that determines the file contents.
+/// The nodes, users and secrets from which the files are generated.
 pub(super) struct SecurityPlan {
-    /// Absolute path.
+    /// Absolute path of the output directory.
     pub(super) directory: String,
     pub(super) cluster_id: String,
     pub(super) authority: IssuedCertificate,
@@ -84,7 +84,6 @@ pub(super) fn certificate_hosts(host: &str) -> Vec<String> {
 }
 
 impl SecurityPlan {
-    /// All files to write.
     pub(super) fn files(&self) -> Vec<OutputFile> {
         let ca = self.authority.certificate.as_bytes();
         let mut files = vec![
@@ -170,7 +169,7 @@ impl SecurityPlan {
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
         let replication_factor = self.nodes.len().min(3);
-        // Stay available with one node down.
+        // Allow acks=all writes with one replica down.
         let min_isr = replication_factor.saturating_sub(1).max(1);
         format!(
             "\

@@ -55,7 +55,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
     }
     let mut files = Vec::new();
     for path in nodes {
-        let CertificateInfo { name, hosts, .. } = certificate_facts(&path)?;
+        let CertificateInfo { name, hosts, .. } = read_certificate(&path)?;
         let name = name.strip_prefix("CN=").unwrap_or(&name);
         let issued =
             authority.issue(name, &hosts, validity(args.days.into())).map_err(tls_failure)?;
@@ -74,12 +74,12 @@ fn read(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads the subject and hosts of the certificate being replaced.
-fn certificate_facts(path: &Path) -> Result<CertificateInfo, Failure> {
+fn read_certificate(path: &Path) -> Result<CertificateInfo, Failure> {
     let mut settings = TlsSettings::default();
     settings.key_store = Some(path.to_owned());
     settings.key_store_type = StoreType::Pem;
-    let certificate_facts = ServerTls::server(settings).map_err(tls_failure)?.certificate();
-    certificate_facts.ok_or_else(|| {
+    let certificate = ServerTls::server(settings).map_err(tls_failure)?.certificate();
+    certificate.ok_or_else(|| {
         Failure::new(Exit::Failed, format!("{} contains no certificate", path.display()))
     })
 }

@@ -46,7 +46,7 @@ impl Progress {
         Ok(progress)
     }
 
-    /// Replaces the file atomically.
+    /// Saves the progress, replacing the state file atomically.
     pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string(self).map_err(|error| state_file_error(path, error))?;
         let temp_path = path.with_added_extension("tmp");

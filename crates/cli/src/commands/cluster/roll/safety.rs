@@ -1,4 +1,4 @@
-//! Checks whether a cluster can tolerate a node restart, both in general and right now.
+//! Checks whether a node can restart without downtime: are there enough replicas, and are they all in sync?
 
 use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
@@ -24,7 +24,7 @@ pub(super) async fn expected_downtime(
     let reasons = [
         (voters < 3).then(|| {
             format!(
-                "a quorum of {} cannot tolerate the loss of one",
+                "a quorum of {} cannot tolerate the loss of a controller",
                 pluralize(voters, "controller")
             )
         }),
@@ -38,8 +38,8 @@ pub(super) async fn expected_downtime(
     Ok(reasons.into_iter().flatten().reduce(|item, other| format!("{item}, and {other}")))
 }
 
-/// Fails with the reason if it is not safe to restart a node now. The first call sets `since` to the quorum leader's
-/// current time; pass the same `since` when retrying.
+/// Fails with the reason if it is not safe to restart a node now. `since` is the time after which every voter must have
+/// caught up: start with `None` for the quorum leader's current time, and reuse the value when retrying.
 pub(super) async fn check_safe_to_restart(
     admin: &Admin,
     since: &mut Option<Timestamp>,
@@ -75,7 +75,7 @@ pub(super) async fn check_safe_to_restart(
 fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
-    // A new leader's clock may be behind the old leader's.
+    // Lower `since` if necessary, because a new leader's clock may be behind the old leader's.
     let since = *since.insert(since.map_or(now, |since| since.min(now)));
     let mut others = quorum.voters.iter().filter(|voter| Some(voter.id) != quorum.leader);
     match others.find(|voter| voter.last_caught_up.is_none_or(|time| time < since)) {
