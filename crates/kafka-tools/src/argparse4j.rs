@@ -13,7 +13,6 @@ use crate::early_exit::EarlyExit;
 pub(crate) enum ValueType {
     /// No value: the argument is a flag.
     None,
-    /// A string.
     Text,
     /// A Java `Integer`.
     Number,
@@ -21,7 +20,6 @@ pub(crate) enum ValueType {
     Texts,
 }
 
-/// The definition of a command-line argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Argument {
     /// The argument's names, with dashes; the long name comes first.
@@ -51,10 +49,9 @@ pub(crate) const fn required(argument: Argument) -> Argument {
     Argument { required: true, ..argument }
 }
 
-/// The definition of a subcommand, or of the tool itself, whose arguments precede the subcommand.
+/// The definition of a subcommand, or of the tool itself. The tool's own arguments come before the subcommand name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandSpec {
-    /// The tool or subcommand name.
     pub name: &'static str,
     /// The help text.
     pub about: &'static str,
@@ -73,7 +70,7 @@ pub(crate) struct Grammar {
     pub commands: &'static [CommandSpec],
 }
 
-/// Why a command line is not executed.
+/// Why parsing did not produce arguments to run with: a help request or a usage error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ParseError {
     /// The user requested help; holds the help text.
@@ -84,7 +81,6 @@ pub(crate) enum ParseError {
 
 #[derive(Debug, Default)]
 pub(crate) struct ParsedArgs {
-    /// The selected subcommand.
     pub command: &'static str,
     values: HashMap<&'static str, Vec<String>>,
 }
@@ -105,7 +101,6 @@ impl ParsedArgs {
         self.values.get(name).into_iter().flatten().map(String::as_str).collect()
     }
 
-    /// The argument's value as an integer.
     pub(crate) fn number(&self, name: &str) -> Option<i32> {
         self.value(name)?.parse().ok()
     }
@@ -185,7 +180,7 @@ impl Grammar {
         }
     }
 
-    /// Parses the options of one command and returns the arguments from the first non-option on.
+    /// Parses the leading options of `args` into `parsed`. Returns the rest, starting at `--` or the first non-option.
     fn parse_options<'w>(
         &self,
         spec: &CommandSpec,

@@ -20,7 +20,6 @@ use crate::java::hash_order_by;
 pub(crate) struct Properties(Vec<(String, String)>);
 
 impl Properties {
-    /// Loads a properties file.
     pub(crate) fn load(path: &str) -> ToolResult<Self> {
         let bytes = fs::read(path).map_err(|error| {
             let (class, message) = if error.kind() == std::io::ErrorKind::NotFound {
@@ -62,7 +61,7 @@ impl Properties {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Returns the configs with references resolved and the login module from the JAAS file added.
+    /// Resolves config provider references, and falls back to the JAAS file if `sasl.jaas.config` is not set.
     fn resolved(&self) -> ToolResult<Self> {
         let configs = ottla_config::complete_client_settings(
             self.0.iter().cloned().collect(),
@@ -94,12 +93,12 @@ impl Properties {
     }
 }
 
-/// Creates a client for the given bootstrap servers.
+/// Creates a client. `id` is the client ID to use if `properties` has no `client.id`.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
     options(bootstrap, &properties.resolved()?, id).map(new_client)
 }
 
-/// Like [`client`], but also returns the producer and consumer settings.
+/// Creates a client for the `bootstrap.servers` in `properties`, and also returns the producer and consumer settings.
 pub(crate) fn client_and_settings(
     properties: &Properties,
     id: &str,
@@ -172,7 +171,7 @@ pub(crate) fn admin_for(
     });
     let mut options = options?;
     options.controllers = controllers;
-    // A single request may take no longer than the whole call.
+    // Cap `request.timeout.ms` at `default.api.timeout.ms`, the timeout of the whole admin call.
     let timeout = &mut options.connection.request_timeout;
     *timeout = options.api_timeout.min(*timeout);
     Ok(Admin::new(new_client(options)))
@@ -185,7 +184,7 @@ pub(crate) async fn nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<No
     Ok(nodes)
 }
 
-/// Like [`nodes`], but returns the full cluster description.
+/// Describes the cluster. If `controllers` is set, the nodes in the result are the controllers instead of the brokers.
 pub(crate) async fn describe_cluster(
     admin: &Admin,
     controllers: bool,
@@ -201,7 +200,7 @@ pub(crate) async fn describe_cluster(
     Ok(admin.describe_cluster().await?)
 }
 
-/// Checks a list of bootstrap servers.
+/// Checks that `servers` is a non-empty, comma-separated list of `host:port` pairs.
 pub(crate) fn validate_bootstrap(servers: &str) -> Result<(), String> {
     if servers.trim().is_empty() {
         return Err("Error while validating the bootstrap address".to_owned());
@@ -233,7 +232,7 @@ mod tests {
         assert_eq!(timeouts(&[]), [30_000, 60_000, 10_000]);
         let set = ["request.timeout.ms=2000", "metadata.max.age.ms=500"];
         assert_eq!(timeouts(&set), [2000, 60_000, 500]);
-        // A single request may take no longer than the call.
+        // The request timeout is capped at `default.api.timeout.ms`.
         assert_eq!(timeouts(&["default.api.timeout.ms=3000"]), [3000, 3000, 10_000]);
     }
 }

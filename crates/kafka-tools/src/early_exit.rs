@@ -1,5 +1,5 @@
-//! Early exits of a tool: with a usage message, with a message and exit code, or with an exception that the tool
-//! reports in its own format.
+//! The ways in which a tool can exit early: a usage error, a message with an exit code, or an emulated Java exception,
+//! which each tool prints in its own format.
 
 use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
@@ -15,7 +15,6 @@ pub(crate) enum EarlyExit {
     Exception { class: String, message: String },
 }
 
-/// The result of a tool or of one of its steps.
 pub(crate) type ToolResult<T> = Result<T, EarlyExit>;
 
 impl EarlyExit {
@@ -39,7 +38,6 @@ impl EarlyExit {
         Self::Exit { out: String::new(), err: String::new(), code }
     }
 
-    /// An `IllegalArgumentException`.
     pub(crate) fn illegal_argument(message: impl Into<String>) -> Self {
         let class = "java.lang.IllegalArgumentException".to_owned();
         Self::Exception { class, message: message.into() }
@@ -79,8 +77,8 @@ impl EarlyExit {
         }
     }
 
-    /// Emulates a `catch` block: calls the handler with an exception's message and with `class: message`. Other exits
-    /// pass through.
+    /// Emulates a Java `catch` block. For an exception, calls `handler` with two strings: the bare message, and `class:
+    /// message`. Any other exit is returned unchanged.
     pub(crate) fn catch(self, handler: impl FnOnce(String, String) -> Self) -> Self {
         match self {
             Self::Exception { class, message } => {
@@ -98,7 +96,7 @@ impl From<std::io::Error> for EarlyExit {
     }
 }
 
-/// A joptsimple error becomes an exception, unless the tool maps it to a usage error.
+/// Treats a `String` error as a joptsimple `OptionException`. To print the usage instead, map it to `EarlyExit::Usage`.
 impl From<String> for EarlyExit {
     fn from(message: String) -> Self {
         Self::Exception { class: "joptsimple.OptionException".to_owned(), message }
@@ -142,12 +140,12 @@ pub(crate) fn check_error_code(code: i16, message: Option<&str>) -> ToolResult<(
     Err(rejection.into())
 }
 
-/// Java's output for an uncaught exception.
+/// Exits with code 1 and the first line that a JVM prints for an uncaught exception.
 pub(crate) fn uncaught(class: &str, message: &str) -> EarlyExit {
     EarlyExit::stderr(format!("Exception in thread \"main\" {class}: {message}"))
 }
 
-/// The uncaught joptsimple exception for a parser error message.
+/// Reports an option parser error as an uncaught joptsimple exception, inferring the exception class from `text`.
 pub(crate) fn option_exception(text: &str) -> EarlyExit {
     let class = if text.ends_with("is not a recognized option") {
         "UnrecognizedOptionException"
@@ -190,8 +188,8 @@ pub(crate) fn exception_class(code: ErrorCode) -> String {
     format!("org.apache.kafka.common.errors.{name}")
 }
 
-/// The message for an error code that the broker sent without one: Kafka's message where scripts may depend on it,
-/// otherwise Ottla's.
+/// The message to print when a broker returns an error code without a message. It is Kafka's text for the codes whose
+/// text scripts may match on, and Ottla's text for the rest.
 pub(crate) fn default_message(code: ErrorCode) -> String {
     match code {
         ErrorCode::UnknownTopicOrPartition => "This server does not host this topic-partition.",

@@ -1,5 +1,5 @@
-//! Releases and feature levels for `kafka-features` and `kafka-storage`: the levels of a release, and the
-//! dependencies of a level.
+//! Shared by `kafka-features` and `kafka-storage`: maps a release to its feature levels, and lists the dependencies of
+//! a feature level.
 
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 
@@ -51,10 +51,9 @@ pub(crate) fn version_mapping(release_version: Option<&str>) -> Result<String, S
     Ok(lines.join("\n"))
 }
 
-/// Errors of `feature-dependencies`.
+/// Which part of a `feature=level` argument of `feature-dependencies` is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UnknownDependency {
-    /// There is no such feature.
     Feature,
     /// There is no such metadata version.
     Version,
@@ -83,7 +82,7 @@ pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, Un
     Ok(lines.join("\n"))
 }
 
-/// The highest level in Kafka 4.3: 4.4-IV0, which is unstable.
+/// The highest `metadata.version` level that Kafka 4.3 knows: 4.4-IV0, which it treats as unstable.
 const LATEST_UNSTABLE_LEVEL: i16 = 31;
 
 #[cfg(test)]

@@ -44,13 +44,14 @@ pub(crate) fn scala_order(keys: Vec<String>) -> Vec<String> {
     scala_filtered_order(keys, len)
 }
 
-/// Like [`scala_order`], for the keys that remain after filtering a collection of `original_len` keys.
+/// Like [`scala_order`], for the keys left after filtering a collection of `original_len` keys. The original size
+/// matters because Scala keeps insertion order for up to four keys, and uses a hash trie for more.
 pub(crate) fn scala_filtered_order(keys: Vec<String>, original_len: usize) -> Vec<String> {
     if original_len <= 4 { keys } else { scala_trie_order(keys, 0) }
 }
 
-/// Orders the keys under one node of a large collection's hash trie: the node's own keys first, then the keys of its
-/// children.
+/// Orders the keys below a Scala hash trie node at depth `level`: first the keys stored in the node itself, then those
+/// in its child nodes.
 fn scala_trie_order(keys: Vec<String>, level: u32) -> Vec<String> {
     let mut slots: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for key in keys {
@@ -130,7 +131,6 @@ impl IncludeList {
         Ok(Self(regex))
     }
 
-    /// Whether a topic matches.
     pub(crate) fn allows(&self, topic: &str) -> bool {
         self.0.is_match(topic)
     }

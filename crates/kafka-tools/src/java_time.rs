@@ -9,7 +9,7 @@ pub(crate) fn now() -> i64 {
     Utc::now().timestamp_millis()
 }
 
-/// Formats a timestamp in the local time zone. `format` must be a valid `to_strftime` format.
+/// Formats epoch milliseconds in the local time zone. `format` must be a valid strftime format; see [`to_strftime`].
 pub(crate) fn format_local(millis: i64, format: &str) -> String {
     let time = DateTime::from_timestamp_millis(millis).map(|time| time.with_timezone(&Local));
     time.map_or_else(|| millis.to_string(), |time| time.format(format).to_string())
@@ -22,7 +22,7 @@ pub(crate) fn format_utc(millis: i64) -> String {
     format!("{}Z[UTC]", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Translates a `SimpleDateFormat` pattern to a `to_strftime` format.
+/// Translates a Java `SimpleDateFormat` pattern to a chrono strftime format.
 pub(crate) fn to_strftime(pattern: &str) -> ToolResult<String> {
     const FIELDS: &str = "yyyy=%Y yy=%y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a HH=%H H=%-H hh=%I h=%-I \
                           a=%p mm=%M ss=%S SSS=%3f Z=%z XX=%z XXX=%:z";

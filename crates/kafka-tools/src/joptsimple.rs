@@ -16,7 +16,6 @@ pub(crate) enum Argument {
     Optional(&'static str),
 }
 
-/// The definition of a tool option.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OptionSpec {
     /// The option's name, without dashes.
@@ -103,12 +102,11 @@ impl Options {
         self.empty
     }
 
-    /// Whether the option is given.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)
     }
 
-    /// The argument of an option that may be given once.
+    /// The argument of an option. Fails if the option is given more than once.
     pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, String> {
         match self.values.get(name).map(Vec::as_slice) {
             None => Ok(None),
@@ -166,7 +164,7 @@ impl Options {
         }
     }
 
-    /// Fails like joptsimple's parser if a required option is missing.
+    /// Like [`Self::require`], but with the joptsimple parser's own message, and skipped with `--help` or `--version`.
     pub(crate) fn require_at_parse_time(&self, required: &[&str]) -> Result<(), String> {
         if self.has("help") || self.has("version") {
             return Ok(());

@@ -17,29 +17,26 @@ pub(crate) struct JsonFile {
     lines: Vec<usize>,
 }
 
-/// Why a file cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileError {
-    /// The file could not be read; holds the text to append to the file name in a message.
+    /// The file could not be read. Holds the reason, to be printed right after the file name; empty if it is missing.
     Io(String),
     /// The file is not valid JSON; holds the parser's error.
     Syntax(String),
 }
 
 impl JsonFile {
-    /// Reads and parses a file.
     pub(crate) fn load(path: &str) -> Result<Self, FileError> {
         Self::parse(path, &read_text(path).map_err(FileError::Io)?).map_err(FileError::Syntax)
     }
 
-    /// Parses the contents of a file.
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, String> {
         let (text, lines) = scan(text);
         let value = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
         Ok(Self { value, path: path.to_owned(), lines })
     }
 
-    /// Appends the file name and the line number of the array element at this index to an exception's message.
+    /// Appends the file name and a line number to an exception's message. `element` is an index into `lines`.
     pub(crate) fn with_location(&self, element: usize, exit: EarlyExit) -> EarlyExit {
         match (exit, self.lines.get(element)) {
             (EarlyExit::Exception { class, message }, Some(line)) => EarlyExit::Exception {
@@ -132,7 +129,6 @@ pub(crate) fn topic_partition(topic: &str, partition: i32) -> ToolResult<TopicPa
     Ok(TopicPartition::new(topic, index))
 }
 
-/// Returns the elements of an array.
 pub(crate) fn array(value: &Value) -> ToolResult<&[Value]> {
     let array = value.as_array().map(Vec::as_slice);
     array.ok_or_else(|| mapping_exception(format!("Expected JSON array, received {value}")))
@@ -144,7 +140,7 @@ pub(crate) fn list(value: &Value) -> ToolResult<&[Value]> {
     list.ok_or_else(|| mapping_exception(format!("Expected `JSON array` value, received {value}")))
 }
 
-/// Checks that the version is 1, which is also the default.
+/// Checks that the `version` field is 1 or absent.
 pub(crate) fn check_version(value: &Value) -> ToolResult<()> {
     match value.get("version").map(integer).transpose()? {
         None | Some(1) => Ok(()),

@@ -4,8 +4,8 @@
 //! Flags, output and exit codes match Kafka 4.3's tools; `crates/conformance/tests/it/names.rs` runs both and compares
 //! them. The usage messages differ, and there are no stack traces.
 //!
-//! `ottla`'s own commands are not available under these names. When invoked as an unsupported Kafka script, the binary
-//! reports that the tool is missing instead of parsing the arguments as its own.
+//! `ottla`'s own subcommands are not available through these links. If the link is named after an unsupported Kafka
+//! script, the binary reports that the tool is missing instead of parsing the arguments as an `ottla` command.
 
 #![doc = include_str!("../README.md")]
 
@@ -111,7 +111,7 @@ pub enum PerfTool {
     EndToEnd,
 }
 
-/// The tools and their names; a link may end in `.sh`.
+/// Each tool by program name, without the optional `.sh` suffix.
 const TOOLS: [(&str, Tool); 34] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
@@ -189,7 +189,7 @@ impl Tool {
 }
 
 impl PerfTool {
-    /// Like [`Tool::run`].
+    /// Runs the tool and returns its exit code. Unlike [`Tool::run`], it needs no [`StorageFormatter`].
     pub async fn run(self, arguments: &[String]) -> u8 {
         let (options, result) = tools::run_perf_tool(self, arguments).await;
         exit_code(options, result)

@@ -11,7 +11,7 @@ use ottla_client::Client;
 
 use crate::output::print_error;
 
-/// Prints a hint for each of these topics that does not exist. A name may be followed by a colon and partitions.
+/// Prints a hint for each of these topics that does not exist. A partition suffix, as in `orders:0,1`, is ignored.
 pub(crate) async fn hint_missing_topics<'a>(
     client: &Client,
     topics: impl IntoIterator<Item = &'a str>,

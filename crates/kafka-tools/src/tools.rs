@@ -112,7 +112,7 @@ pub(crate) async fn run_perf_tool(
     }
 }
 
-/// Runs a tool on a worker thread. On the main thread, every response would need a cross-thread wakeup.
+/// Runs a tool on a Tokio worker thread, because on the main thread every response would cost a cross-thread wakeup.
 async fn run_on_worker(
     tool: impl Future<Output = ToolResult<()>> + Send + 'static,
 ) -> ToolResult<()> {

@@ -33,7 +33,7 @@ pub(crate) struct RunContext {
     pub(crate) run_id: u32,
     pub(crate) clock: Arc<Clock>,
     pub(crate) segment: Segment,
-    /// Each topic's end offsets before the run, where reading starts.
+    /// Each topic's log end offsets before the run. The checks and standalone consumers start reading there.
     pub(crate) start_offsets: BTreeMap<String, Offsets>,
     pub(crate) journal: Mutex<Journal>,
 }
@@ -49,13 +49,14 @@ impl RunContext {
     }
 }
 
-/// Either a producer shared by many virtual users (VUs), or one VU with its own clients.
+/// A task that executes iterations: either a producer shared by many virtual users (VUs), or a VU with its own clients.
 pub(crate) struct Worker(WorkerKind);
 
 enum WorkerKind {
     Produce(Box<Writer>),
     Transaction(Box<Transactor>),
-    /// A consumer group member. If a duration is set, each iteration joins the group and leaves after that long.
+    /// A consumer group member. The duration is the `stay` of a `churn` scenario, in which each iteration joins the
+    /// group and leaves after that long.
     Member(Option<Box<Reader>>, Option<Duration>),
     Admin(Admin, AdminCall),
 }
@@ -196,7 +197,7 @@ async fn run_admin_call(
     Ok(())
 }
 
-/// The value of the `code` tag for an error.
+/// The error code name that is reported as the `code` tag of the `kafka_errors` metric.
 pub(crate) fn error_tag(error: &ClientError) -> &'static str {
     match (error.code(), error) {
         (Some(code), _) => code.name(),

@@ -116,15 +116,15 @@ impl Aggregate {
         }
     }
 
-    /// Merges another series that covers the same period. Gauge values are summed; the minimum and maximum remain those
-    /// of a single series.
+    /// Merges another series that covers the same period. For a gauge, the latest values are summed, but the minimum
+    /// and maximum are the extremes of the individual series, not of the sum.
     pub(crate) fn merge(&mut self, other: &Self) {
         let last = self.last + other.last;
         self.append(other);
         self.last = last;
     }
 
-    /// Computes a statistic. Returns `None` if there are no values, except for counters.
+    /// Computes a statistic over a period of `seconds`. Without values, returns `None`, or 0 for a counter.
     pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
         let is_counter = matches!(self.kind, Kind::Counter | Kind::Data);
         Some(match stat {

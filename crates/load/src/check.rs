@@ -48,13 +48,13 @@ impl Check {
     }
 }
 
-/// A header that identifies a record, so that its key and value remain under the user's control.
+/// Identifies a generated record. It is sent as a record header, so that the key and value can be anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordStamp {
     /// Distinguishes this run's records from others in the topic.
     pub(crate) run_id: u32,
     pub(crate) writer: u32,
-    /// Sequence number within the writer. Saturates at `u32::MAX`; such records are not checked.
+    /// The record's index among those of its writer. Saturates at `u32::MAX`; such records are not checked.
     pub(crate) number: u32,
     /// Scheduled send time, since the Unix epoch.
     pub(crate) due: Duration,

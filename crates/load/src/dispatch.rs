@@ -1,7 +1,7 @@
 //! Runs a scenario: dispatches the iterations scheduled by its [`Pacer`] to worker tasks.
 //!
-//! A dedicated thread does the timing, because the runtime's timers fire up to a millisecond late, which would be
-//! measured as latency. A task that finishes an iteration starts the next one itself.
+//! A dedicated thread does the timing, because Tokio's timers fire up to a millisecond late, and that delay would be
+//! measured as latency. A worker that finishes an iteration dispatches the next one without waking that thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -46,7 +46,7 @@ pub(crate) struct ScenarioRunner {
     /// Total lag of the scenario's consumers.
     pub(crate) lag: AtomicI64,
     pub(crate) acknowledged_bytes: AtomicU64,
-    /// Number of consumed records not yet attributed to an iteration.
+    /// Records consumed but not yet counted toward an iteration. Each `consume` iteration subtracts `scenario.records`.
     pub(crate) surplus: AtomicU64,
     /// All iterations have finished, so the readers only need to drain the remaining records.
     pub(crate) is_finished: AtomicBool,
@@ -159,7 +159,7 @@ impl ScenarioRunner {
         end
     }
 
-    /// Signals the workers to stop, and returns the worker and reader tasks. Dropping them aborts them immediately.
+    /// Signals the workers to stop, and returns the worker and reader tasks. Dropping a returned set aborts its tasks.
     pub(crate) fn shut_down(&self) -> (JoinSet<()>, JoinSet<()>) {
         let mut state = self.state.lock();
         state.inboxes.clear();
@@ -191,7 +191,7 @@ impl ScenarioRunner {
                     producers.map_or(iteration.vu, |count| iteration.number as usize % count);
                 let inbox = slot(inboxes, index)
                     .get_or_insert_with(|| self.spawn_worker(Worker::new(self, index), workers));
-                // If the task has panicked, the iteration is counted as interrupted.
+                // Sending fails if the worker has panicked; the iteration is later counted as interrupted.
                 let _ =
                     inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
             }
@@ -204,7 +204,7 @@ impl ScenarioRunner {
         next
     }
 
-    /// Records finished iterations, and starts those that were waiting for their VUs.
+    /// Records finished iterations, then starts any that are due, now that their VUs are idle.
     pub(crate) fn finish(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
         let (mut state, mut complete) = (self.state.lock(), 0);
         let mut meter = self.meter.lock();

@@ -64,7 +64,7 @@ impl Fault {
     }
 }
 
-/// Checks that the control endpoint is reachable, belongs to the cluster under test, and has the faults' nodes.
+/// Checks that the control endpoint belongs to the cluster under test, and that the target nodes exist.
 pub(crate) async fn verify(
     faults: &[Fault],
     address: &str,

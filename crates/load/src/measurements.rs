@@ -1,4 +1,4 @@
-//! Scenario measurements: since the last collection, per period, and in total.
+//! Measurements at three levels: a scenario's latest (`Meter`), aggregated (`Measurements`), and charted (`Period`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) struct Sample {
     pub(crate) times: u64,
 }
 
-/// One scenario's measurements since the last collection.
+/// One scenario's measurements since the run last moved them into its totals, which happens about once per second.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) values: BTreeMap<SeriesKey, Aggregate>,
@@ -28,7 +28,7 @@ pub(crate) struct Meter {
     pub(crate) samples: Option<Vec<Sample>>,
     /// Number of samples dropped because the outputs could not keep up.
     pub(crate) dropped_samples: u64,
-    /// The first error message for each error code.
+    /// The first error message for each error code; emptied once it has been reported as a warning.
     pub(crate) errors: BTreeMap<&'static str, String>,
 }
 
@@ -56,7 +56,7 @@ impl Meter {
         }
     }
 
-    /// Records the time from `since` to `now`, `times` times.
+    /// Records `times` samples of the latency `now - since`.
     pub(crate) fn record_latency(
         &mut self,
         metric: Metric,
@@ -94,7 +94,7 @@ impl Measurements {
         }
     }
 
-    /// Completes a collection from all scenarios: extends the range to `now` and updates the gauge sums.
+    /// Extends the time range to `now` and updates the gauge sums. Call it after appending every scenario's values.
     pub(crate) fn advance_to(&mut self, now: Duration) {
         self.to = now;
         for metric in Metric::ALL.iter().filter(|metric| metric.kind() == Kind::Gauge) {

@@ -140,7 +140,7 @@ impl Outputs {
         };
         for (at, Output { format, target }) in options.outputs.iter().enumerate() {
             if options.outputs.iter().take(at).any(|earlier| earlier.target == *target) {
-                return Err("two outputs have the same target".to_owned());
+                return Err("two outputs write to the same file or address".to_owned());
             }
             match format {
                 OutputFormat::Json | OutputFormat::Csv => all.lines.push(LineOutput::new(

@@ -59,7 +59,7 @@ pub(crate) struct Pacer {
     target_vus: usize,
     /// VUs that are ramping down: deadline, VU index and number of the running iteration.
     retiring: VecDeque<(Duration, usize, u64)>,
-    /// Number of the next arrival, counted across all segments.
+    /// The index of the next scheduled iteration of an arrival-rate executor, counted across all execution segments.
     next_arrival: u64,
     /// This segment's total number of iterations, if the executor has a fixed count.
     planned: Option<u64>,
@@ -106,7 +106,7 @@ impl Counts {
 impl Pacer {
     pub(crate) fn new(executor: Executor, grace: Duration, segment: Segment) -> Self {
         let planned = match executor {
-            // Split the iterations in proportion to the VUs, because a segment may have no VUs.
+            // Split the iterations by each segment's share of the VUs, so that a segment without VUs gets none.
             Executor::Iterations { vus, iterations, is_shared: true, .. } => {
                 let vu_range = segment.range(vus);
                 Some(iterations * vu_range.end / vus - iterations * vu_range.start / vus)
@@ -129,7 +129,7 @@ impl Pacer {
         }
     }
 
-    /// Stops the scenario early. Iterations scheduled for later are not counted as dropped.
+    /// Stops the scenario early. Iterations that were not yet due are not counted as dropped.
     pub(crate) fn stop(&mut self, now: Duration, grace: Duration) {
         (self.end, self.grace, self.planned) = (self.end.min(now), self.grace.min(grace), None);
     }
@@ -158,8 +158,8 @@ impl Pacer {
         was_running
     }
 
-    /// Emits the commands that are due. Returns when to call again at the latest, or `None` if the scenario has
-    /// finished.
+    /// Emits the commands that are due. Returns the time by which it must be called again, or `None` if the scenario
+    /// has finished.
     pub(crate) fn advance(
         &mut self,
         now: Duration,
@@ -287,7 +287,7 @@ fn vus_at(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
     0
 }
 
-/// The time of arrival `number`: when the integral of the rate reaches `number`.
+/// When iteration `number` is due: the time at which the integral of the rate reaches `number`.
 fn arrival_time(ramps: &[Ramp], number: u64) -> Option<Duration> {
     let (mut remaining, mut begin) = (number as f64, Duration::ZERO);
     for Ramp { from, to, duration } in ramps {

@@ -59,7 +59,7 @@ pub(crate) struct Generator {
     value: Vec<u8>,
 }
 
-/// Maximum value size in bytes. By default, a broker rejects larger requests.
+/// Maximum value size in bytes: the default of the broker's `socket.request.max.bytes`.
 pub(crate) const VALUE_MAX: usize = 100 << 20;
 
 pub(crate) fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
@@ -156,8 +156,8 @@ impl KeySpace {
         match self.distribution {
             KeyDistribution::Uniform => random.u64(..self.count),
             KeyDistribution::Sequential => number % self.count,
-            // Rejection sampling: ranks are drawn with weight ln(1 + 1/n) and thinned to 1/n. At least 69% of the draws
-            // are accepted.
+            // Rejection sampling: draw rank n with weight ln(1 + 1/n), then accept it with the probability that makes
+            // its weight proportional to 1/n. At least 69% of the draws are accepted.
             KeyDistribution::Zipf => loop {
                 let rank = (self.count as f64 + 1.0).powf(random.f64()).floor();
                 if random.f64() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {

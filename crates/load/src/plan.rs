@@ -83,7 +83,7 @@ pub(crate) enum Action {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Readers {
-    /// Each subscription reads every record.
+    /// The number of independent sets of consumers, such as consumer groups. Each set reads every record.
     pub(crate) subscriptions: usize,
     /// Consumers per subscription.
     pub(crate) consumers: usize,

@@ -45,7 +45,7 @@ pub struct RunOptions {
 pub enum Event<'a> {
     /// The elapsed time and each scenario's progress. Sent several times per second.
     Running(Duration, &'a [Progress]),
-    /// The numbers of records read back so far and of records sent.
+    /// Progress of the log checks: the number of records read back so far, and the number sent.
     Checking(u64, u64),
     /// A warning message.
     Warning(&'a str),
@@ -212,7 +212,7 @@ impl Run<'_> {
         }
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
         self.collect(end);
-        // Drop a short final period, which would show as a dip in every rate.
+        // Omit a final period shorter than half a second, which would show as a dip in every rate chart.
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
             self.summary.timeline.push(self.period.to_period());
         }
@@ -234,7 +234,7 @@ impl Run<'_> {
         let Summary { plan, totals, timeline, .. } = &self.summary;
         let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
         let is_new_second = totals.to.as_secs() < now.as_secs();
-        // Periods get longer as the run goes on, so that a week needs about 5,000 points.
+        // Double the seconds per timeline point every 500 points, so that a week-long run needs only about 5,000.
         let period = 1 << (timeline.len() / 500);
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());

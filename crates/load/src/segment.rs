@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::str::FromStr;
 
-/// An execution segment in the syntax of k6's `--execution-segment`: `0:1/3`, `25%:50%`, or only the end.
+/// An execution segment in k6's `--execution-segment` syntax: `0:1/3`, `25%:50%`, or `1/3` as shorthand for `0:1/3`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Segment {
     from: f64,
@@ -53,8 +53,8 @@ impl Segment {
         self.range(count).end - self.range(count).start
     }
 
-    /// Whether an arrival belongs to this segment. Multiples of the golden ratio are evenly distributed, so every
-    /// segment gets a steady rate.
+    /// Whether this segment runs iteration `number` of an arrival-rate executor. The number is mapped to the fractional
+    /// part of its multiple of the golden ratio. Those are evenly spread, so every segment gets a steady rate.
     pub(crate) fn has_arrival(self, number: u64) -> bool {
         let position =
             (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64;

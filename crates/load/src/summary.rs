@@ -21,7 +21,7 @@ use crate::units::{format_duration, format_number, format_percent, format_size};
 pub enum RunOutcome {
     /// All thresholds passed.
     Passed,
-    /// At least one threshold was crossed.
+    /// At least one threshold failed (was "crossed", in k6's terms).
     Crossed,
     /// The caller interrupted the run.
     Interrupted,
@@ -281,7 +281,7 @@ impl Summary {
         text
     }
 
-    /// Formats the summary like k6's `--summary-export`, where `true` means that a threshold was crossed.
+    /// Formats the summary like k6's `--summary-export`. As in k6, a threshold is `true` if it failed.
     pub fn json(&self) -> Value {
         let thresholds = self.thresholds();
         let metric = |Row { name, values, .. }: Row| {

@@ -9,7 +9,7 @@ use crate::error::unknown_name_error;
 use crate::measurements::{Measurements, Tags};
 use crate::metric::{Kind, Metric};
 use crate::plan::Scenario;
-use crate::units::{millis, parse_time};
+use crate::units::{millis, parse_duration};
 
 /// A metric, optionally filtered by tags, and the conditions that it must meet.
 #[derive(Clone, Debug)]
@@ -109,7 +109,7 @@ impl Threshold {
             .map(move |condition| (condition, values.stat(condition.stat, seconds)))
     }
 
-    /// Whether a crossed condition aborts the run now.
+    /// Whether an `abortOnFail` condition is failing and its `delayAbortEval` has elapsed.
     pub(crate) fn should_abort(&self, measurements: &Measurements) -> bool {
         let is_armed = |it: &Condition| it.abort_after.is_some_and(|from| from <= measurements.to);
         self.conditions.iter().any(is_armed)
@@ -148,7 +148,7 @@ impl Condition {
             Stat::parse(stat).filter(|stat| stat.applies_to(kind)).ok_or_else(unknown_stat)?;
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
         let number =
-            number.or_else(|| parse_time(limit).filter(|_| kind == Kind::Trend).map(millis));
+            number.or_else(|| parse_duration(limit).filter(|_| kind == Kind::Trend).map(millis));
         let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
         Ok(Self { text: text.to_owned(), stat, holds_if, limit, abort_after: None })
     }

@@ -10,7 +10,7 @@ use crate::plan::Plan;
 
 pub(crate) type Offsets = BTreeMap<PartitionIndex, Offset>;
 
-/// Creates the topics in `setup` that do not exist yet, and adds their names to `created`.
+/// Creates those of the plan's `setup.topics` that do not exist yet, and adds their names to `created`.
 pub(crate) async fn create(
     admin: &Admin,
     plan: &Plan,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Parses a duration such as `1m30s` or `250ms`, up to one year. A bare number means milliseconds.
-pub(crate) fn parse_time(text: &str) -> Option<Duration> {
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     const UNITS: [(&str, f64); 7] = [
         ("us", 1e-6),
         ("µs", 1e-6),
@@ -107,10 +107,10 @@ mod tests {
             ("20 us", "20µs"),
             ("1h 2s", "1h0m2s"),
         ] {
-            assert_eq!(format_duration(millis(parse_time(text).unwrap())), printed);
+            assert_eq!(format_duration(millis(parse_duration(text).unwrap())), printed);
         }
         for invalid in ["", "s", "-1s", "5x", "1m30", "NaN", "9999d", "-3"] {
-            assert_eq!(parse_time(invalid), None, "{invalid}");
+            assert_eq!(parse_duration(invalid), None, "{invalid}");
         }
         assert_eq!(
             ["7", "1KiB", "1.5 MB", "1,5MB"].map(parse_size),

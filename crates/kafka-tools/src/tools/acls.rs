@@ -111,7 +111,6 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-/// Validates the combination of options.
 fn check_options(options: &Options) -> Result<(), String> {
     let fail_if =
         |condition: bool, text: &str| if condition { Err(text.to_owned()) } else { Ok(()) };

@@ -83,8 +83,8 @@ fn format_api_versions(response: &ApiVersionsResponse) -> String {
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }
 
-/// The latest version of an API that Kafka 4.3 clients support. Ottla's message definitions also include versions from
-/// later releases.
+/// The latest version of an API that a Kafka 4.3 client supports, or `None` if it does not know the API. The overrides
+/// are needed because Ottla's message definitions include versions from later releases.
 fn latest_usable_version(api: ApiKey) -> Option<i16> {
     match api {
         ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => None,

@@ -1,4 +1,4 @@
-//! `kafka-configs`: parses the entity and validates the combination of options.
+//! `kafka-configs`: parses the entity and validates the options. The actions are in `alter` and `describe`.
 //!
 //! After an error, Kafka's tool prints the command line; this one does too, but redacts passwords.
 
@@ -101,7 +101,7 @@ const SECRET_KEY_PARTS: [&str; 5] =
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     execute(arguments).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } => {
-            // `InvalidTopicException` is listed because it is a subclass of `InvalidConfigurationException`.
+            // Kafka's tool prints only the message for these; `INVALID_TOPIC` is a subclass of `INVALID_CONFIG`.
             let illegal = "java.lang.IllegalArgumentException";
             let message_only = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
             if message_only.contains(&class.as_str()) || class.starts_with("joptsimple.") {
@@ -115,8 +115,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-/// Joins the command line with secrets redacted. Once an argument contains a secret config key, the rest of that
-/// argument is hidden, since the end of a password cannot be found in a malformed argument.
+/// Joins the command line with secrets redacted. After a secret config key, the whole rest of that argument is hidden,
+/// because a malformed argument does not show where the password ends.
 fn redact_secrets(arguments: &[String]) -> String {
     let redacted = arguments.iter().map(|argument| {
         let lower = argument.to_ascii_lowercase();
@@ -161,7 +161,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
     describe::run(&admin, &entities, options.has("all")).await
 }
 
-/// The entity that the command targets: a single type, or a user and client pair.
+/// The entities that the command targets. There is one type, or two when `users` and `clients` are combined.
 #[derive(Debug)]
 struct Entities {
     types: Vec<String>,

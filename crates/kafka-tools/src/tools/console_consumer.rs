@@ -414,7 +414,7 @@ impl ConsoleConsumer {
         }
     }
 
-    /// Leaves the group, and commits only the offsets of printed records.
+    /// Leaves the group. First rewinds over `unread`, the records polled but not printed, so they are not committed.
     async fn close(self, unread: &[ConsumedRecord]) -> ToolResult<()> {
         let Self::Member(mut member) = self else { return Ok(()) };
         for record in unread.iter().rev() {
@@ -426,7 +426,7 @@ impl ConsoleConsumer {
 
 async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolResult<Vec<String>> {
     if let Some(topic) = &settings.topic {
-        // The request may create the topic, which takes a moment.
+        // The Metadata request may auto-create the topic, so wait for `HINT_DELAY` before reporting it as missing.
         let mut request = pin!(client.topic(topic, true));
         match tokio::time::timeout(HINT_DELAY, request.as_mut()).await {
             Ok(metadata) => metadata?,
@@ -463,7 +463,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
     let mut outage = Outage::default();
     let mut unread = Vec::new();
     while settings.max_messages.is_none_or(|max| *count < max) {
-        // The timeout covers every wait: for records, for the group's coordinator, and for a broker.
+        // `--timeout-ms` covers every wait: for records, for the group coordinator, and for an unreachable broker.
         let polled = tokio::select! {
             biased;
             polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled?,
@@ -541,8 +541,9 @@ fn print_records(
 
 /// Timeout of one poll; Ctrl-C interrupts it.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout of the final commit, as in Kafka's consumer. `SHORT_CLOSE_TIMEOUT` applies once `--timeout-ms` has expired.
+/// Timeout for committing offsets and leaving the group on exit, as in Kafka's consumer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Replaces `CLOSE_TIMEOUT` once `--timeout-ms` has expired. The share consumers always use it.
 pub(super) const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.
 const HINT_DELAY: Duration = Duration::from_secs(1);

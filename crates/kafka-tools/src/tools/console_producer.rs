@@ -153,8 +153,8 @@ impl ProducerSettings {
     }
 }
 
-/// Merges the options into the producer configs. Precedence: command-line options, then properties, then the options'
-/// defaults.
+/// Merges the command-line options into the producer configs. An explicit option overrides a config, and a config
+/// overrides the option's default. The exception is `compression.type`, which is always overwritten.
 fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<()> {
     let codec = match options.has("compression-codec") {
         true => options.value("compression-codec")?.unwrap_or("gzip"),
@@ -305,7 +305,7 @@ impl RecordSender {
                     Ok(Ok(Ok(_))) => self.stats.delivered += 1,
                     Ok(Err(_)) | Err(_) => {
                         return Err(EarlyExit::stderr(format!(
-                            "line {} was not acknowledged",
+                            "the record on input line {} was not acknowledged",
                             self.line
                         )));
                     }
@@ -320,7 +320,7 @@ impl RecordSender {
             }
             Err(error) => return Err(error.into()),
         }
-        // Check in send order, since most acknowledgements arrive in that order.
+        // Count the records that have completed. Stop at the first pending one, since most complete in send order.
         while self.pending.front_mut().is_some_and(|first| self.stats.try_complete(first)) {
             self.pending.pop_front();
         }
@@ -352,12 +352,11 @@ impl RecordSender {
     }
 }
 
-/// Whether the next record would fail the same way after the same wait, so that the tool should stop.
+/// Whether to stop producing, because every later record would also block and then fail with this error.
 fn is_fatal(error: &ClientError) -> bool {
     matches!(error, ClientError::NoBroker { .. } | ClientError::TimedOut { .. })
 }
 
-/// Counts of delivered and failed records.
 struct DeliveryStats {
     topic: String,
     delivered: u64,
@@ -365,7 +364,7 @@ struct DeliveryStats {
 }
 
 impl DeliveryStats {
-    /// Counts the record if its delivery has completed, and returns whether it has.
+    /// If the send has completed, counts the record as delivered or failed and returns true.
     fn try_complete(&mut self, record: &mut PendingRecord) -> bool {
         match record.delivery.try_recv() {
             Err(TryRecvError::Empty) => return false,

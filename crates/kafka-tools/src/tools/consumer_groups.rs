@@ -102,7 +102,7 @@ pub(super) const RESET_SCENARIOS: [&str; 8] = [
 pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let options = Options::parse(OPTIONS, arguments).and_then(check_available);
+    let options = Options::parse(OPTIONS, arguments).and_then(check_options_match_action);
     let options = options.map_err(|text| option_exception(&text))?;
     check_options(&options)?;
     if options.count(&ACTIONS) != 1 {
@@ -132,8 +132,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 pub(super) const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
-/// Rejects options that are not available with the selected action.
-pub(super) fn check_available(options: Options) -> Result<Options, String> {
+/// Rejects an option that is given without the action it belongs to, such as `--members` without `--describe`.
+pub(super) fn check_options_match_action(options: Options) -> Result<Options, String> {
     let requirements = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -261,12 +261,12 @@ async fn execute(options: &Options) -> ToolResult<()> {
     result
 }
 
-/// Prints an error in this tool's format.
+/// Prints a blank line and `Error: <text>` to stdout, as Kafka's group tools do.
 pub(super) fn print_group_error(text: &str) {
     print_line(&format!("\nError: {text}"));
 }
 
-/// Like [`EarlyExit::execution_exception`], wrapped in a `RuntimeException`.
+/// The `ExecutionException` of a failed admin call, wrapped in a `RuntimeException`.
 pub(super) fn runtime_exception(error: ClientError) -> EarlyExit {
     match EarlyExit::execution_exception(error) {
         EarlyExit::Exception { class, message } => EarlyExit::Exception {
@@ -285,7 +285,6 @@ async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>, ClientError
     Ok(groups)
 }
 
-/// The groups that the options select.
 async fn selected_groups(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     if options.has("all-groups") {
         let groups = consumer_groups(admin).await.map_err(runtime_exception)?;

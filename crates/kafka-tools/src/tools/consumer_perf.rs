@@ -98,14 +98,14 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     let start = Totals { time: now(), ..Totals::default() };
     let (mut totals, mut reported, mut last_read) = (start, start, start.time);
     while totals.records < num_records && totals.time - last_read <= timeout {
-        let was_idle = consumer.positions().next().is_none();
+        let was_unassigned = consumer.positions().next().is_none();
         let records = match consumer.poll(Duration::from_millis(100)).await {
             Err(error) if error.is_retriable() && 0 < consumer.rebalances() => Vec::new(),
             polled => polled?,
         };
         let before = std::mem::replace(&mut totals.time, now());
         if records.is_empty() {
-            totals.rebalance_ms += if was_idle { totals.time - before } else { 0 };
+            totals.rebalance_ms += if was_unassigned { totals.time - before } else { 0 };
             continue;
         }
         last_read = totals.time;

@@ -148,7 +148,7 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
         principal_type: principal.kind().into(),
         principal_name: principal.name().into(),
     };
-    // Kafka's tool sends an empty list, which matches no tokens, although its help says that all are listed.
+    // Without owners, send null to list all tokens. Kafka's tool sends an empty list, which matches none.
     let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
     let response = client
         .any(&DescribeDelegationTokenRequest { owners })

@@ -99,7 +99,7 @@ fn exception(message: impl Into<String>) -> EarlyExit {
 
 type OffsetsByTopic = BTreeMap<String, BTreeMap<PartitionIndex, Option<Offset>>>;
 
-/// Parses the file's offsets by partition; -1 means all records.
+/// Parses the file's offsets by partition. An offset of -1 becomes `None`, which deletes all records.
 fn requested_offsets(document: &JsonFile) -> ToolResult<OffsetsByTopic> {
     let value = &document.value;
     match value.get("version").map(|version| parse_number(version, "Integer")).transpose()? {

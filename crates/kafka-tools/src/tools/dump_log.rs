@@ -123,7 +123,7 @@ pub(super) fn absolute_path(path: &Path) -> PathBuf {
     absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The path of the same segment's file with another extension.
+/// The absolute path of another file of the same segment, such as the `.log` file for an `.index` file.
 fn sibling(path: &Path, extension: &str) -> PathBuf {
     absolute_path(path).with_extension(extension)
 }
@@ -146,7 +146,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     let mut mismatches = Vec::new();
     for (at, entry) in entries.into_iter().enumerate() {
         let IndexEntry::Offset { relative_offset, position } = entry else { continue };
-        // After the first entry, zeros are preallocated space.
+        // A zero offset after the first entry marks the start of the unused, preallocated part of the index.
         if 0 < at && relative_offset == 0 {
             break;
         }

@@ -189,7 +189,6 @@ fn format_features(response: &ApiVersionsResponse) -> String {
     lines.join("\n")
 }
 
-/// The requested feature levels, by feature name.
 #[derive(Debug, Default)]
 struct FeatureUpdates(Vec<(String, i16)>);
 

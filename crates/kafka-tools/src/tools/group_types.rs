@@ -50,7 +50,6 @@ impl GroupType {
         Ok(groups)
     }
 
-    /// The groups that the options select.
     pub(super) async fn selected_groups(
         &self,
         admin: &Admin,
@@ -62,7 +61,7 @@ impl GroupType {
         Ok(options.values("group").into_iter().map(str::to_owned).collect())
     }
 
-    /// The exception for a group that a describe call did not find.
+    /// The exception for a failed describe. Lists the groups to report whether `id` is missing or of another type.
     pub(super) async fn not_found_error(&self, admin: &Admin, id: &str) -> EarlyExit {
         let text = match admin.list_groups().await.is_ok_and(|all| all.iter().any(|it| it.id == id))
         {
@@ -99,8 +98,8 @@ impl GroupType {
         Ok(())
     }
 
-    /// Deletes the groups in `ids` that are empty and of this type, and returns their IDs. After a partial failure,
-    /// `suffix` is appended to the printed list of deleted groups.
+    /// Deletes the groups in `ids` that are empty and of this type, and returns their IDs. If only some are deleted,
+    /// `suffix` ends the line that lists them (the streams tool passes a period).
     pub(super) async fn delete(
         &self,
         admin: &Admin,

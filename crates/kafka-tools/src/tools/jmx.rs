@@ -106,7 +106,7 @@ impl<'a> MBeanQuery<'a> {
             url.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
         let host = if address.starts_with(':') { "localhost" } else { "" };
         let scheme = if encrypted { "https" } else { "http" };
-        // Keep the key order in object names, as Java prints them.
+        // `canonicalNaming=false` stops the keys in MBean names from being sorted, so names match Kafka's output.
         let url = format!("{scheme}://{host}{address}/jolokia/?canonicalNaming=false");
         let endpoint = ottla_client::identity_provider_with_crls(
             &url,

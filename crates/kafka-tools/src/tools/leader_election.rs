@@ -183,7 +183,7 @@ fn load_partitions(path: &str) -> ToolResult<Vec<TopicPartition>> {
         ));
     };
     unique_partitions(&document, list).map_err(|exit| match exit {
-        // Kafka's tool wraps an error in the partition list in two exceptions.
+        // Kafka's tool wraps a `JsonMappingException` in two nested `RuntimeException`s.
         EarlyExit::Exception { class, message } if class.ends_with("JsonMappingException") => {
             let wrapper_class = "java.lang.RuntimeException".to_owned();
             let message = format!("{wrapper_class}: {class}: {message}");

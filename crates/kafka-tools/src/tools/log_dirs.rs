@@ -74,8 +74,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     let order = |replica: &LogDirReplica| partition_hash(&replica.topic, replica.partition);
-    // Sort twice to match Kafka's tool, which puts the replicas into a hash map twice: first all of them, then only the
-    // requested ones.
+    // Sort before and after filtering to match the order of Kafka's tool, which builds one hash map of all replicas and
+    // then a second one of the requested replicas.
     let replicas = &mut directory.replicas;
     hash_order_by(replicas, 16, order);
     replicas.retain(|replica| topics.is_empty() || topics.contains(&replica.topic));

@@ -101,7 +101,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 }
 
-/// Describes the quorum. Like Kafka's client, it describes the cluster first.
+/// Returns the cluster ID and the quorum description. Like Kafka's client, it describes the cluster first.
 async fn describe_quorum(
     admin: &Admin,
     controllers: bool,
@@ -240,7 +240,7 @@ async fn add_controller(
     Ok(())
 }
 
-/// `Uuid.fromString`.
+/// Parses a base64 UUID, with the error messages of Kafka's `Uuid.fromString`.
 fn parse_uuid(text: &str) -> Result<Uuid, String> {
     if let Some(start) = text.get(..24).filter(|_| text.len() > 24) {
         return Err(format!(

@@ -128,7 +128,7 @@ impl<'a> Shell<'a> {
     /// Resolves a path with globs to all matching nodes; prints an error if there are none.
     fn resolve(&self, command: &str, path: &str) -> Vec<NodePath<'a>> {
         let mut start = if path.starts_with('/') { Vec::new() } else { self.cwd.clone() };
-        // As in Kafka, `..` cancels the preceding path component, whatever that component matches.
+        // As in Kafka, `..` is resolved before globbing: it removes the preceding component, even if that is a glob.
         let mut parts = Vec::new();
         for part in path.split('/').filter(|part| !["", "."].contains(part)) {
             if part != ".." {

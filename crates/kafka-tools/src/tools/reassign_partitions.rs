@@ -236,8 +236,8 @@ async fn topic_metadata(admin: &Admin, name: &str) -> ToolResult<Option<TopicMet
     }
 }
 
-/// The replicas of each partition of a topic. If the topic does not exist, prints hints for the missing topics among
-/// `all_topics` and fails.
+/// The replicas of each partition of topic `name`. If it does not exist, fails after printing a hint for every missing
+/// topic in `all_topics`, so that the user sees all misspellings at once.
 async fn topic_assignment(
     admin: &Admin,
     name: &str,
@@ -322,7 +322,7 @@ async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
 
 type BrokerRacks = Vec<(NodeId, Option<String>)>;
 
-/// The given brokers that are live. Fails if only some of them have a rack.
+/// The live brokers among `brokers`, with their racks. If `rack_aware` is set, fails when only some have a rack.
 fn usable_brokers(
     live: &BTreeMap<i32, Option<String>>,
     brokers: &[i32],

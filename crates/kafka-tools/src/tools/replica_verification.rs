@@ -47,7 +47,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 ];
 
 /// The last Fetch version that identifies topics by name.
-const FETCH_BY_NAME: i16 = 12;
+const MAX_FETCH_VERSION: i16 = 12;
 
 /// The verification progress of a partition.
 struct PartitionProgress {
@@ -164,7 +164,8 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
     Ok(partitions)
 }
 
-/// Sends a consumer fetch, which followers also serve (KIP-392). A replica that returns an error counts as lagging.
+/// Fetches from `broker` as a consumer, which also works on followers (KIP-392). A partition error yields no batches,
+/// so that replica is treated as lagging.
 async fn fetch(
     admin: &Admin,
     broker: NodeId,
@@ -185,8 +186,12 @@ async fn fetch(
     });
     let request = FetchRequest { topics: topics.collect(), ..Default::default() };
     let timeout = admin.client().options().connection.request_timeout;
-    let response =
-        admin.client().node(broker).await?.send_capped(&request, FETCH_BY_NAME, timeout).await?;
+    let response = admin
+        .client()
+        .node(broker)
+        .await?
+        .send_capped(&request, MAX_FETCH_VERSION, timeout)
+        .await?;
     for topic in &response.responses {
         for data in &topic.partitions {
             let name = PartitionIndex::from_wire(data.partition_index)

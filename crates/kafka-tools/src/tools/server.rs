@@ -40,8 +40,8 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     Ok(())
 }
 
-/// Kafka's default log directory: `logs` next to the script's directory, or in the working directory if the script was
-/// found through `PATH`.
+/// Kafka's default `LOG_DIR` for application logs: `../logs` relative to the script's directory, or `./logs` if the
+/// script was found through `PATH`.
 fn default_log_dir() -> PathBuf {
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let bin = program.parent().filter(|bin| !bin.as_os_str().is_empty());

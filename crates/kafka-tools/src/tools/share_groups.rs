@@ -7,8 +7,8 @@ use ottla_client::{Admin, GroupDescription, GroupMember};
 use ottla_types::ErrorCode;
 
 use super::consumer_groups::{
-    ILLEGAL_ARGUMENT, at_most_one, check_available, check_describe, connect, print_group_error,
-    reset, runtime_exception,
+    ILLEGAL_ARGUMENT, at_most_one, check_describe, check_options_match_action, connect,
+    print_group_error, reset, runtime_exception,
 };
 use super::group_types::{GroupType, column_width, format_row, or_dash};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
@@ -69,7 +69,7 @@ const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "dele
 const RESET_SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let options = Options::parse(OPTIONS, arguments).and_then(check_available);
+    let options = Options::parse(OPTIONS, arguments).and_then(check_options_match_action);
     let options = options.map_err(|text| option_exception(&text))?;
     help_or_version(&options, "This tool helps to list, describe, reset and delete share groups.")?;
     check_options(&options).map_err(EarlyExit::Usage)?;

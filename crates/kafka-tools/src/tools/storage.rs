@@ -22,7 +22,7 @@ use crate::feature_levels::{self, UnknownDependency};
 use crate::output::print_line;
 use directories::DirectoryScan;
 
-/// The storage operations that need broker code, and that the binary therefore provides.
+/// The storage operations that need broker code. This crate does not contain that code, so the binary implements them.
 pub trait StorageFormatter {
     /// Validates the value of `--initial-controllers`.
     ///
@@ -163,7 +163,7 @@ const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
 fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
     let path = args.value("config").unwrap_or_default();
-    // Report an unreadable file with the same message as the other tools.
+    // Load the file once just to check that it is readable, so that the error matches that of the other tools.
     let read_error = |exit: EarlyExit| {
         exit.catch(|_, full| EarlyExit::stderr(format!("Exception in thread \"main\" {full}")))
     };

@@ -10,8 +10,8 @@ use ottla_client::{Admin, StreamsGroup};
 
 use super::consumer_groups::reset::{self, ResetPlan};
 use super::consumer_groups::{
-    ILLEGAL_ARGUMENT, Partitions, RESET_SCENARIOS, at_most_one, check_available, check_describe,
-    connect, delete_offsets, print_group_error, runtime_exception,
+    ILLEGAL_ARGUMENT, Partitions, RESET_SCENARIOS, at_most_one, check_describe,
+    check_options_match_action, connect, delete_offsets, print_group_error, runtime_exception,
 };
 use super::group_types::{GroupType, format_row, quoted_list};
 use super::streams_reset::is_internal_topic_of;
@@ -103,8 +103,9 @@ const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "dele
 const DELETE_ALL_INTERNAL_TOPICS: &str = "delete-all-internal-topics";
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let options =
-        Options::parse(OPTIONS, arguments).and_then(check_available).map_err(EarlyExit::stderr)?;
+    let options = Options::parse(OPTIONS, arguments)
+        .and_then(check_options_match_action)
+        .map_err(EarlyExit::stderr)?;
     help_or_version(&options, "This tool helps to list, or describe streams groups.")?;
     check_options(&options).map_err(EarlyExit::Usage)?;
     execute(&options).await.map_err(|exit| match exit {
@@ -232,8 +233,8 @@ async fn input_partitions(admin: &Admin, id: &str) -> ToolResult<Partitions> {
         .collect())
 }
 
-/// The internal topics that belong only to this application. Excludes source topics that also serve as changelogs, and
-/// topics outside the application's naming scheme, which may be shared.
+/// The repartition and changelog topics that are safe to delete with the group. Excludes source topics reused as
+/// changelogs. Also excludes, with an error message, topics not named after the application, since they may be shared.
 fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
     let (id, subtopologies) = (&group.group.id, group.subtopologies.values());
     let all = BTreeSet::from_iter(

@@ -79,7 +79,6 @@ const RESET_SCENARIOS: [&str; 7] = [
 type Partition = (String, PartitionIndex);
 type Offsets = BTreeMap<Partition, Offset>;
 
-/// The state of one application reset.
 struct ApplicationReset<'a> {
     admin: Admin,
     options: &'a Options,
@@ -150,7 +149,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
 }
 
 impl ApplicationReset<'_> {
-    /// The topics given with `--<kind>-topics`.
+    /// The topics given with `--<kind>-topics`, where `kind` is `input`, `intermediate` or `internal`.
     fn topics_of_kind(&self, kind: &str) -> Vec<&str> {
         let lists = self.options.values(&format!("{kind}-topics")).into_iter();
         lists.flat_map(|list| list.split(',')).filter(|name| !name.is_empty()).collect()
@@ -312,7 +311,10 @@ impl ApplicationReset<'_> {
         };
         let bounded = in_hash_order(&ends).into_iter().map(|(key, end)| {
             let missing_offset = || {
-                EarlyExit::illegal_argument(format!("{text} has no offset for {}-{}", key.0, key.1))
+                EarlyExit::illegal_argument(format!(
+                    "file {text} has no offset for partition {}-{}",
+                    key.0, key.1
+                ))
             };
             let requested =
                 bases.get(key).ok_or_else(missing_offset)?.to_wire().saturating_add(shift);

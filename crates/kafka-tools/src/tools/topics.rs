@@ -178,7 +178,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
     options.exclude("exclude-internal", &actions_except(&["list", "describe"]))
 }
 
-/// Arguments of `--create` and `--alter`.
+/// The topic settings given with `--create` or `--alter`.
 struct TopicSpec {
     partitions: Option<i32>,
     replication_factor: Option<i32>,
@@ -501,7 +501,7 @@ impl TopicPrinter<'_> {
     ) -> usize {
         let replica_count = partition.replica_nodes.len();
         let Some(reassignment) = self.reassignment(partition) else { return replica_count };
-        // The reassignment may have completed between the DescribeTopicPartitions and ListPartitionReassignments calls.
+        // The replicas and the reassignment come from separate requests, so check that it is still in progress.
         let is_changing = |id: &i32| {
             let ids = reassignment.adding.iter().chain(&reassignment.removing);
             ids.into_iter().any(|other| other.to_wire() == *id)

@@ -251,7 +251,8 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             ));
         }
     };
-    let action = format!("abort the transaction of producer {} in {partition}", producer.producer);
+    let action =
+        format!("abort the transaction of producer {} on partition {partition}", producer.producer);
     admin.abort_in_partition(&partition, &producer).await.map_err(failed_to(&action))
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     properties.set("bootstrap.servers", bootstrap);
     let (client, mut member) = new_share_consumer(&properties, GRAMMAR.tool.name, group, topic)?;
     print_event("startup_complete", &[]);
-    // Set the reset strategy before polling, since the start offset is determined at the first fetch.
+    // Set the reset strategy before polling, because the first fetch initializes the share-partition start offset.
     if let Some(strategy) =
         args.value("offset-reset-strategy").filter(|it| !it.is_empty()).map(str::to_lowercase)
     {
@@ -133,7 +133,7 @@ fn summary(records: &[SharedRecord]) -> Value {
     json!({"count": records.len(), "partitions": Vec::<Value>::from_iter(offsets_by_partition.into_iter().map(to_json))})
 }
 
-/// Prints a JSON event that merges the fields of these objects.
+/// Prints one JSON line with a timestamp, the event name, and all fields of the objects in `parts`.
 fn print_event(name: &str, parts: &[&Value]) {
     let common = json!({"timestamp": now(), "name": name});
     let fields =

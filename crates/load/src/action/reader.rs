@@ -1,4 +1,4 @@
-//! A consumer that records metrics, and the startup of an end-to-end scenario's consumers.
+//! `Reader`, a consumer that records metrics, and `start_readers`, which starts the consumers of an `e2e` scenario.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -98,8 +98,8 @@ impl Reader {
             .chunk_by(|one, next| one.due == next.due)
             .filter(|_| runner.scenario.measures(Metric::EndToEnd))
         {
-            // Skip records from before the run. A matching run ID always passes, because stamps are truncated to
-            // microseconds and may appear to precede the start.
+            // Skip records sent before this run started. Always keep this run's own records: their send time is
+            // truncated to microseconds, so it can appear to precede the start.
             let due = chunk
                 .first()
                 .filter(|stamp| stamp.run_id == runner.shared.run_id || start <= stamp.due);
@@ -141,8 +141,8 @@ impl Reader {
         polled.is_ok_and(|records| records.is_empty())
     }
 
-    /// Consumes until the producers have finished, then drains the remaining records. Before the run starts, publishes
-    /// its number of assigned partitions in `assigned`.
+    /// Waits until `backlog` bytes are acknowledged, consumes until the producers finish, then drains the rest. During
+    /// setup, stores its assigned partition count in `assigned`, which `start_readers` waits on.
     async fn run(mut self, backlog: u64, assigned: Arc<AtomicUsize>) {
         let runner = Arc::clone(&self.runner);
         while !runner.is_finished.load(Relaxed) {
@@ -219,8 +219,8 @@ pub(crate) async fn start_readers(
             assigned_counts.push(assigned);
         }
     }
-    // The setup timeout bounds this wait. In a partial execution segment, the consumers of the other segments own some
-    // of the partitions.
+    // Wait until every consumer has joined (`usize::MAX` means not yet) and all partitions are assigned, or until the
+    // setup timeout. If the load is split into segments, skip the partition count: other machines own some partitions.
     let assigned = || {
         assigned_counts
             .iter()

@@ -98,7 +98,7 @@ impl Transactor {
         result.and(aborted)
     }
 
-    /// Ends an interrupted transaction, which would otherwise hide later records from the checks.
+    /// Ends an interrupted transaction. Left open, it would hold back the last stable offset and block the read-back.
     pub(super) async fn close(mut self) {
         if self.writer.producer.abort().await.is_err() {
             let _ = self.writer.producer.commit().await;

@@ -1,4 +1,4 @@
-//! A producer that stamps its records, and writes their results to the metrics and the journal.
+//! A producer that adds a `RecordStamp` header to each record, and reports results to the metrics and the journal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::topics::POLL_INTERVAL;
 pub(super) struct Writer {
     pub(super) producer: Producer,
     pub(super) tracker: Arc<ReceiptTracker>,
-    /// Sequence number of the next record.
+    /// The `RecordStamp` number of the next record; unrelated to the idempotent producer's sequence numbers.
     pub(super) next_number: u64,
     client: Client,
     generator: Generator,
@@ -40,7 +40,7 @@ pub(super) struct ReceiptTracker {
 /// An iteration with records in flight.
 struct PendingIteration {
     iteration: Iteration,
-    /// One past the sequence number of its last record.
+    /// One past the number of its last record.
     end: u64,
     in_flight: u64,
 }
@@ -104,7 +104,7 @@ impl Writer {
                     }
                 }
             };
-            // If the buffer is full and no broker is reachable, sending would block past the end of the scenario.
+            // Stop when the inbox closes: with a full buffer and no reachable broker, a send would block past that.
             let inbox_closed = async {
                 while !inbox.is_closed() {
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -156,7 +156,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Produces copies of consumed records. A copy of a copy is not stamped.
+    /// Produces copies of consumed records, with `is_copy` set in their stamps. If the source is itself a copy, the new
+    /// record gets no stamp, so that it is not counted as another copy of the original.
     pub(super) async fn copy(
         &mut self,
         iteration: Iteration,

@@ -9,7 +9,7 @@ use ottla_types::{Offset, PartitionIndex};
 
 use super::RecordStamp;
 
-/// A partition, as an index into the journal's `logs`, and an offset in that partition.
+/// Where a record is: an index into `Journal::logs` (not a Kafka partition number), and the offset if it is known.
 pub(crate) type RecordPosition = (PartitionIndex, Option<Offset>);
 
 #[derive(Debug, Default)]
@@ -27,12 +27,11 @@ pub(crate) struct Journal {
 pub(super) struct WriterState {
     pub(super) scenario: usize,
     pub(super) entries: Vec<Entry>,
-    /// Position of the second occurrence of each duplicated record.
+    /// For each duplicated record, by record number: the position at which its last duplicate was read.
     pub(super) duplicates: BTreeMap<u32, (PartitionIndex, Offset)>,
     pub(super) transactions: Vec<Range<usize>>,
 }
 
-/// The state of one partition.
 #[derive(Debug, Default)]
 pub(super) struct PartitionState {
     pub(super) topic: Arc<str>,
@@ -42,8 +41,8 @@ pub(super) struct PartitionState {
     pub(super) read_end: Offset,
     /// Records below this offset may legitimately be missing: because of retention or compaction, or because the log
     /// could not be read.
-    pub(super) complete_from: Offset,
-    /// The scenario that copies this partition, and its group's committed offset.
+    pub(super) verifiable_from: Offset,
+    /// If a `txn` scenario copies from this partition: its index, and the offset that its consumer group has committed.
     pub(super) copied_by: Option<(usize, Offset)>,
 }
 
@@ -69,7 +68,7 @@ pub(super) enum Observation {
 
 const _: () = assert!(size_of::<Entry>() == 16);
 
-/// Limits the journal to 1.6 GB.
+/// At 16 bytes per entry, this limits the journal to 1.6 GB.
 pub(super) const MAX_TRACKED_RECORDS: u64 = 100_000_000;
 
 impl Entry {

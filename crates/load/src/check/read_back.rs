@@ -45,7 +45,7 @@ pub(crate) async fn read_back(
         match reader.read_topic(&Arc::from(topic.as_str())).await {
             Ok(intact) => drop(is_intact.insert(topic, intact)),
             Err(error) => {
-                reader.topic_logs(topic).for_each(|log| log.complete_from = Offset(u64::MAX));
+                reader.topic_logs(topic).for_each(|log| log.verifiable_from = Offset(u64::MAX));
                 verdict.add_example(Check::Readable, || error.to_string());
                 // If the cluster is down, do not wait for the full timeout on every topic.
                 reader.stall_timeout = reader.stall_timeout.min(SETTLE_TIMEOUT);
@@ -81,6 +81,7 @@ impl TopicReader<'_> {
         self.journal.logs.iter_mut().filter(move |log| *log.topic == *topic)
     }
 
+    /// Reads a topic into the journal. Returns false if retention or compaction may have removed this run's records.
     async fn read_topic(&mut self, topic: &Arc<str>) -> Result<bool, ClientError> {
         // With acks=1, the last records become visible shortly after they are acknowledged.
         let settle_deadline = Instant::now() + SETTLE_TIMEOUT;
@@ -106,16 +107,16 @@ impl TopicReader<'_> {
             .iter()
             .flatten()
             .any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
-        let complete_from = if is_compacted { &ends } else { &log_starts };
+        let verifiable_from = if is_compacted { &ends } else { &log_starts };
         let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
         for log in self.topic_logs(topic) {
-            log.complete_from = complete_from
+            log.verifiable_from = verifiable_from
                 .get(&log.index)
                 .copied()
                 .filter(|it| start_has_advanced(log.index, it))
                 .unwrap_or_default();
         }
-        Ok(!complete_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
+        Ok(!verifiable_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
     }
 
     async fn list_offsets(&self, topic: &str, spec: OffsetSpec) -> Result<Offsets, ClientError> {

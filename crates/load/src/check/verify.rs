@@ -1,8 +1,8 @@
 //! Evaluates the checks on a journal after its topics have been read back.
 //!
 //! The `history` crate detects lost, duplicated and reordered records and aborted reads. It needs ten times as much
-//! memory as the journal, so it gets one chunk of one writer's records at a time. It does not model transactions, so
-//! their record counts are checked here.
+//! memory per record as the journal, so each writer's records are passed to it in chunks. It does not model
+//! transactions, so this module checks that each transaction is either fully visible or absent.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::journal::{
 
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
-    /// Checked and failed counts, by scenario and check.
+    /// `(checked, failed)` counts, by scenario index and check.
     pub(crate) counts: BTreeMap<(usize, Check), (u64, u64)>,
     /// The first failures of each check.
     pub(crate) examples: BTreeMap<Check, Vec<String>>,
@@ -61,7 +61,7 @@ impl Journal {
     }
 
     fn may_be_missing(&self, entry: &Entry) -> bool {
-        let from = self.logs.get(entry.log.0 as usize).map(|log| log.complete_from);
+        let from = self.logs.get(entry.log.0 as usize).map(|log| log.verifiable_from);
         entry.observation != Observation::ReadBack
             && Some(entry.offset().unwrap_or_default()) < from
     }
@@ -99,7 +99,7 @@ impl Journal {
                     acked.push(sent(&read));
                     last_reads.insert(entry.log, read);
                 }
-                // A consumed record must be durable too. Its offset may since have been reused by another record.
+                // Acknowledged or consumed, so it must be in the log. Omit the offset: another record may now have it.
                 _ => acked.push(Sent { offset: None, ..sent(&read) }),
             }
             if entry.observation == Observation::ReadBack
@@ -174,7 +174,7 @@ impl Journal {
         verdict.count(writer.scenario, Check::Offsets, read_back, 0);
         for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
             verdict.count(writer.scenario, Check::Offsets, 0, 1);
-            let problem = "was acknowledged with a different offset, or follows a higher offset";
+            let problem = "was acknowledged at another offset, or was read after a higher one";
             verdict.add_example(Check::Offsets, || {
                 self.describe_failure((entry.log, entry.offset()), problem)
             });
@@ -223,7 +223,7 @@ impl Journal {
                 u8::from(entry.observation == Observation::ReadBack && entry.offset() < Some(end));
             if 0 < expected.max(entry.copies) {
                 record_result(scenario, entry, entry.copies == expected, &|| {
-                    format!("has {} copies instead of {expected}", entry.copies)
+                    format!("was copied {} times instead of {expected}", entry.copies)
                 });
             }
         }
@@ -259,8 +259,8 @@ mod tests {
         RecordStamp { run_id: 0, writer: 0, number, due: Duration::ZERO, is_copy: false }
     }
 
-    /// Returns the failed checks when `records` records were acknowledged in order and the log contains those in
-    /// `read`.
+    /// Acknowledges `records` records in order, reads back the record numbers in `read`, and applies `change`. Returns
+    /// each failed check as `Check failed/checked`.
     fn failures(records: u64, read: &[u32], change: impl FnOnce(&mut Journal)) -> String {
         let mut journal = Journal::default();
         journal.add_writer(0);
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(failures(3, &[0, 1], |_| {}), "NoLoss 1/3");
         assert_eq!(failures(3, &[0, 2], |_| {}), "NoLoss 1/3, Offsets 1/2");
         assert_eq!(failures(3, &[0, 1, 2, 1], |_| {}), "NoDuplicates 1/3");
-        assert_eq!(failures(3, &[], |it| it.logs[0].complete_from = Offset(2)), "NoLoss 1/1");
+        assert_eq!(failures(3, &[], |it| it.logs[0].verifiable_from = Offset(2)), "NoLoss 1/1");
         let mut across_chunks = Vec::from_iter(0..9000);
         across_chunks.swap(CHUNK_SIZE - 1, CHUNK_SIZE);
         assert_eq!(failures(9000, &across_chunks, |_| {}), "Order 1/9000, Offsets 2/9000");

@@ -4,7 +4,7 @@ use super::html::escape_html;
 
 pub(super) struct Chart {
     pub(super) title: String,
-    /// The x position, from 0 to `width`, and the label of each data point.
+    /// Each data point's x position (from 0 to `width`) and tooltip label.
     pub(super) positions: Vec<(f64, String)>,
     pub(super) width: f64,
     pub(super) ticks: Vec<(f64, String)>,
@@ -72,7 +72,7 @@ impl Chart {
             let mut is_drawing = false;
             html += &format!("<path class=c{at} d='");
             for ((position, _), value) in self.positions.iter().zip(values) {
-                // A zero-length stroke draws an isolated value as a dot.
+                // Start each line with a zero-length stroke (`h0`), so that an isolated value shows as a dot.
                 let (command, dot) = if std::mem::replace(&mut is_drawing, value.is_some()) {
                     ("L", "")
                 } else {

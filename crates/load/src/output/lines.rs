@@ -71,7 +71,7 @@ impl SampleWriter {
         Self { stop_sender, thread }
     }
 
-    /// Writes the remaining samples. Returns the error messages.
+    /// Writes the remaining samples. Returns an error message for each failed output, and one for dropped samples.
     pub(super) async fn finish(self) -> Vec<String> {
         drop(self.stop_sender);
         self.thread.await.unwrap_or_else(|error| vec![error.to_string()])

@@ -1,4 +1,4 @@
-//! Exports the running totals as time series, by scrape or push, under the names that k6's remote write uses.
+//! Exports the running totals as time series, by scrape or push. Metric names match k6's Prometheus remote write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl SeriesExporter {
 
     /// Starts pushing to `url`. A failed push is not retried, because the next one also contains the totals.
     pub(super) fn push_to(&mut self, format: OutputFormat, url: &str) -> Result<(), String> {
-        // This makes `https` URLs use the system's CA certificates.
+        // Despite its name, this builds any HTTP endpoint; for `https` URLs it trusts the system's CA certificates.
         let mut endpoint = ottla_client::identity_provider_with_crls(
             url,
             None,
@@ -116,7 +116,7 @@ impl SeriesExporter {
         }
     }
 
-    /// Pushes the final values. Returns the error messages.
+    /// Pushes the final values. Returns an error message for each push that failed.
     pub(super) async fn finish(&mut self, summary: &Summary) -> Vec<String> {
         self.publish(summary);
         self.latest.send_modify(|latest| latest.is_last = true);

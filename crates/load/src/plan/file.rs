@@ -82,7 +82,7 @@ pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<
     })
 }
 
-/// Parses and validates client configs, which override the inherited ones.
+/// Adds the client configs under `node` to the inherited `configs`, overriding them, and validates the result.
 pub(super) fn client(
     node: &Node<'_>,
     mut configs: BTreeMap<String, String>,

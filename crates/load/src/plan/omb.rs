@@ -44,7 +44,7 @@ impl Driver {
             .chain(properties("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
             all.partition(|(key, _)| Settings::knows(key));
-        // The benchmark's consumers commit manually if auto-commit is off, so offsets are committed either way.
+        // Ignore this config: with auto-commit off, the benchmark's consumers still commit, only manually.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;
@@ -140,7 +140,7 @@ fn value(root: &Node<'_>, path: &Path, size: u64) -> ParseResult<Value> {
     let Some(name) = root.child("payloadFile").parse_optional(Node::text)? else {
         return Ok(json!({"size": size}));
     };
-    // The path is relative to the benchmark's root directory.
+    // The path is relative to the benchmark's root, so try the working directory and the workload's ancestors.
     let dirs = [Path::new("")].into_iter().chain(path.ancestors().skip(1));
     let found = dirs.map(|dir| dir.join(&name)).find(|file| file.is_file());
     let found = found.ok_or_else(|| {

@@ -56,6 +56,7 @@ pub(super) fn read(
     let (action_name, action_keys) = node
         .child("action")
         .parse_or(ACTIONS[0], |it| it.choice("action", &ACTIONS.map(|it| (it.0, it))))?;
+    // Without `executor`, the first of these keys that is set selects one, by its index in `EXECUTORS`.
     let implied = [("iterations", 4), ("startVUs", 3), ("vus", 2), ("stages", 1)];
     let implied = implied
         .iter()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::error::unknown_name_error;
-use crate::units::{parse_size, parse_time};
+use crate::units::{parse_duration, parse_size};
 
 pub(super) type ParseResult<T> = Result<T, String>;
 
@@ -42,7 +42,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
     let text =
         ottla_cli_support::decode_text(&read_file(path, 4)?).map_err(|error| error.to_string())?;
     if has_extension("toml") {
-        // The library's error message quotes the line, which may contain a password.
+        // Build the message by hand, because the `toml` crate's error quotes the line, which may contain a password.
         return toml::from_str(&text).map_err(|error| {
             let before = text.get(..error.span().unwrap_or_default().start).unwrap_or_default();
             format!("line {}: {}", 1 + before.matches('\n').count(), error.message())
@@ -165,7 +165,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn duration(&self) -> ParseResult<Duration> {
-        self.parse_scalar("a time such as 250ms, 30s or 1h15m", parse_time)
+        self.parse_scalar("a time such as 250ms, 30s or 1h15m", parse_duration)
     }
 
     pub(super) fn size(&self) -> ParseResult<u64> {

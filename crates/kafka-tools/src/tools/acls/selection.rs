@@ -63,7 +63,7 @@ impl fmt::Display for AclEntry {
 
 pub(super) type AclEntries = BTreeSet<AclEntry>;
 
-/// ACL entries by resource pattern. An empty set means all entries of that pattern.
+/// ACL entries by resource pattern. With `--remove`, an empty set selects all ACLs of that pattern.
 pub(super) type AclsByResource = BTreeMap<ResourcePattern, AclEntries>;
 
 /// Splits an ACL into its resource pattern and its entry.
@@ -192,7 +192,7 @@ fn required_patterns(options: &Options) -> ToolResult<BTreeSet<ResourcePattern>>
     Ok(patterns)
 }
 
-/// The operations of `--operation`; `None` for an unknown one.
+/// The operations given with `--operation`, or `All` by default. An unrecognized name yields `None`.
 fn operations(options: &Options) -> Vec<Option<Operation>> {
     match options.values("operation") {
         all if all.is_empty() => vec![Some(Operation::All)],
@@ -222,7 +222,6 @@ fn entries(options: &Options, operations: &[Operation]) -> ToolResult<AclEntries
     Ok(entries)
 }
 
-/// The operations that a resource type supports.
 fn supported_operations(kind: ResourceType) -> &'static [Operation] {
     use Operation::{
         Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,

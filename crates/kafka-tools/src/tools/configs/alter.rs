@@ -83,7 +83,7 @@ impl Changes {
     }
 }
 
-/// Scala's `keys ++ more`, where `keys` is a set.
+/// The union of `keys` and `more`, in the iteration order of Scala's `keys ++ more` on a set.
 fn scala_union(mut keys: Vec<String>, more: &[String]) -> Vec<String> {
     for key in more {
         if !keys.contains(key) {
@@ -322,8 +322,7 @@ async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolRe
     admin.alter_scram_credentials(user, &alterations).await.map_err(EarlyExit::execution_exception)
 }
 
-/// Parses `iterations=8192,password=..`, where the first part is optional. Errors do not quote the input, since it may
-/// contain a password.
+/// Parses `iterations=8192,password=...`, where `iterations` is optional. Errors never quote the password.
 fn parse_credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &str)> {
     let split_fields = || {
         let Some(rest) = text.strip_prefix("iterations=") else {

@@ -128,7 +128,7 @@ async fn all_subscriptions(admin: &Admin) -> ToolResult<Vec<String>> {
     Ok(listed.into_iter().map(|resource| resource.name).collect())
 }
 
-/// The groups that have dynamic configs; `None` if the request is unsupported or denied.
+/// The groups that have dynamic configs; `None` if ListConfigResources is unsupported or denied by an ACL.
 async fn configured_groups(admin: &Admin) -> ToolResult<Option<Vec<String>>> {
     match admin.list_config_resources(ResourceType::Group).await {
         Ok(listed) => Ok(Some(listed.into_iter().map(|resource| resource.name).collect())),

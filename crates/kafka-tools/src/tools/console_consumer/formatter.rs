@@ -1,7 +1,7 @@
 //! The formatters of `kafka-console-consumer`: which parts of a record are printed, and how.
 //!
-//! Formatters for Kafka's internal topics, and deserializers other than Kafka's basic ones, are not supported and are
-//! rejected.
+//! The formatters for Kafka's internal topics are rejected. So are all deserializers except String, Long, Integer,
+//! Short and Boolean.
 
 use ottla_client::ConsumedRecord;
 use ottla_record::TimestampType;
@@ -9,7 +9,6 @@ use ottla_record::TimestampType;
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 
-/// Formats records for output.
 #[derive(Debug)]
 pub(in crate::tools) struct Formatter {
     silent: bool,
@@ -25,6 +24,7 @@ pub(in crate::tools) struct Formatter {
     line_separator: Vec<u8>,
     headers_separator: Vec<u8>,
     null: Vec<u8>,
+    /// For the key, the value and the header values, in that order.
     deserializers: [Deserializer; 3],
 }
 
@@ -84,7 +84,7 @@ impl Formatter {
         })
     }
 
-    /// Appends a record to the output.
+    /// Appends a formatted record to `out`. `deliveries` is the delivery count, which only a share consumer has.
     pub(in crate::tools) fn write(
         &self,
         record: &ConsumedRecord,

@@ -14,7 +14,6 @@ use crate::output::{print_bytes, print_error, print_line};
 /// Placeholder for missing values.
 const MISSING: &str = "-";
 
-/// Describes the selected groups.
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     let verbose = options.has("verbose");
     let mut groups = BTreeMap::new();
@@ -40,7 +39,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// Prints a notice if the group is dead, empty or rebalancing; returns whether there are rows to print.
+/// Prints a notice if the group is dead, empty or rebalancing. Returns true if it is not dead and `rows` is not 0.
 fn print_state_notice(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {
@@ -60,6 +59,7 @@ struct OffsetRow {
     partition: PartitionIndex,
     committed: Option<(Offset, Option<LeaderEpoch>)>,
     end: Option<Offset>,
+    /// The member ID, host and client ID of the assigned consumer.
     owner: [String; 3],
 }
 

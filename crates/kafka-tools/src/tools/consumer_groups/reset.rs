@@ -201,8 +201,8 @@ const SCENARIO_PRECEDENCE: [&str; 7] = [
     "to-current",
 ];
 
-/// Loads the reset plans from a CSV file. An invalid file exits with code 1, whereas Kafka's tool exits with 0 after
-/// any error.
+/// Loads the reset plans from a CSV file. If the file is unreadable or invalid, this tool exits with code 1, whereas
+/// Kafka's exits with 0.
 pub(in crate::tools) async fn load_reset_plans(
     admin: &Admin,
     path: &str,
@@ -320,7 +320,6 @@ pub(in crate::tools) fn print_csv(plans: &[(String, ResetPlan)], single_group: b
     print_line(&text);
 }
 
-/// Quotes a CSV cell if necessary.
 fn csv_escape(cell: &str) -> String {
     if cell.contains(['"', ',', '\n', '\r']) {
         return format!("\"{}\"", cell.replace('"', "\"\""));

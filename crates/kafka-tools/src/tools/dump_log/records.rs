@@ -179,7 +179,7 @@ pub(super) fn dump(
     Ok(())
 }
 
-/// The minimum batch size that Kafka's tool accepts.
+/// The smallest value of a batch's length field that Kafka's tool accepts.
 const RECORD_OVERHEAD: i32 = 14;
 
 struct BatchPrinter<'a> {

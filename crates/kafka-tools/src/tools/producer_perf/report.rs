@@ -7,11 +7,12 @@ use ottla_client::Receipt;
 use crate::latencies::LatencyHistogram;
 use crate::output::{print_error, print_line};
 
-/// Send-time information about a record, packed into the record's 64-bit tag.
+/// What is known about a record when it is sent. Packed into the 64-bit tag that the producer returns in the receipt.
 pub(super) struct SendInfo {
     /// Milliseconds from the start of the test to the send; the tag can hold up to 99 days.
     pub(super) millis: u64,
     pub(super) bytes: u64,
+    /// Whether the record was sent after `--warmup-records`; always false without a warm-up.
     pub(super) is_steady: bool,
 }
 
@@ -32,7 +33,7 @@ struct WindowStats {
     latencies: LatencyHistogram,
 }
 
-const MAX_TAG_BYTES: u64 = (1 << 30) - 1;
+const MAX_SIZE_IN_TAG: u64 = (1 << 30) - 1;
 
 pub(super) fn millis(time: Duration) -> u64 {
     time.as_secs() * 1000 + u64::from(time.subsec_millis())
@@ -40,11 +41,11 @@ pub(super) fn millis(time: Duration) -> u64 {
 
 impl SendInfo {
     pub(super) fn tag(&self) -> u64 {
-        self.millis << 31 | self.bytes.min(MAX_TAG_BYTES) << 1 | u64::from(self.is_steady)
+        self.millis << 31 | self.bytes.min(MAX_SIZE_IN_TAG) << 1 | u64::from(self.is_steady)
     }
 
     fn from_tag(tag: u64) -> Self {
-        Self { millis: tag >> 31, bytes: tag >> 1 & MAX_TAG_BYTES, is_steady: tag & 1 == 1 }
+        Self { millis: tag >> 31, bytes: tag >> 1 & MAX_SIZE_IN_TAG, is_steady: tag & 1 == 1 }
     }
 }
 

@@ -27,8 +27,8 @@ enum ValueSource {
     Numbers(String),
 }
 
-/// Large enough that no batch of typical size contains the same slice twice, so values compress like freshly generated
-/// random letters.
+/// The size of the pool of random letters. A typical batch is too small to contain the same slice twice, so values
+/// compress no better than freshly generated ones.
 const POOL_BYTES: usize = 4 << 20;
 
 impl RecordSource {

@@ -12,7 +12,7 @@ use super::{comma_separated, command_failed, plain_error};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
-/// Interval between attempts to move replicas that do not exist yet.
+/// Backoff before retrying a log directory move for a replica that the broker does not host yet.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A replica's current log directory, and the directory it is moving to.
@@ -96,7 +96,7 @@ fn move_status(replica: &Replica, target: &str, location: &ReplicaLocation) -> S
     }
 }
 
-/// The source directory of each of these replicas that is being moved to another directory.
+/// For each replica in `targets` with a move in progress, the log directory that it is moving from.
 pub(super) async fn active_move_sources(
     admin: &Admin,
     targets: &BTreeMap<Replica, String>,
@@ -108,7 +108,7 @@ pub(super) async fn active_move_sources(
     Ok(sources.collect())
 }
 
-/// Starts the log directory moves. Retries until the timeout for replicas that the broker does not host yet.
+/// Starts the log directory moves. If a broker does not host a replica yet, retries that move until `timeout`.
 pub(super) async fn start_moves(
     admin: &Admin,
     mut targets: BTreeMap<Replica, String>,

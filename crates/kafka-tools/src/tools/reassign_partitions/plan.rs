@@ -16,7 +16,7 @@ use crate::json_file::{
 /// Placeholder for any log directory.
 const ANY_LOG_DIR: &str = "any";
 
-/// A replica of a partition, ordered by broker.
+/// A replica of a partition. Sorts by broker ID first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Replica {
     pub(super) broker: i32,
@@ -39,7 +39,6 @@ pub(super) struct ReassignmentPlan {
 }
 
 impl ReassignmentPlan {
-    /// Reads a reassignment file.
     pub(super) fn load(path: &str) -> ToolResult<Self> {
         Self::parse(&read_json_file(path)?)
     }
@@ -65,7 +64,7 @@ impl ReassignmentPlan {
         Ok(plan)
     }
 
-    /// Checks a plan before it is executed.
+    /// Rejects an empty plan, an empty replica list, and duplicate partitions or replicas.
     pub(super) fn check(&self) -> ToolResult<()> {
         if self.partitions.is_empty() {
             return Err(command_failed("Partition reassignment list cannot be empty"));
@@ -96,7 +95,6 @@ impl ReassignmentPlan {
         )))
     }
 
-    /// The distinct topics in the plan.
     pub(super) fn topics(&self) -> BTreeSet<&str> {
         self.partitions.iter().map(|(topic_partition, _)| topic_partition.topic.as_str()).collect()
     }

@@ -160,7 +160,6 @@ pub(super) struct DirectoryScan {
 }
 
 impl DirectoryScan {
-    /// Reads and classifies the directories.
     pub(super) fn scan(directories: &[String]) -> Self {
         let mut found = Self::default();
         for path in directories.iter().cloned() {
