@@ -55,8 +55,8 @@ pub(crate) enum AuthState {
     },
     /// The client must start with SaslHandshake.
     AwaitingHandshake,
-    /// All requests are rejected for this reason: authentication failed, or no rule maps the certificate's name to a
-    /// principal.
+    /// Authentication failed, or the client certificate could not be mapped to a principal. Every request is rejected
+    /// with this reason.
     Failed(String),
     /// A SASL exchange is in progress.
     Exchanging {
@@ -69,13 +69,12 @@ pub(crate) enum AuthState {
     },
 }
 
-/// Minimum interval between re-authentications on a connection, since each costs the broker a signature check or
-/// hashing.
+/// Minimum interval between re-authentications on a connection, which limits the CPU time that a client can consume.
 const MIN_REAUTH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl AuthState {
-    /// Whether the client may start authenticating. As in Kafka, only a session that expires may re-authenticate, at
-    /// most once per second. `last_reauth` is the start time of the previous re-authentication.
+    /// Whether the client may send SaslHandshake. As in Kafka, only a session with a limited lifetime may
+    /// re-authenticate, at most once per second. `last_reauth` is when the previous re-authentication started.
     pub(crate) fn accepts_handshake(&self, last_reauth: Option<MonoTime>, now: MonoTime) -> bool {
         match self {
             Self::AwaitingHandshake => true,
@@ -189,7 +188,7 @@ impl ListenerAuth {
         let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
         let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
         for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
-            // The error message omits the class name: after a stray quote, that text may be part of a password.
+            // Omit the class name from the error: with a misplaced quote, part of a password is parsed as the class.
             if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
                 let known = LOGIN_MODULES.join(", ");
                 let problem =
@@ -198,7 +197,7 @@ impl ListenerAuth {
             }
         }
         let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
-        // Keep the cached JWKS, which must survive an outage of the identity provider.
+        // Reuse an unchanged issuer to keep its cached JWKS, because the identity provider may be unreachable now.
         let is_same = |old: &&Self| {
             old.settings.sasl.issuer == sasl.issuer
                 && old.modules(Mechanism::OAuth).first() == module(Mechanism::OAuth)
@@ -318,7 +317,7 @@ impl Authentication {
     /// Fails if a setting is invalid; the message names the setting.
     pub(crate) fn new(config: &BrokerConfig, random: [u8; 32]) -> Result<Self, String> {
         let tokens = config.security.tokens.as_ref();
-        // All brokers share the token secret, if one is set, so they derive the same decoy credentials.
+        // Prefer the delegation token secret: all brokers share it, so they derive the same decoy SCRAM credentials.
         let secret = tokens.map_or(&random[..], |tokens| tokens.secret.expose().as_bytes());
         let authentication = Self {
             listeners: ArcSwap::default(),
@@ -331,7 +330,7 @@ impl Authentication {
         Ok(authentication)
     }
 
-    /// Reads new settings for [`Self::replace`]. Listeners whose SASL settings are unchanged keep their state.
+    /// Builds the listeners' setup from `config`, to pass to [`Self::replace`]. Unchanged listeners keep their state.
     ///
     /// # Errors
     /// Same as [`Self::new`].
@@ -369,7 +368,7 @@ impl Authentication {
 
     /// The authentication state of a new connection.
     pub(crate) fn initial_state(&self, connection: &ConnectionContext) -> AuthState {
-        // A removed listener keeps accepting connections briefly, and another with the same name may have replaced it.
+        // The connection may come from a just-removed listener, whose name now has no settings or another protocol.
         let auth = self.listeners.load().get(&*connection.listener).cloned();
         let protocol = |auth: &Option<Arc<ListenerAuth>>| {
             auth.as_ref().map_or(SecurityProtocol::Plaintext, |it| it.settings.protocol)
@@ -428,7 +427,7 @@ impl Authentication {
         ExchangeContext { modules, issuer, kerberos, image, decoy, nonce, now, tokens }
     }
 
-    /// Keeps refreshing the JWKS of the current identity providers.
+    /// Runs a JWKS refresh task for each identity provider, and restarts the tasks whenever the settings are replaced.
     pub(crate) async fn refresh_keys(&self, clock: Clock) {
         loop {
             let listeners = self.listeners.load_full();

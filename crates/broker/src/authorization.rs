@@ -38,7 +38,7 @@ struct AuthorizerState {
 }
 
 impl Authorization {
-    /// Allows only super users until [`Self::complete_loading`].
+    /// Creates the authorizer, which allows only super users until [`Self::complete_loading`] is called.
     ///
     /// # Errors
     /// Fails if `super.users` is malformed.
@@ -83,7 +83,7 @@ impl Authorization {
             let parsed = parse_acl(acl);
             if parsed.is_none() {
                 // Logged as an error because the ignored ACL might be a DENY rule.
-                tracing::error!(%id, ?acl, "ignoring ACL with an unknown code");
+                tracing::error!(%id, ?acl, "ignoring an ACL with an unknown code or a malformed principal");
             }
             Some((*id, parsed?))
         });
@@ -101,7 +101,7 @@ impl Authorization {
     }
 }
 
-/// Converts an ACL from the metadata; `None` if it contains an unknown code.
+/// Converts an ACL from the metadata; `None` if it has an unknown code or a malformed principal.
 pub(crate) fn parse_acl(acl: &ottla_metadata::Acl) -> Option<Acl> {
     Some(Acl {
         resource_type: ResourceType::from_code(acl.resource_type).ok()?,
@@ -253,8 +253,8 @@ impl RequestContext {
             return Ok(());
         }
         let Some(id) = id else { return self.check_topic(name) };
-        // A partition may be open before the image that contains its topic is published. Without a topic name, deny
-        // access.
+        // An unknown id is an error: its partitions may already be open, but without the topic name from the published
+        // image, the ACLs cannot be checked.
         let image = node.image.load();
         let topic = image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         self.check_topic(&topic.name)

@@ -4,7 +4,7 @@ use ottla_coordinator_service::CoordinatorResponse;
 
 use crate::request::Reply;
 
-const STOPPED: &str = "the coordinator stopped";
+const STOPPED: &str = "the coordinator stopped before it responded";
 
 /// Converts a coordinator's response into a reply.
 pub(crate) trait IntoReply<A> {

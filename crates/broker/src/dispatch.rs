@@ -74,8 +74,8 @@ impl Service for Dispatcher {
         }
     }
 
-    /// As in Kafka, a broker accepts clients only once it is unfenced. So a broker with stale metadata never reports
-    /// topics as missing, or authenticates clients against credentials or trust stores that have since been replaced.
+    /// Completes when the listener may accept clients. As in Kafka, a broker waits until it is unfenced, because with
+    /// stale metadata it would report topics as missing or accept credentials that have since been replaced.
     fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let node = &self.parts.node;
         let is_controller = node.config.load().listeners.is_controller(listener);
@@ -161,7 +161,7 @@ impl Service for Dispatcher {
             {
                 run.push(next);
             }
-            if let Some(batched) = self.produce_run(session, connection, &run) {
+            if let Some(batched) = self.try_produce_together(session, connection, &run) {
                 handled.extend(batched);
                 continue;
             }
@@ -266,8 +266,8 @@ impl Dispatcher {
         ServiceResponse::Nothing
     }
 
-    /// Handles several Produce requests together; `None` if one of them must be handled alone.
-    fn produce_run(
+    /// Handles several Produce requests together. Returns `None`, without handling any, if they must go one by one.
+    fn try_produce_together(
         &self,
         session: &ClientSession,
         connection: &Arc<ConnectionContext>,
@@ -294,7 +294,8 @@ impl Dispatcher {
             .iter()
             .map(|ctx| RequestTimer::start(parts, ctx, RequestSender::Client))
             .collect();
-        let replies = api::produce::handle_run(parts, contexts.iter().zip(requests).collect());
+        let replies =
+            api::produce::handle_pipelined(parts, contexts.iter().zip(requests).collect());
         let handled = contexts.into_iter().zip(replies).zip(timers);
         Some(handled.map(|((ctx, reply), timer)| complete_reply(ctx, reply, timer)).collect())
     }
@@ -423,8 +424,8 @@ fn finish_reply<R: Message>(
     }
 }
 
-/// Charges a request to the client's quotas, and mutes the connection if they are exceeded. `throttle_time_ms` is the
-/// response field; if the handler or the controller has already set it, the longer time wins.
+/// Charges a request to the client's quotas, and mutes the connection if they are exceeded. Writes the throttle time to
+/// the response's `throttle_time_ms`, unless the handler or the controller has already set a longer one.
 fn apply_quotas(
     ctx: &RequestContext,
     timer: &RequestTimer,
@@ -450,7 +451,7 @@ fn apply_quotas(
     if let Some(throttle_time_ms) = throttle_time_ms {
         *throttle_time_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
     }
-    // The forwarding broker throttles the client.
+    // Do not mute the forwarding broker's connection; that broker throttles the client itself.
     if ctx.forwarded {
         return Duration::ZERO;
     }
@@ -483,8 +484,8 @@ pub(crate) fn encode_response<R: Message>(
     }
 }
 
-// The memory budget for decoding one request. Well-formed messages stay far below it, and a large malicious frame gets
-// little more than its own size.
+// The memory that decoding a request of `frame` bytes may allocate. Well-formed requests stay far below it; the limit
+// stops a malicious frame from allocating many times its size.
 fn decode_budget(frame: usize) -> usize {
     (frame.saturating_mul(8)).min(MAX_DECODE_MEMORY).saturating_add(512 << 10)
 }

@@ -11,7 +11,7 @@ pub(crate) fn voter_change_error(error: &VoterChangeError) -> ErrorCode {
     match error {
         VoterChangeError::NotLeader => ErrorCode::NotLeaderOrFollower,
         VoterChangeError::Static => ErrorCode::UnsupportedVersion,
-        // Clients retry this error, and the retry may succeed.
+        // Both conditions are temporary, and clients retry REQUEST_TIMED_OUT.
         VoterChangeError::Busy | VoterChangeError::Timeout(_) => ErrorCode::RequestTimedOut,
         VoterChangeError::Duplicate(_) => ErrorCode::DuplicateVoter,
         VoterChangeError::NotFound(_) | VoterChangeError::LastVoter => ErrorCode::VoterNotFound,

@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 pub(crate) struct FetchParams {
     /// The client's current leader epoch, or -1.
     pub(crate) current_leader_epoch: i32,
-    /// The first offset to fetch.
     pub(crate) fetch_offset: i64,
     /// Epoch of the follower's last record, or -1.
     pub(crate) last_fetched_epoch: i32,
@@ -38,14 +37,12 @@ pub(crate) struct FetchTarget {
 /// The part of a partition's response that the session tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionSummary {
-    /// High watermark in the response.
     pub(crate) high_watermark: i64,
-    /// Log start offset in the response.
     pub(crate) log_start_offset: i64,
     /// Whether the response holds records, an error, a diverging epoch or a preferred replica.
     pub(crate) must_send: bool,
-    /// Whether a follower's next fetch may skip the partition unless it has changed.
-    pub(crate) settled: bool,
+    /// Whether a follower has all records, so that its next fetch may skip the partition unless it changes.
+    pub(crate) caught_up: bool,
 }
 
 #[derive(Debug)]
@@ -65,7 +62,7 @@ pub(crate) struct FetchSession {
     partitions: HashMap<PartitionKey, CachedPartition>,
     order: BTreeMap<u64, PartitionKey>,
     next_position: u64,
-    /// The changed partitions of a follower's session, which reads only those. Consumer sessions read all partitions.
+    /// Set for a follower, whose fetches read only the partitions that have changed. Consumers read all partitions.
     changed: Option<Arc<ChangedPartitions>>,
 }
 
@@ -137,7 +134,7 @@ impl FetchSession {
     /// others.
     fn record_result(&mut self, key: &PartitionKey, summary: PartitionSummary) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return summary.must_send };
-        if let Some(changed) = self.changed.as_ref().filter(|_| !summary.settled) {
+        if let Some(changed) = self.changed.as_ref().filter(|_| !summary.caught_up) {
             changed.add(key.clone());
         }
         let now = (summary.high_watermark, summary.log_start_offset);
@@ -192,7 +189,7 @@ impl FetchContext {
         }
     }
 
-    /// Changed partitions of a follower's session, if there is one.
+    /// The tracker of changed partitions, if the request continues a follower's session.
     pub(crate) fn changed(&self) -> Option<Arc<ChangedPartitions>> {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => None,
@@ -228,7 +225,7 @@ struct CacheSlot {
     privileged: bool,
 }
 
-/// A broker's fetch sessions, limited to `slots`.
+/// A broker's fetch sessions; it holds at most `slots` of them.
 #[derive(Debug)]
 pub(crate) struct FetchSessionCache {
     slots: usize,
@@ -339,8 +336,8 @@ impl FetchSessionCache {
         }
     }
 
-    /// Frees a slot if the cache is full. Evicts a session that has been idle for the eviction time, or else an old
-    /// session of lower priority (followers outrank consumers, then larger sessions outrank smaller ones).
+    /// Returns whether a new session fits, evicting one if needed: a session idle for the eviction time, or else one
+    /// older than that with a lower priority (followers outrank consumers, then larger sessions outrank smaller ones).
     fn try_free_slot(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
         if self.sessions.len() < self.slots {
             return true;
@@ -392,7 +389,7 @@ mod tests {
     }
 
     fn summary(high_watermark: i64, must_send: bool) -> PartitionSummary {
-        PartitionSummary { high_watermark, log_start_offset: 0, must_send, settled: !must_send }
+        PartitionSummary { high_watermark, log_start_offset: 0, must_send, caught_up: !must_send }
     }
 
     fn open(cache: &mut FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {

@@ -47,13 +47,13 @@ pub struct StartOptions {
     pub loaded: Loaded,
     /// Format the log directories if all of them are empty and this node is the only voter.
     pub format: bool,
-    /// Cluster id for empty directories. If set, a node also formats its directories when its cluster has static voters
-    /// or when it joins an existing cluster.
+    /// The cluster id for formatting empty directories. Setting it also enables formatting for a node that is not the
+    /// only voter: one in a static quorum, or a broker that joins an existing cluster.
     pub cluster_id: Option<String>,
     /// Explicit options for formatting empty directories, instead of deriving them from the configuration. The cluster
     /// id still comes from `cluster_id`.
     pub formatting: Option<FormatOptions>,
-    /// Only warn if the HTTP listener's port is in use. This is implied if the configuration sets no port.
+    /// If the HTTP listener's port is in use, warn instead of failing. Implied if `ottla.http.listener` is not set.
     pub http_optional: bool,
     /// This process's log levels, for the BROKER_LOGGER resource. If `None`, the resource is empty.
     pub log_levels: Option<Arc<dyn LogLevels>>,
@@ -141,7 +141,7 @@ impl From<HttpError> for StartError {
         match error {
             HttpError::Bind { address, source } => Self::Http { address, source },
             HttpError::Rules { path, source } => Self::MetricsRules { path, source },
-            login_error @ HttpError::Credentials { .. } => Self::Security(login_error.to_string()),
+            error @ HttpError::Credentials { .. } => Self::Security(error.to_string()),
         }
     }
 }
@@ -231,13 +231,13 @@ impl Node {
             authorization,
             certificates,
         })?;
-        // Read these before starting the publisher, which applies dynamic configs.
+        // Capture the static listeners now, because the publisher applies dynamic configs once it starts.
         let static_listeners = StaticListeners::capture(&parts);
         let publisher_parts = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply(&publisher_parts, last, image);
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
         let (server, lifecycle, mut tasks) = Self::serve(&parts, listeners, static_listeners);
-        tasks.push(metadata::retry_partitions(&parts, publisher));
+        tasks.push(metadata::spawn_partition_retries(&parts, publisher));
         let directories = parts.replicas.directories.clone();
         tasks.push(tokio::spawn(async move { directories.send_leader_checks().await }));
         tasks.extend(metadata_directory.as_ref().map(metadata::maintain_reserve));
@@ -273,7 +273,7 @@ impl Node {
         let advertised = watch::Sender::new(advertised);
         let (lifecycle, mut tasks) =
             assemble::start_controller_tasks(parts, &bound, advertised.subscribe());
-        tasks.extend(catch_up::complete_acl_loading(parts));
+        tasks.extend(catch_up::spawn_acl_loading_task(parts));
         let server = listeners::serve(parts, bound);
         tasks.push(dynamic_listeners::start_reconciler(
             parts,
@@ -350,7 +350,7 @@ impl Node {
         if let Some(lifecycle) = self.lifecycle {
             let config = node.config.load_full();
             let is_controlled = config.lifecycle.controlled_shutdown;
-            // The controller cannot respond if the quorum has lost its majority, as when all nodes are stopped at once.
+            // Stop waiting for the controller if the quorum loses its majority, as when all nodes are stopped at once.
             let quorum_lost =
                 controllers.wait_until_leaderless_for(3 * config.quorum.election_timeout);
             lifecycle.shut_down(is_controlled.then_some(timeout / 2), quorum_lost).await;
@@ -363,9 +363,9 @@ impl Node {
         if let Some(http) = self.http {
             http.stop().await;
         }
-        // Members waiting for a rebalance would keep their connections busy.
+        // Respond to group members that are waiting for a rebalance, or they would delay the server's shutdown.
         coordinators.close();
-        // Consumers waiting for records would also keep their connections busy.
+        // Likewise, respond to fetches that are waiting for records.
         self.parts.stop_waiting();
         let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {

@@ -33,17 +33,15 @@ use crate::topic_creation::AutoTopicCreator;
 pub(crate) struct NodeParts {
     /// This node's identity, configuration and metadata image.
     pub(crate) node: Arc<NodeContext>,
-    /// The view of the metadata quorum that every node has.
+    /// What this node knows about the metadata quorum, such as its leader and the committed offset.
     pub(crate) controllers: Arc<ControllerView>,
-    /// The metadata quorum's driver.
+    /// A handle to the thread that runs the metadata quorum or, on a broker-only node, follows it.
     pub(crate) quorum: QuorumHandle,
-    /// The controller's driver, on nodes with that role.
+    /// A handle to this node's controller, if it has the controller role.
     pub(crate) controller: Option<ControllerHandle>,
     /// Sends requests to the active controller.
     pub(crate) forwarder: Forwarder,
-    /// Authenticates clients.
     pub(crate) authentication: Authentication,
-    /// Authorizes requests.
     pub(crate) authorization: Authorization,
     /// The listeners' certificates.
     pub(crate) certificates: ArcSwap<Certificates>,
@@ -60,7 +58,6 @@ pub(crate) struct NodeParts {
     /// Fetch reads that are waiting for the disk.
     pub(crate) disk_reads: DiskReads,
     pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
-    /// This node's metrics and telemetry.
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) quotas: Arc<Quotas>,
     /// Updates the connection limits.
@@ -74,9 +71,9 @@ pub(crate) struct NodeParts {
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
     /// Listeners that have started accepting connections since startup.
     pub(crate) opened_listeners: Mutex<BTreeSet<String>>,
-    /// The outgoing connections that still have the static settings, because the stored ones could not be applied at
-    /// startup.
-    pub(crate) outgoing_awaiting_repair: Mutex<BTreeSet<crate::node::Destination>>,
+    /// The destinations whose connections still use the static security settings, because the dynamic ones could not be
+    /// applied at startup.
+    pub(crate) outgoing_with_static_settings: Mutex<BTreeSet<crate::node::Destination>>,
     /// Set when the node shuts down, so that waiting fetches return the data that is available.
     pub(crate) stopping: AtomicBool,
     /// Notified when `stopping` is set.

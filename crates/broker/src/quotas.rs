@@ -149,8 +149,8 @@ impl Quotas {
         let was_idle = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
         let throttle = meter.rate.throttle_time(quota.limit, &window, now);
-        // A batch that alone exceeds the quota could never be read, so it is sent if the consumer has no recent usage.
-        // The consumer is throttled afterwards.
+        // Always send to a consumer with no recent usage, and throttle it afterwards. Otherwise it could never read a
+        // batch that is larger than its whole quota.
         let may_send = throttle.is_zero() || was_idle;
         if !may_send {
             // The bytes are not sent, so refund them; they are charged when the client fetches again.
@@ -188,7 +188,7 @@ impl Quotas {
         config: &QuotaConfig,
         now: MonoTime,
     ) -> Duration {
-        // The forwarding broker charges the client.
+        // Requests on a controller listener are not charged; a forwarded one is charged by the broker that sent it.
         if ctx.kind == ListenerKind::Controller {
             return Duration::ZERO;
         }
@@ -230,7 +230,7 @@ impl Quotas {
         let limits = self.limits.load();
         let quota = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty())?;
         Some(Arc::new(ClientMutationQuota {
-            used: self.usage(kind, &quota, now),
+            sensor: self.usage(kind, &quota, now),
             limit: quota.limit,
             window: quota_window(&config.controller),
             strict: strict_since <= ctx.version,
@@ -240,8 +240,8 @@ impl Quotas {
 
     fn usage(&self, kind: QuotaKind, quota: &Quota<'_>, now: MonoTime) -> Arc<QuotaSensor> {
         let key = (kind, Box::from(quota.user), Box::from(quota.client_id));
-        let existing = self.usage.get(&key).map(|used| used.clone());
-        let used = existing.unwrap_or_else(|| {
+        let existing = self.usage.get(&key).map(|sensor| sensor.clone());
+        let sensor = existing.unwrap_or_else(|| {
             // Clients choose their own client ids, so the number of entries is capped; beyond the cap, a new client's
             // usage is not tracked.
             match MAX_USAGE_ENTRIES <= self.usage.len() && !self.try_evict_idle(now) {
@@ -249,8 +249,8 @@ impl Quotas {
                 false => self.usage.entry(key).or_default().clone(),
             }
         });
-        used.meter.lock().last_used = now;
-        used
+        sensor.meter.lock().last_used = now;
+        sensor
     }
 
     /// Removes entries that have been idle for a minute, at most once per second. Returns false if the table is still
@@ -301,7 +301,7 @@ impl Quotas {
 /// A client's controller mutation quota, which limits partition creation and deletion.
 #[derive(Debug)]
 pub(crate) struct ClientMutationQuota {
-    used: Arc<QuotaSensor>,
+    sensor: Arc<QuotaSensor>,
     limit: f64,
     window: Window,
     strict: bool,
@@ -311,20 +311,20 @@ pub(crate) struct ClientMutationQuota {
 
 impl MutationQuota for ClientMutationQuota {
     fn allowance(&self, now: MonoTime) -> Allowance {
-        let left = self.used.meter.lock().bucket.tokens(self.limit, &self.window, now);
+        let left = self.sensor.meter.lock().bucket.tokens(self.limit, &self.window, now);
         Allowance { left, taken: 0, strict: self.strict, refused: false }
     }
 
     fn charge(&self, allowance: &Allowance, now: MonoTime) {
-        let mut meter = self.used.meter.lock();
+        let mut meter = self.sensor.meter.lock();
         let taken = allowance.taken as f64;
         meter.bucket.take(taken, self.limit, &self.window, now);
         meter.rate.record(taken, &self.window, now);
         let throttle = meter.bucket.throttle_time(self.limit, &self.window, now);
         drop(meter);
-        // In newer versions, the client is throttled only if part of its request was rejected.
+        // With a strict quota, the client is throttled only if part of its request was rejected.
         if !throttle.is_zero() && (allowance.refused || !self.strict) {
-            self.used.record_throttle_time(throttle, now);
+            self.sensor.record_throttle_time(throttle, now);
             self.throttled_until.store(now.after(throttle).as_nanos(), Relaxed);
         }
     }

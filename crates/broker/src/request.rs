@@ -45,7 +45,7 @@ pub(crate) struct RequestContext {
     pub(crate) received: MonoTime,
     /// When the handler was called: immediately, unless the request waited for the ACLs to load.
     pub(crate) started: MonoTime,
-    /// Set for the inner request of an Envelope, whose response is returned as bytes.
+    /// Whether a broker forwarded the request in an Envelope.
     pub(crate) forwarded: bool,
     /// The client's identity and permissions.
     pub(crate) permissions: Permissions,
@@ -84,8 +84,8 @@ impl<R: Send + 'static> Reply<R> {
         Self::Later(Box::pin(async move { Self::Now(wait.await) }))
     }
 
-    /// Makes a deferred reply run to completion in a separate task if the connection closes. Spawning the task up front
-    /// would break the ordering of the connection's requests.
+    /// Makes a deferred reply finish in a separate task if it is dropped, as when the connection closes. The task is
+    /// not spawned up front, because that would break the ordering of the connection's requests.
     pub(crate) fn complete_on_drop(self) -> Self {
         let Self::Later(wait) = self else { return self };
         let mut guard = SpawnOnDrop(Some(wait));

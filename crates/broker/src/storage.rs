@@ -171,7 +171,7 @@ pub fn open_directories(
     Ok(opened)
 }
 
-/// Detects whether a locked directory was locked by this node itself, under another path.
+/// Turns a lock error into [`StorageError::Same`] if this node has already opened the directory under another path.
 fn detect_duplicate_dir(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> StorageError {
     let DirectoryError::Locked(path) = error else { return error.into() };
     let canonical = std::fs::canonicalize(&path).ok();
@@ -203,7 +203,7 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
     for path in paths {
         match LogDirectory::open(storage.clone(), Path::new(path)) {
             Ok(directory) => found.usable.push(directory),
-            // A directory without space for its journal's records must not be mistaken for a failed disk.
+            // Running out of space, for example while replaying the journal, is not a disk failure: it stops startup.
             Err(DirectoryError::Disk { source, .. })
                 if *path != config.dirs.metadata_log_dir && Shortage::of(&source).is_none() =>
             {
@@ -362,8 +362,8 @@ pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, Stor
     Ok(Some(Bootstrap::from_records(records)?))
 }
 
-/// Whether this node may format automatically, which requires that it can be the only voter. A node that is configured
-/// to contact another controller would create a second cluster.
+/// Whether this node may format its directories automatically: it is a controller and its config names no other
+/// controller. Otherwise, formatting could create a second cluster.
 pub fn may_format_itself(config: &BrokerConfig) -> bool {
     let is_self = |id: &NodeId| *id == config.node_id;
     let voters = &config.quorum.voters;
@@ -456,15 +456,15 @@ fn check_metadata_location(config: &BrokerConfig) -> Result<(), StorageError> {
     }
 }
 
-/// Whether a node has run with its metadata log in this directory; formatting alone does not count.
+/// Whether this directory holds a metadata log that a node has used, as opposed to one that is only formatted.
 fn has_metadata(directory: &str) -> bool {
     Path::new(directory).join(format!("{METADATA_TOPIC}-0")).join(QUORUM_STATE_FILE).exists()
 }
 
-/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory.
-/// Before 3.7, directories had no ids, which brokers need for registration; Kafka adds them too. Files of a broker
-/// migrated from ZooKeeper are converted to the KRaft format, so that they are accepted even if the metadata log must
-/// be fetched again.
+/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory. As
+/// in Kafka, a file from before 3.7 gets a directory id, which brokers need to register. The file of a broker migrated
+/// from ZooKeeper is converted to the KRaft format, so that the broker still starts if it has to fetch the metadata log
+/// again.
 pub(crate) fn ensure_directory_ids(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
@@ -504,7 +504,7 @@ fn check_owner(
     Ok(())
 }
 
-/// A random id that Kafka accepts.
+/// A random UUID that Kafka accepts as a cluster, directory or incarnation id.
 pub fn random_uuid() -> Uuid {
     loop {
         if let Some(uuid) = Uuid::from_random(ottla_sys::random_bytes()) {

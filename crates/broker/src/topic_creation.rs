@@ -52,7 +52,7 @@ impl AutoTopicCreator {
         }
         let (creator, client) = (self.clone(), client.cloned());
         tokio::spawn(async move {
-            creator.create(creator.with_defaults(&new_topics), client.as_ref()).await;
+            creator.create(creator.topic_definitions(&new_topics), client.as_ref()).await;
             let mut in_flight = creator.in_flight.lock();
             new_topics.iter().for_each(|topic| {
                 in_flight.remove(topic);
@@ -102,7 +102,7 @@ impl AutoTopicCreator {
         rejected
     }
 
-    fn with_defaults(&self, topics: &[TopicName]) -> Vec<CreatableTopic> {
+    fn topic_definitions(&self, topics: &[TopicName]) -> Vec<CreatableTopic> {
         let config = self.node.config.load();
         let topics = topics.iter().map(|name| {
             if &**name == OFFSETS_TOPIC {
@@ -145,7 +145,7 @@ impl AutoTopicCreator {
     }
 }
 
-/// The share state topic has no retention limit, because share coordinators delete old records themselves.
+/// Defines the share state topic. It has no retention limit, because share coordinators delete old records themselves.
 fn share_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
     let (segment, min_isr) =
         (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());

@@ -211,7 +211,7 @@ impl TestBroker {
         assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "{description}");
     }
 
-    /// Waits until each key has at most one record outside the newest segments.
+    /// Waits until compaction has left fewer than 60 records, and returns them.
     async fn wait_until_compacted(&self, topic: &str) -> Vec<(u64, String, String)> {
         self.wait_until("compacted", async || self.consume(topic).await.len() < 60).await;
         self.consume(topic).await
@@ -287,7 +287,7 @@ async fn offsets_topic_is_compacted() {
             name: Str::from("t"),
             partitions: vec![OffsetCommitRequestPartition {
                 committed_offset: offset,
-                // A segment is full after 260 of these.
+                // With this much metadata, 260 commits fill a segment.
                 committed_metadata: Some(Str::from("m".repeat(4000))),
                 ..Default::default()
             }],

@@ -253,8 +253,8 @@ impl TestBroker {
         assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
     }
 
-    /// The error codes of validate-only requests to create a topic and to add a partition to `other`, each with
-    /// automatic and manual assignment.
+    /// The error codes of four validate-only requests: create a topic with automatic, then manual assignment; add a
+    /// partition to topic `other` with automatic, then manual assignment.
     async fn placement_errors(&self, other: &str) -> [ErrorCode; 4] {
         let mut codes = [ErrorCode::None; 4];
         for (index, assigned) in [false, true].into_iter().enumerate() {
@@ -398,7 +398,7 @@ async fn move_resumes_after_restart_and_is_cancelled_by_topic_deletion() {
     broker.stop().await;
 }
 
-/// With an inherited recovery point, records torn by a power loss soon afterwards would appear to have been flushed.
+/// If the new topic inherited the old recovery point, recovery after a power loss would skip its unflushed records.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_the_recovery_point() {
     let root = TempDir::new("directories").unwrap();

@@ -424,7 +424,7 @@ async fn dynamic_configs_take_effect_on_open_partitions() {
     broker.stop().await;
 }
 
-/// Syncs are deferred while no client waits for one, so a request for the end offset must wait for the sync.
+/// An `acks=1` write is acknowledged before its sync, so ListOffsets must wait for the sync to include the record.
 #[tokio::test]
 async fn latest_offset_includes_acknowledged_records() {
     let broker = TestBroker::start().await;

@@ -1,7 +1,7 @@
 //! DescribeAcls (29), CreateAcls (30), DeleteAcls (31).
 //!
 //! Every node has the ACLs in its metadata; only the active controller changes them. As in Kafka, a node without an
-//! authorizer responds with SECURITY_DISABLED, per entry if the response has entries.
+//! authorizer returns SECURITY_DISABLED: at the top level for DescribeAcls, otherwise for each ACL or filter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn (25): adds a group's offsets topic partition to a transaction. Newer clients leave this to the group
-//! coordinator (KIP-890).
+//! AddOffsetsToTxn (25): adds the `__consumer_offsets` partition of a group to a transaction. Newer clients skip this
+//! request, because the group coordinator adds the partition during TxnOffsetCommit (KIP-890).
 
 use std::sync::Arc;
 

@@ -87,7 +87,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Authorizes a client for its transactional id, or a broker for the cluster.
+/// Authorizes the sender: a client needs Write on its transactional id, and a broker ClusterAction on the cluster.
 fn authorize(
     ctx: &RequestContext,
     transactions: &[AddPartitionsToTxnTransaction],

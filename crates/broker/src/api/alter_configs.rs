@@ -40,7 +40,7 @@ pub(crate) struct ConfigChange<'a> {
     pub(crate) value: Option<&'a str>,
 }
 
-/// One resource of a request.
+/// A resource in a request, with the changes to its configs.
 pub(crate) struct AlteredResource<'a> {
     kind: i8,
     name: &'a str,
@@ -59,12 +59,12 @@ type LocalResult = Option<ResourceResult>;
 /// Common interface of AlterConfigs and IncrementalAlterConfigs requests.
 pub(crate) trait AlterRequest: Message + Clone {
     type Response: Message + Send + 'static;
-    /// Whether the request updates or replaces the stored configs.
+    /// Whether the changes are applied on top of the stored configs or replace them.
     const MODE: AlterMode;
 
     fn validate_only(&self) -> bool;
     fn resources(&self) -> Vec<AlteredResource<'_>>;
-    /// Drops the resources for which `keep` returns false. It is called once per resource, in order.
+    /// Calls `keep` once per resource, in order, and drops the resource if it returns false.
     fn retain(&mut self, keep: impl FnMut() -> bool);
     fn into_results(response: Self::Response) -> Vec<(ResourceKey, ResourceResult)>;
     fn response(results: impl Iterator<Item = (ResourceKey, ResourceResult)>) -> Self::Response;
@@ -81,9 +81,7 @@ macro_rules! impl_response_conversions {
             .collect()
         }
 
-        fn response(
-            into_results: impl Iterator<Item = (ResourceKey, ResourceResult)>,
-        ) -> $response {
+        fn response(results: impl Iterator<Item = (ResourceKey, ResourceResult)>) -> $response {
             let one = |((resource_type, resource_name), (error_code, error_message))| {
                 $module::AlterConfigsResourceResponse {
                     error_code,
@@ -92,7 +90,7 @@ macro_rules! impl_response_conversions {
                     resource_name,
                 }
             };
-            $response { responses: into_results.map(one).collect(), ..Default::default() }
+            $response { responses: results.map(one).collect(), ..Default::default() }
         }
     };
 }
@@ -181,7 +179,7 @@ pub(crate) fn handle<Q: AlterRequest>(
         !request.validate_only() && resources.iter().zip(&local).any(is_security_change);
     let parts_to_reload = needs_reload.then(|| parts.clone());
     let assemble = move |remote: Option<Q::Response>| {
-        // As in Kafka, setting a store's path to its current value reloads the file, though no metadata changes.
+        // As in Kafka, setting a key store's or trust store's path to the same value reloads the file.
         parts_to_reload.iter().for_each(|parts| apply_security(parts));
         let remote = remote.map(Q::into_results).unwrap_or_default();
         Q::response(merge_results(names, local, remote))
@@ -355,9 +353,9 @@ fn changes_security(resource: &AlteredResource<'_>) -> bool {
         && resource.changes.iter().any(|change| affects_listeners(change.name))
 }
 
-/// Rejects changes to this controller's security configs that it would fail to apply. Only checks requests that a
-/// client sent directly, because no broker has validated those.
-pub(crate) fn check_own_security<Q: AlterRequest>(
+/// Removes from `request` the changes to this controller's security configs that it could not apply, and returns their
+/// errors. Forwarded requests are not checked, because the forwarding broker has validated them.
+pub(crate) fn remove_invalid_security_changes<Q: AlterRequest>(
     parts: &NodeParts,
     ctx: &RequestContext,
     request: &mut Q,

@@ -24,7 +24,7 @@ use crate::parts::NodeParts;
 use crate::request::{ListenerKind, RequestContext};
 use crate::request_timer::RequestTimer;
 
-/// Handles a frame whose header is already decoded. Unlike other handlers, it updates the session.
+/// Handles a frame whose header is already decoded, and stores the client's software name and version in `session`.
 pub(crate) fn handle_frame(
     parts: &Arc<NodeParts>,
     session: &mut ClientSession,
@@ -173,7 +173,7 @@ pub(crate) fn unsupported_version_response(correlation_id: i32) -> ServiceRespon
 mod tests {
     use super::*;
 
-    /// Simulates an Apache Kafka 4.0 controller's version ranges, and also checks an API that the controller lacks.
+    /// The controller supports fewer APIs and versions than the broker, as an Apache Kafka 4.0 controller does.
     #[test]
     fn forwarded_apis_advertise_only_versions_the_controller_supports() {
         let range = |api: ApiKey, min_version, max_version| ApiVersion {

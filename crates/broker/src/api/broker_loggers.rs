@@ -122,7 +122,7 @@ fn unsupported_level(logger: &str, level: &str) -> Rejection {
     Rejection::with_message(ErrorCode::InvalidConfig, text)
 }
 
-/// Checks that the resource name is this node's id.
+/// Checks that the resource name is this node's id. `label` is the first word of the error for a non-numeric name.
 pub(super) fn check_node_id(name: &str, node: &NodeContext, label: &str) -> Result<(), Rejection> {
     let node_id = node.id().to_wire();
     match name.parse::<i32>() {

@@ -1,6 +1,6 @@
 //! GetTelemetrySubscriptions (71) and PushTelemetry (72): clients push their metrics to the broker (KIP-714).
 //!
-//! Kafka supports these APIs only with a receiver plugin; Ottla exposes the metrics at `/metrics`.
+//! Kafka supports these APIs only with a receiver plugin. Ottla needs none: it serves the pushed metrics at `/metrics`.
 
 use std::sync::Arc;
 

@@ -19,7 +19,7 @@ use super::consumer_group_heartbeat::is_enabled;
 use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
-/// Member types, included in responses since version 1.
+/// Values of the `member_type` field, which responses include since version 1.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
@@ -90,7 +90,7 @@ fn group_error(id: &str, error_code: i16, message: Option<String>) -> DescribedG
     }
 }
 
-/// `requester` is set if the client requested its authorized operations.
+/// Converts a group to its wire form. If `requester` is set, includes that client's authorized operations on the group.
 fn described_group(
     group: DescribedConsumerGroup,
     requester: Option<&RequestContext>,

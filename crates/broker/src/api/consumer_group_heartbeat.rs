@@ -106,7 +106,7 @@ fn validate_request(
     } else if epoch < -2 {
         return invalid("MemberEpoch is invalid.");
     }
-    let is_supported = |name: &str| assignors.iter().any(|is_supported| is_supported == name);
+    let is_supported = |name: &str| assignors.iter().any(|assignor| assignor == name);
     match &request.server_assignor {
         Some(name) if !is_supported(name) => {
             // The error message lists the assignors in the iteration order of Kafka's hash set.

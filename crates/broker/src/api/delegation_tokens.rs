@@ -32,7 +32,7 @@ fn check_token_requests_allowed(parts: &NodeParts, ctx: &RequestContext) -> Resu
     let identity = &ctx.permissions.identity;
     let protocol = parts.node.config.load().security.protocol(&ctx.listener);
     let is_authenticated = match protocol {
-        // This is the controller listener; the forwarding broker has already checked the client's listener.
+        // `protocol` is the controller listener's; the forwarding broker has checked the client's own listener.
         _ if ctx.forwarded => true,
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => identity.principal != Principal::anonymous(),

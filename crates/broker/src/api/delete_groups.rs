@@ -37,7 +37,7 @@ pub(crate) fn handle(
     }
     let coordinators = coordinators.clone();
     Reply::Later(Box::pin(async move {
-        // Delete the share-partition state first, because only the group knows its partitions.
+        // Delete the share-partition state before the group, which holds the only list of its partitions.
         for group in share_groups {
             let deleted = coordinators.shares.delete(&group, None).await;
             match deleted.and_then(|topics| topics.into_iter().try_for_each(|(_, result)| result)) {
@@ -58,7 +58,7 @@ fn delete(
     mut rejected: Vec<DeletableGroupResult>,
 ) -> Reply<DeleteGroupsResponse> {
     let coordinator = &coordinators.groups;
-    // Groups in the same shard are deleted with a single append.
+    // Groups in the same offsets topic partition are deleted with a single append.
     let mut by_partition: BTreeMap<PartitionIndex, Vec<GroupId>> = BTreeMap::new();
     for group in groups {
         by_partition.entry(coordinator.partition_for(&group)).or_default().push(group);

@@ -50,7 +50,7 @@ pub(crate) fn handle(
     })
 }
 
-/// A request that has been applied on this broker.
+/// A DeleteRecords request that this leader has applied, and that may still have to wait for the followers.
 struct Deletion {
     response: DeleteRecordsResponse,
     /// Partitions whose followers still have the deleted records, each with its position in the response and its new
@@ -59,8 +59,8 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// Deletes the records on this broker. `ends` holds each partition's deletion end offset as of the request's
-    /// arrival. `timed_out` is set if the wait for those offsets to be committed timed out.
+    /// Deletes the records on this broker. `ends` holds the offset to delete up to for each partition, with -1 resolved
+    /// to the log end offset when the request arrived. `timed_out` means they were not all committed in time.
     fn start(
         node: &NodeContext,
         replicas: &ReplicaManager,
@@ -147,7 +147,7 @@ fn delete(
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, requested.partition_index)
         .map_err(|rejection| rejection.code)?;
-    // Fail after a timeout: with offset -1 the request would otherwise succeed but leave records that Kafka deletes.
+    // Report the timeout: with offset -1, succeeding would leave unsynced records that Kafka would have deleted.
     let is_uncommitted = end > Some(leader.high_watermark());
     if timed_out && is_uncommitted && leader.unsynced_end().is_some() {
         return Err(ErrorCode::RequestTimedOut);

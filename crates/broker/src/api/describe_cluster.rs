@@ -56,7 +56,8 @@ pub(crate) fn handle(
     Reply::Now(describe(node, quorum, ctx, &request))
 }
 
-/// How long DescribeCluster waits for a quorum leader. Kafka's admin client sends it only once, then waits a minute.
+/// How long DescribeCluster waits for a quorum leader to be elected. Reporting no leader is costly: Kafka's admin
+/// client sends the request only once, then waits a minute.
 const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 fn describe(

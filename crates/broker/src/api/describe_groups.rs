@@ -52,7 +52,7 @@ fn into_groups(response: Response) -> Vec<Described> {
     groups
 }
 
-/// `requester` is set if the client requested its authorized operations.
+/// Converts a group to its wire form. If `requester` is set, includes that client's authorized operations on the group.
 fn described_group(
     group: Described,
     version: i16,

@@ -29,8 +29,7 @@ pub(crate) fn handle(
     })
 }
 
-/// The response to an unauthorized client. As in Kafka, it repeats the error for each requested user, without the
-/// names.
+/// The response to an unauthorized client. As in Kafka, each requested user gets the error, with an empty user name.
 fn unauthorized_response(
     error: &ApiError,
     request: &DescribeUserScramCredentialsRequest,

@@ -56,7 +56,7 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
-    // The sender retries NOT_CONTROLLER, but would not retry an authorization failure.
+    // While the ACLs are loading, return NOT_CONTROLLER: the broker retries that, but not an authorization failure.
     if ctx.permissions.awaits_acls() {
         return Reply::Now(error_response(ErrorCode::NotController));
     }
@@ -85,7 +85,7 @@ fn inner_request(
 ) -> Result<(RequestContext, Reader), ErrorCode> {
     let address = decode_ip(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let identity = decode_identity(request.request_principal.as_ref(), address)?;
-    // Errors in the inner request use a different code than errors in the envelope.
+    // An undecodable inner request gets UNSUPPORTED_VERSION, whereas an invalid envelope gets INVALID_REQUEST.
     let decode_failed = |_| ErrorCode::UnsupportedVersion;
     let mut peek = Reader::new(request.request_data.clone());
     let key = peek.i16("request_api_key").map_err(decode_failed)?;

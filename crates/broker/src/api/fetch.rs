@@ -4,9 +4,9 @@
 //! follower to the ISR. Consumers may also fetch from a follower (KIP-392), up to that follower's high watermark.
 //!
 //! Long polling: if fewer than `min_bytes` are available, the request waits up to `max_wait_ms` for one of its
-//! partitions to change, unless a size limit already excludes available records. The first batch is always sent in
-//! full, even if it exceeds the limits (KIP-74). Record data is sent as segment file ranges or, if small, from its read
-//! buffer; it is never copied here.
+//! partitions to change. It does not wait if a size limit has already cut the response short. The first batch is always
+//! sent in full, even if it exceeds the limits (KIP-74). Record data is never copied here: it is sent as segment file
+//! ranges or, if small, from the buffer that it was read into.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -65,25 +65,25 @@ pub(crate) fn handle(
         replica,
         denied,
         rack: consumer_rack(&parts.node, &request),
-        reach: FetchIsolation::for_consumer(request.isolation_level),
+        isolation: FetchIsolation::for_consumer(request.isolation_level),
         max_bytes,
-        // Capped at the maximum response size, or at one byte if that is zero.
+        // `min_bytes` cannot exceed `max_bytes`; if `max_bytes` is 0, the cap is one byte.
         min_bytes: clamp_size(request.min_bytes, max_bytes.max(1)),
     };
     let read = fetch.read(true);
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
-    if read.on_disk.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
+    if read.uncached.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
         return match fetch.pending_commits(&read, true) {
             None => Reply::Now(fetch.build_response(read)),
             Some(pending) => Reply::later(fetch.respond_after(pending)),
         };
     }
-    let on_disk = read.on_disk;
+    let uncached = read.uncached;
     Reply::later(async move {
-        if !on_disk.is_empty() {
-            fetch.parts.disk_reads.load(on_disk).await;
+        if !uncached.is_empty() {
+            fetch.parts.disk_reads.load(uncached).await;
             let read = fetch.read(false);
             if no_wait || fetch.is_ready_to_respond(&read) {
                 return fetch.respond_when_committed(read, true).await;
@@ -93,7 +93,7 @@ pub(crate) fn handle(
             Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
             None => fetch.wait(deadline).await,
         };
-        // The client controls the wait time, and its permissions may have been revoked meanwhile.
+        // Authorize again: the client chooses how long to wait, and its permissions may have been revoked meanwhile.
         let targets = fetch.context.targets();
         let denied = DeniedTopics::authorize(
             &fetch.parts.node,
@@ -144,7 +144,7 @@ pub(crate) fn sender(ctx: &RequestContext, request: &FetchRequest) -> RequestSen
 struct FetchingReplica {
     node: NodeId,
     epoch: Option<BrokerEpoch>,
-    eligible: bool,
+    may_join_isr: bool,
 }
 
 impl FetchingReplica {
@@ -154,10 +154,10 @@ impl FetchingReplica {
         let epoch = BrokerEpoch::from_wire(request.replica_state.replica_epoch);
         let image = context.image.load();
         // A follower that sends no epoch is assumed to be the registered broker.
-        let eligible = image.broker(node).is_some_and(|broker| {
+        let may_join_isr = image.broker(node).is_some_and(|broker| {
             broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
         });
-        Some(Self { node, epoch, eligible })
+        Some(Self { node, epoch, may_join_isr })
     }
 
     fn fetch_state(self, params: &FetchParams) -> Option<Fetched> {
@@ -166,7 +166,7 @@ impl FetchingReplica {
             broker_epoch: self.epoch,
             offset: Offset::from_wire(params.fetch_offset)?,
             log_start: Offset::from_wire(params.log_start_offset).unwrap_or_default(),
-            eligible: self.eligible,
+            eligible: self.may_join_isr,
         })
     }
 }
@@ -241,11 +241,11 @@ struct PendingFetch {
     replica: Option<FetchingReplica>,
     /// The topics that the client is not authorized to read.
     denied: DeniedTopics,
-    /// The changed partitions of a follower's session.
+    /// For a follower's session: the partitions that have changed since they were last read.
     changed: Option<Arc<ChangedPartitions>>,
     /// The consumer's rack, used to select a preferred read replica.
     rack: Option<Str>,
-    reach: FetchIsolation,
+    isolation: FetchIsolation,
     max_bytes: usize,
     min_bytes: usize,
 }
@@ -255,10 +255,10 @@ struct PendingFetch {
 struct ReadResult {
     outcomes: Few<(PartitionKey, Result<ReadOutcome, ErrorCode>)>,
     bytes: usize,
-    /// Bytes from throttled replicas.
+    /// The part of `bytes` that counts against the leader's replication throttle.
     throttled: usize,
-    /// Ranges that were skipped because they must be read from disk first; included in `bytes`.
-    on_disk: Vec<FileRange>,
+    /// File ranges that were skipped because they are not in the page cache. Their length is included in `bytes`.
+    uncached: Vec<FileRange>,
     /// Some partition has more records than the size limits allowed.
     full: bool,
     /// Some partition has an error, a diverging epoch or a preferred replica, so the response must be sent immediately.
@@ -279,7 +279,7 @@ impl PendingFetch {
                 Ok(found) => {
                     read.bytes +=
                         found.uncached_range.as_ref().map_or_else(|| found.bytes(), |it| it.len);
-                    read.on_disk.extend(found.uncached_range.clone());
+                    read.uncached.extend(found.uncached_range.clone());
                     read.throttled += if found.throttled { found.bytes() } else { 0 };
                     read.full |= found.full;
                     read.urgent |=
@@ -323,7 +323,7 @@ impl PendingFetch {
             offset: target.params.fetch_offset,
             max_bytes: if is_delayed { 0 } else { clamp_size(target.params.max_bytes, remaining) },
             at_least_one: at_least_one && !is_delayed,
-            isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.reach },
+            isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.isolation },
             current_leader_epoch: target.params.current_leader_epoch,
             last_fetched_epoch: target.params.last_fetched_epoch,
             reader,
@@ -388,9 +388,10 @@ impl PendingFetch {
             .map_err(|rejection| rejection.code)
     }
 
-    /// The pending syncs that must finish before a consumer gets a response that appears to reach the end of the log. A
-    /// response with records waits only on the `first` read of its request, and only if acknowledged records are not
-    /// committed yet.
+    /// Returns the commits to wait for before responding to a consumer, so that it does not seem to have reached the
+    /// end of a log whose newest records only need a sync. An empty response waits for all of them. A response with
+    /// records waits only after the `first` read of its request, and only for records already acknowledged with
+    /// `acks=1`.
     fn pending_commits(&self, read: &ReadResult, first: bool) -> Option<PendingCommits> {
         let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;
@@ -467,7 +468,7 @@ impl PendingFetch {
     /// Waits for a change; returns true if the response must be sent now.
     async fn wait_for_change(&self, changed: &ChangedPartitions, deadline: MonoTime) -> bool {
         let parts = &self.parts;
-        // Wait only briefly while new partitions are expected, because the follower adds them in its next fetch.
+        // Just after a leader change, wait only briefly: the follower cannot add new partitions until its next fetch.
         let new_followers = parts.replicas.new_followers.changed.notified();
         let now = parts.node.clock.now();
         let deadline = match parts.replicas.new_followers.are_expected(now) {

@@ -12,8 +12,8 @@ use crate::request::{PendingReply, Reply, RequestContext};
 
 /// Forwards a client's request in an Envelope and returns the controller's response.
 ///
-/// If the controller changes, the request is retried until it times out. The connection is then closed, which makes any
-/// client retry.
+/// The request is retried across controller changes. If it times out, the client's connection is closed, which makes
+/// any client retry.
 pub(crate) fn forward<Q, R>(forwarder: &Forwarder, ctx: &RequestContext, request: &Q) -> Reply<R>
 where
     Q: Message,

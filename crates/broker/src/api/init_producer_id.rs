@@ -60,7 +60,7 @@ pub(crate) fn handle(
 fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
         let may_write = || ctx.permissions.allows_on_any(Operation::Write, ResourceType::Topic);
-        // `check_cluster` tests IdempotentWrite silently; it is tested again so that a denial reaches the audit log.
+        // `check_cluster` does not log a denied IdempotentWrite, so check it again here to get an audit log entry.
         let is_allowed =
             || may_write() || ctx.permissions.allows_on_cluster(Operation::IdempotentWrite);
         return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });

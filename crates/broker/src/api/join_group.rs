@@ -70,7 +70,7 @@ fn to_join_request(
     }
 }
 
-/// A random UUID like Java's: version 4, variant of RFC 9562.
+/// A random version 4 UUID (RFC 9562), like Java's `UUID.randomUUID()`.
 pub(super) fn random_uuid() -> Uuid {
     let mut bytes: [u8; 16] = ottla_sys::random_bytes();
     bytes[6] = bytes[6] & 0x0f | 0x40;

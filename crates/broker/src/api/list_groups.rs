@@ -32,7 +32,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Merges the lists of all shards, skipping shards that have moved to another broker.
+/// Merges the groups of all coordinator shards (offsets topic partitions), skipping shards that this broker has lost.
 fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
     let mut groups = Vec::new();
     for response in responses {

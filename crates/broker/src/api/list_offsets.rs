@@ -76,7 +76,7 @@ fn look_up_offsets(
 ) -> ListOffsetsResponse {
     // -1 is a consumer; -2 is a debugging consumer, which also sees uncommitted records.
     let is_consumer = request.replica_id == -1;
-    let reach = if is_consumer {
+    let isolation = if is_consumer {
         FetchIsolation::for_consumer(request.isolation_level)
     } else {
         FetchIsolation::LogEnd
@@ -101,7 +101,7 @@ fn look_up_offsets(
             let partitions = topic.partitions.iter().filter_map(|partition| {
                 let key = (topic.name.clone(), partition.partition_index);
                 let found = if !duplicates.contains(&key) {
-                    find_offset(replicas, ctx, reach, &topic.name, partition)
+                    find_offset(replicas, ctx, isolation, &topic.name, partition)
                 } else if reported.insert(key) {
                     Err(ErrorCode::InvalidRequest)
                 } else {
@@ -122,21 +122,21 @@ fn look_up_offsets(
 fn find_offset(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
-    reach: FetchIsolation,
+    isolation: FetchIsolation,
     topic: &Str,
     partition: &ListOffsetsPartition,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-    let seek = seek_target(partition.timestamp, ctx.version)?;
+    let spec = offset_spec(partition.timestamp, ctx.version)?;
     let hosted = replicas.partitions.find(None, topic);
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, partition.partition_index)
         .map_err(|rejection| rejection.code)?;
-    leader.list_offset(seek, reach, partition.current_leader_epoch)
+    leader.list_offset(spec, isolation, partition.current_leader_epoch)
 }
 
-/// Decodes the special timestamps, each of which requires a minimum version.
-fn seek_target(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
-    let (seek_target, min_version) = match timestamp {
+/// Decodes a request's timestamp. Negative values select special offsets, some of which require a minimum version.
+fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
+    let (offset_spec, min_version) = match timestamp {
         0.. => (OffsetSpec::Timestamp(timestamp), 0),
         -1 => (OffsetSpec::Latest, 0),
         -2 => (OffsetSpec::Earliest, 0),
@@ -147,7 +147,7 @@ fn seek_target(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
         -6 => (OffsetSpec::TieredOnly, 11),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
-    if version < min_version { Err(ErrorCode::UnsupportedVersion) } else { Ok(seek_target) }
+    if version < min_version { Err(ErrorCode::UnsupportedVersion) } else { Ok(offset_spec) }
 }
 
 fn partition_response(

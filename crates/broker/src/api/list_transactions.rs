@@ -51,7 +51,7 @@ pub(crate) fn handle(
             let Response::List(listed) = response else { unreachable!("expected a List response") };
             match listed {
                 Ok(listed) => transactions.extend(listed),
-                // The shard has moved to another broker since the request arrived.
+                // Another broker has become the coordinator of this partition since the request arrived.
                 Err(TxnError::NotCoordinator) => {}
                 Err(error) => {
                     let error_code = txn_error(error).code();

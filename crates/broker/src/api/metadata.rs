@@ -68,7 +68,7 @@ pub(crate) fn handle(
     Reply::Now(response)
 }
 
-/// Sets the authorized operations of a topic that the client may describe, even if the topic does not exist.
+/// Fills in the client's authorized operations on a topic, even a missing one, unless the topic was denied.
 fn set_authorized_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
     let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
     if let Some(name) = topic.name.as_deref().filter(|_| !is_denied) {

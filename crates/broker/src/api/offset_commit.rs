@@ -30,7 +30,7 @@ use crate::request::{Reply, RequestContext};
 const TOPIC_IDS_VERSION: i16 = 10;
 /// First version that returns an error for an unknown group.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
-/// Last version with a retention time.
+/// Last version whose requests have the `retention_time_ms` field.
 const LAST_RETENTION_VERSION: i16 = 4;
 
 pub(crate) fn handle(

@@ -206,7 +206,7 @@ fn repeat_group_error(
     requested.into_iter().map(topic).collect()
 }
 
-/// Converts one topic of an all-topics response. Versions with topic ids omit deleted topics.
+/// Converts one topic of a response for all topics. Returns `None` if the version needs a topic id and none is known.
 fn topic_to_wire(
     image: &ClusterImage,
     found: OffsetFetchTopicResult,

@@ -21,8 +21,9 @@ pub(super) fn to_wire_millis(time: Duration) -> i32 {
 
 /// Builds a response that contains only an error.
 macro_rules! error_response {
-    ($response:ident, $refusal:expr) => {{
-        let (error_code, error_message) = $crate::api::outcome::error_fields::<()>(&Err($refusal));
+    ($response:ident, $rejection:expr) => {{
+        let (error_code, error_message) =
+            $crate::api::outcome::error_fields::<()>(&Err($rejection));
         $response { error_code, error_message, ..Default::default() }
     }};
 }

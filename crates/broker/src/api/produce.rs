@@ -38,13 +38,13 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ProduceRequest,
 ) -> Reply<ProduceResponse> {
-    let mut replies = handle_run(parts, Few::from_buf([(ctx, request)]));
+    let mut replies = handle_pipelined(parts, Few::from_buf([(ctx, request)]));
     replies.pop().unwrap_or(Reply::Nothing)
 }
 
 /// Handles requests that arrived together on one connection and returns one reply each. Batches for the same partition
 /// are written together.
-pub(crate) fn handle_run(
+pub(crate) fn handle_pipelined(
     parts: &Arc<NodeParts>,
     requests: Few<(&RequestContext, ProduceRequest)>,
 ) -> Few<Reply<ProduceResponse>> {
@@ -74,15 +74,15 @@ pub(crate) fn handle_run(
 struct PendingAppend {
     partition: Arc<Partition>,
     batch: ClientBatch,
-    /// Index of the request, and position of the result in its response.
+    /// Index of the request among those handled together; `position` is the topic and partition index in its response.
     request: usize,
     position: (usize, usize),
 }
 
-/// A partition whose result waits for the high watermark.
+/// An `acks=all` append that cannot be acknowledged until the high watermark has passed it.
 struct PendingAck {
     partition: Arc<Partition>,
-    /// Position of the result in the response.
+    /// Topic index and partition index of the result in the response.
     position: (usize, usize),
     appended: AppendResult,
 }
@@ -98,7 +98,7 @@ struct ProduceState {
     response: ProduceResponse,
     pending_acks: Vec<PendingAck>,
     failed: Option<ErrorCode>,
-    malformed: bool,
+    has_null_records: bool,
     /// Set if the transaction coordinator must verify the partitions first.
     verification: Option<Box<transaction::PendingVerification>>,
 }
@@ -123,10 +123,10 @@ impl ProduceState {
             response: ProduceResponse::default(),
             pending_acks: Vec::new(),
             failed: None,
-            malformed: partitions.any(|partition| partition.records.is_none()),
+            has_null_records: partitions.any(|partition| partition.records.is_none()),
             verification: None,
         };
-        if state.malformed {
+        if state.has_null_records {
             return state;
         }
         let id = request.transactional_id;
@@ -270,8 +270,8 @@ impl ProduceState {
     }
 
     fn reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
-        if self.malformed {
-            return Reply::Close("Produce request has null records".into());
+        if self.has_null_records {
+            return Reply::Close("Produce request has a partition with null records".into());
         }
         let Some(verification) = self.verification.take() else { return self.respond(parts) };
         let parts = parts.clone();

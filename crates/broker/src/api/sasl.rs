@@ -61,8 +61,8 @@ pub(crate) fn handshake(
             format!("failed authentication: unsupported SASL mechanism {:?}", &*request.mechanism);
         return Handled::Now(close_after(reply, reason));
     };
-    let mut access = session.auth_state.lock();
-    let previous = match &*access {
+    let mut auth_state = session.auth_state.lock();
+    let previous = match &*auth_state {
         AuthState::Authenticated { identity, mechanism, .. } => {
             mechanism.map(|it| (identity.clone(), it))
         }
@@ -70,7 +70,7 @@ pub(crate) fn handshake(
     };
     session.last_reauth = previous.is_some().then_some(now);
     let exchange = SaslExchange::First(mechanism);
-    *access = AuthState::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, previous };
+    *auth_state = AuthState::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, previous };
     Handled::Now(reply)
 }
 
@@ -216,10 +216,10 @@ fn advance(
     connection: &ConnectionContext,
     message: &[u8],
 ) -> Result<(Vec<u8>, Option<Duration>), AuthFailure> {
-    let mut access = session.auth_state.lock();
-    let is_reauth = matches!(*access, AuthState::Exchanging { previous: Some(_), .. });
-    let result = step(parts, &mut access, connection, message);
-    let outcome = match (&*access, is_reauth) {
+    let mut auth_state = session.auth_state.lock();
+    let is_reauth = matches!(*auth_state, AuthState::Exchanging { previous: Some(_), .. });
+    let result = step(parts, &mut auth_state, connection, message);
+    let outcome = match (&*auth_state, is_reauth) {
         (AuthState::Exchanging { .. }, _) => return result,
         (AuthState::Authenticated { .. }, false) => AuthOutcome::Succeeded,
         (AuthState::Authenticated { .. }, true) => AuthOutcome::Reauthenticated,
@@ -232,15 +232,15 @@ fn advance(
 
 fn step(
     parts: &NodeParts,
-    access: &mut AuthState,
+    auth_state: &mut AuthState,
     connection: &ConnectionContext,
     message: &[u8],
 ) -> Result<(Vec<u8>, Option<Duration>), AuthFailure> {
-    // This state remains if the step fails, so a client gets one attempt per connection even if it has pipelined more.
+    // Set `Failed` up front and overwrite it only on success, so that pipelined requests get no second attempt.
     let failure =
         AuthState::Failed("authentication has already failed on this connection".to_owned());
     let AuthState::Exchanging { exchange, mechanism, framed, previous } =
-        std::mem::replace(access, failure)
+        std::mem::replace(auth_state, failure)
     else {
         let text = "SaslAuthenticate request received without a preceding SaslHandshake request";
         return Err(AuthFailure {
@@ -273,7 +273,7 @@ fn step(
     let step = exchange.step(message, &context);
     let (authenticated, response) = match step {
         Ok(ExchangeStep::Next(exchange, response)) => {
-            *access = AuthState::Exchanging { exchange, mechanism, framed, previous };
+            *auth_state = AuthState::Exchanging { exchange, mechanism, framed, previous };
             return Ok((response, None));
         }
         Ok(ExchangeStep::Done(authenticated, response)) => (authenticated, response),
@@ -296,8 +296,8 @@ fn step(
     let lifetime = listener_auth.session_lifetime(mechanism, expires, now.wall);
     let host = ottla_auth::host_name(connection.peer.ip());
     let identity = Arc::new(ClientIdentity { principal, by_token, host });
-    let until = lifetime.map(|time| now.mono.after(time));
-    *access = AuthState::Authenticated { identity, expires_at: until, mechanism: Some(mechanism) };
+    let expires_at = lifetime.map(|time| now.mono.after(time));
+    *auth_state = AuthState::Authenticated { identity, expires_at, mechanism: Some(mechanism) };
     Ok((response, lifetime))
 }
 

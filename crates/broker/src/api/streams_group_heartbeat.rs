@@ -217,7 +217,7 @@ fn copy_subtopology(subtopology: &wire_request::Subtopology) -> Subtopology {
     }
 }
 
-/// Creates the missing internal topics. Any failure is added to the status; the member's next heartbeat retries.
+/// Creates the missing internal topics. A failure is reported in the response's status, and the next heartbeat retries.
 async fn create_topics(
     parts: &NodeParts,
     ctx: &RequestContext,

@@ -1,4 +1,4 @@
-//! SyncGroup (14): the leader of a classic group submits the assignment, and each member receives its share of it.
+//! SyncGroup (14): the leader of a classic group submits all assignments, and each member receives its own.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! TxnOffsetCommit (28): commits a group's offsets as part of a transaction; they take effect when the transaction
 //! commits.
 //!
-//! As for transactional records, the partition is first verified with the transaction coordinator. The rest works as in
-//! [`offset_commit`](super::offset_commit).
+//! The broker first verifies with the transaction coordinator that the group's offsets topic partition is part of the
+//! transaction, as it does for a Produce request. The rest works as in [`offset_commit`](super::offset_commit).
 
 use std::sync::Arc;
 
@@ -115,8 +115,8 @@ async fn verify_partition(
     group: &GroupId,
     producer: TransactionProducer,
 ) -> Result<Admission, ErrorCode> {
-    let adds = IMPLICIT_ADD_VERSION <= version;
-    if !adds && !node.config.load().transactions.verification {
+    let adds_partitions = IMPLICIT_ADD_VERSION <= version;
+    if !adds_partitions && !node.config.load().transactions.verification {
         return Ok(Admission::Free);
     }
     let hosted = replicas.partitions.find(None, OFFSETS_TOPIC);
@@ -125,7 +125,8 @@ async fn verify_partition(
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
     let TransactionProducer { id: producer, epoch } = producer;
     let write = TransactionalWrite { producer, epoch, first: Sequence::ZERO };
-    let checked = partition.start_transaction_verification(write, adds, node.clock.wall());
+    let checked =
+        partition.start_transaction_verification(write, adds_partitions, node.clock.wall());
     let Some(guard) = checked.map_err(|rejection| to_coordinator_error(rejection.code))? else {
         return Ok(Admission::default());
     };
@@ -133,7 +134,7 @@ async fn verify_partition(
         id,
         producer: (producer, epoch),
         partitions: [partition.topic_partition().clone()].into(),
-        adds_partitions: adds,
+        adds_partitions,
         supports_abortable: ABORTABLE_VERSION <= version,
     };
     match entry.verify(&coordinators.verifier).await.into_values().next() {
@@ -145,7 +146,7 @@ async fn verify_partition(
 /// Maps a partition leader error to the corresponding group coordinator error.
 const fn to_coordinator_error(code: ErrorCode) -> ErrorCode {
     match code {
-        // Clients retry this error without rediscovering the coordinator, which would be unnecessary here.
+        // Clients retry COORDINATOR_LOAD_IN_PROGRESS without looking up the group coordinator, which has not moved.
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -164,7 +165,6 @@ fn reject_all(commit: &OffsetCommit, code: ErrorCode, builder: &mut CommitRespon
     }
 }
 
-/// Converts a topic to its OffsetCommit form.
 fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,

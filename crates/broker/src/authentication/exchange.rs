@@ -58,7 +58,7 @@ pub(crate) struct ExchangeContext<'a> {
     pub(crate) issuer: Option<&'a Issuer>,
     /// The cluster's SCRAM credentials and delegation tokens.
     pub(crate) image: &'a ClusterImage,
-    /// Generates decoy credentials for unknown users.
+    /// Generates fake SCRAM credentials for unknown users, so that the exchange does not reveal which users exist.
     pub(crate) decoy: &'a ScramDecoy,
     /// Random bytes for this exchange.
     pub(crate) nonce: NonceBytes,
@@ -73,7 +73,7 @@ pub(crate) struct AuthenticatedUser {
     pub(crate) principal: Principal,
     /// Whether the client used a delegation token, which cannot be used to create further tokens.
     pub(crate) by_token: bool,
-    /// When the token expires.
+    /// When the OAuth or delegation token expires, if the client used one.
     pub(crate) expires: Option<WallTime>,
 }
 
@@ -130,11 +130,10 @@ pub(crate) enum SaslExchange {
     /// Waiting for the client's first message.
     First(Mechanism),
     /// The client must prove that it knows the password.
-    Proof(ScramMechanism, ScramChallenge, AuthenticatedUser),
+    ScramProof(ScramMechanism, ScramChallenge, AuthenticatedUser),
     /// The client was sent the reason why its token was rejected, and must acknowledge it with an empty message.
     OAuthRejected(OAuthError),
-    /// A GSSAPI exchange is in progress.
-    Ticket(GssapiState),
+    Gssapi(GssapiState),
 }
 
 /// The result of processing one message.
@@ -155,8 +154,10 @@ impl SaslExchange {
             Self::First(Mechanism::Scram(mechanism)) => {
                 Some(ScramServer::start(*mechanism, message).ok()?.user().to_owned())
             }
-            Self::Proof(_, _, authenticated) => Some(authenticated.principal.name().to_owned()),
-            Self::First(_) | Self::OAuthRejected(_) | Self::Ticket(_) => None,
+            Self::ScramProof(_, _, authenticated) => {
+                Some(authenticated.principal.name().to_owned())
+            }
+            Self::First(_) | Self::OAuthRejected(_) | Self::Gssapi(_) => None,
         }
     }
 
@@ -178,7 +179,7 @@ impl SaslExchange {
                 scram_first_step(mechanism, message, context)
                     .map_err(|error| SaslError::Scram(mechanism, error))
             }
-            Self::Proof(mechanism, challenge, authenticated) => {
+            Self::ScramProof(mechanism, challenge, authenticated) => {
                 let response = challenge.finish(message);
                 let response = response.map_err(|error| SaslError::Scram(mechanism, error))?;
                 Ok(ExchangeStep::Done(authenticated, response))
@@ -191,7 +192,7 @@ impl SaslExchange {
                 },
             },
             Self::First(Mechanism::Kerberos) => kerberos_step(GssapiState::new(), message, context),
-            Self::Ticket(conversation) => kerberos_step(conversation, message, context),
+            Self::Gssapi(conversation) => kerberos_step(conversation, message, context),
             Self::OAuthRejected(error) => {
                 let client_message =
                     error.answer().and_then(|response| String::from_utf8(response).ok());
@@ -214,7 +215,7 @@ fn kerberos_step(
         .ok_or_else(|| SaslError::Kerberos("this broker has no Kerberos credentials".into()))?;
     Ok(match conversation.step(message, kerberos).map_err(SaslError::Kerberos)? {
         GssapiStep::Next(next, response) => {
-            ExchangeStep::Next(SaslExchange::Ticket(next), response)
+            ExchangeStep::Next(SaslExchange::Gssapi(next), response)
         }
         GssapiStep::Authenticated(name) => {
             ExchangeStep::Done(AuthenticatedUser::user(&name), Vec::new())
@@ -236,7 +237,7 @@ fn scram_first_step(
         }
     };
     let (response, challenge) = server.challenge(credential, context.decoy, &context.nonce)?;
-    Ok(ExchangeStep::Next(SaslExchange::Proof(mechanism, challenge, authenticated), response))
+    Ok(ExchangeStep::Next(SaslExchange::ScramProof(mechanism, challenge, authenticated), response))
 }
 
 /// Looks up a user's credential in the metadata.

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 
 /// Maximum time that an authentication waits for a new key; shorter than the clients' request timeout.
 const KEY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a JWKS file is reloaded, so that a change does not take an hour to apply.
+/// Maximum refresh interval for a JWKS that is read from a file; the configured interval defaults to an hour.
 const FILE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The identity provider of one listener.
@@ -34,7 +34,7 @@ pub(crate) struct Issuer {
     /// `None` until the first successful fetch.
     keys: ArcSwapOption<JsonWebKeys>,
     refresh: Mutex<KeyRefresh>,
-    /// Wakes the refresh task when a fetch may be due earlier.
+    /// Wakes the refresh task when a token with an unknown key may have brought the next fetch forward.
     wakeup: Notify,
     /// The number of successful fetches.
     fetch_count: watch::Sender<u64>,

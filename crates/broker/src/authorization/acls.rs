@@ -22,7 +22,7 @@ pub(super) enum AclState {
 
 #[derive(Debug)]
 pub(super) struct AclStore {
-    /// Tracks the metadata from startup on, even while loading.
+    /// The ACLs in the metadata applied so far. They are copied to `current` only once loading is complete.
     collected: Mutex<Authorizer>,
     current: ArcSwap<AclState>,
     loaded: watch::Sender<bool>,

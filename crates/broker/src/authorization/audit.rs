@@ -1,7 +1,7 @@
 //! The audit log, `kafka.authorizer.logger`.
 //!
-//! It records every change. Denials are rate-limited, so that an unauthorized client cannot fill the disk. As in Kafka,
-//! level DEBUG adds allowed requests, and TRACE adds the decisions that only filter a response.
+//! It records every admin change made by a client, and denied requests. Denials are rate-limited, so that a client
+//! cannot fill the disk. As in Kafka, DEBUG adds allowed requests, and TRACE adds checks that only filter a response.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,7 +47,7 @@ impl AuditLog {
 
     fn should_log_denial(&self, now: MonoTime) -> bool {
         let second = now.as_millis() / 1000;
-        // A request that has waited carries an earlier timestamp.
+        // Use `fetch_max`, because a request that has waited carries an old timestamp and must not reset the count.
         if self.second.fetch_max(second, Ordering::Relaxed) < second {
             let previous = self.denials.swap(0, Ordering::Relaxed);
             if DENIALS_PER_SECOND < previous {

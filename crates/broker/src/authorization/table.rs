@@ -23,7 +23,7 @@ pub(crate) enum OnDenial {
     FailItem,
     /// The item or its details are omitted from the response. This is not logged.
     Omit,
-    /// The next permission in the list is accepted instead.
+    /// The denial is not final: the next permission in the row is checked instead.
     TryNext,
 }
 
@@ -42,8 +42,8 @@ const fn need(operation: Operation, kind: ResourceType, on_denial: OnDenial) -> 
 
 /// A table row: the required permissions, in the order they are checked.
 macro_rules! needs {
-    ($($operation:ident $kind:ident $refused:ident),*) => {
-        const { &[$(need($operation, $kind, $refused)),*] }
+    ($($operation:ident $kind:ident $on_denial:ident),*) => {
+        const { &[$(need($operation, $kind, $on_denial)),*] }
     };
 }
 
@@ -71,12 +71,12 @@ pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Requirement]> {
     }
 }
 
-/// Records and their metadata.
+/// The rows of the APIs that read or write records and topic metadata.
 const fn data_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         // The transactional id is checked only for transactional records.
         ApiKey::Produce => needs![Write TransactionalId FailRequest, Write Topic FailItem],
-        // ClusterAction is for followers, which get a topic error for each topic; Read is for consumers.
+        // Followers need ClusterAction (a denial is reported as an error on each topic); consumers need Read.
         ApiKey::Fetch => needs![ClusterAction Cluster FailItem, Read Topic FailItem],
         ApiKey::ListOffsets => needs![Describe Topic FailItem],
         // A request for all topics omits unauthorized ones. Auto-creation requires the same permissions as
@@ -95,7 +95,7 @@ const fn data_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     })
 }
 
-/// Groups and transactions.
+/// The rows of the group and transaction APIs.
 const fn coordination_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         ApiKey::FindCoordinator => {
@@ -149,7 +149,7 @@ const fn coordination_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     })
 }
 
-/// The cluster, its nodes and their configs.
+/// The rows of the admin and inter-node APIs, and of those that need no permission.
 const fn admin_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         // APIs needed before authentication, and client telemetry.
@@ -195,7 +195,7 @@ const fn admin_apis(api: ApiKey) -> Option<&'static [Requirement]> {
             needs![DescribeTokens User TryNext, Describe DelegationToken Omit]
         }
         ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => needs![],
-        // Kafka 4.3 has no handlers for these. Checking a permission outside an API's row always denies.
+        // Kafka 4.3 has no handlers for these. With an empty row, every permission check fails.
         ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => needs![],
         ApiKey::Vote
         | ApiKey::BeginQuorumEpoch
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn no_row_ends_with_an_alternative() {
+    fn no_row_ends_with_try_next() {
         for api in ApiKey::all() {
             let last = needs(api).unwrap().last();
             assert!(last.is_none_or(|last| last.on_denial != TryNext), "{api}");

@@ -116,7 +116,7 @@ pub(super) fn assemble(
         lookup,
         outdated_listeners: Mutex::default(),
         opened_listeners: Mutex::default(),
-        outgoing_awaiting_repair: Default::default(),
+        outgoing_with_static_settings: Default::default(),
         stopping: AtomicBool::new(false),
         stop: tokio::sync::Notify::new(),
         node,

@@ -11,7 +11,7 @@ use crate::parts::NodeParts;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the task that marks the ACLs as loaded once the node has caught up.
-pub(super) fn complete_acl_loading(parts: &Arc<NodeParts>) -> Option<JoinHandle<()>> {
+pub(super) fn spawn_acl_loading_task(parts: &Arc<NodeParts>) -> Option<JoinHandle<()>> {
     let parts = parts.authorization.is_enabled().then(|| parts.clone())?;
     Some(tokio::spawn(async move {
         let mut published = parts.node.published.subscribe();
@@ -22,13 +22,15 @@ pub(super) fn complete_acl_loading(parts: &Arc<NodeParts>) -> Option<JoinHandle<
     }))
 }
 
-/// Whether the node has applied all records committed before it started. Any record caused by this process proves that.
+/// Whether the node has applied all records committed before it started. Seeing its own registration proves this,
+/// because that record was written after the start.
 pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
     let (node, status) = (&parts.node, parts.quorum.status());
     let (image, incarnation) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
-    // If the metadata version has no controller registration, a follower can only compare the leader epoch.
+    // The active controller, and a controller that cannot register in this metadata version, instead check that the
+    // image has reached the current leader epoch.
     let relies_on_epoch = status.active || !node.is_broker() && !version.controller_registration();
     image.is_registered(node.id(), incarnation)
         || controller.is_some_and(|registration| registration.incarnation == incarnation)

@@ -80,8 +80,8 @@ fn warn_about_ignored_suites(listener: &str, settings: &TlsSettings) {
     }
 }
 
-/// Applies changed settings and loads the certificates of added listeners. Returns the listeners that failed; they keep
-/// their previous certificates.
+/// Applies changed TLS settings and loads the certificates of added listeners. Returns the names of the listeners for
+/// which this failed; they keep their previous certificates.
 pub(super) fn apply(
     parts: &NodeParts,
     config: &BrokerConfig,
@@ -97,12 +97,12 @@ pub(super) fn apply(
                 warn_about_ignored_suites(listener, &settings);
                 let is_starting =
                     !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener);
-                // A change sent directly to a controller has not been validated.
+                // Validate here too, because no broker has seen a change that was sent directly to a controller.
                 if config.roles.broker && listener == config.listeners.inter_broker {
                     check_inter_broker(&settings, is_starting, now)?;
                 }
-                // At startup, do not compare dynamic settings with the static ones: they were validated against the
-                // stores in use when they were set, which may have been different.
+                // At startup, skip the compatibility check against the static stores. The dynamic settings were
+                // validated when they were set, against the stores in use at that time.
                 if is_starting {
                     return tls.reset(settings).map(|()| true);
                 }
@@ -120,8 +120,8 @@ pub(super) fn apply(
     failed
 }
 
-/// Checks that brokers with these dynamic settings accept each other's certificates. At startup the CRL is ignored, so
-/// that an expired CRL does not block the settings; static settings behave the same way.
+/// Checks that brokers with these dynamic settings accept each other's certificates. At startup the CRL is ignored, as
+/// it is for static settings, so that an expired CRL does not prevent the settings from being applied.
 pub(super) fn check_inter_broker(
     settings: &TlsSettings,
     is_starting: bool,

@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Result<(), String> {
     let current = parts.node.config.load();
     let is_added = |it: &&Listener| !current.listeners.all.contains(it);
-    // Skip ports of listeners that the same change removes, because they are still in use.
+    // A port that the same change takes from a removed listener is still bound, so it cannot be tested.
     let reuses_removed_port = |it: &Listener| {
         let mut removed =
             current.listeners.all.iter().filter(|old| !changed.listeners.all.contains(old));
@@ -35,7 +35,7 @@ pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Resu
     })
 }
 
-/// Listeners, each with the certificates that its acceptor holds.
+/// Listeners, each with its TLS configuration if it uses TLS.
 pub(super) type OpenListeners = Vec<(Listener, Option<Arc<ServerTls>>)>;
 
 /// The listeners that a node starts with.
@@ -45,7 +45,7 @@ pub(super) struct StaticListeners {
 }
 
 impl StaticListeners {
-    /// Must be called before dynamic configs are applied.
+    /// Records the statically configured listeners. Must be called before dynamic configs are applied.
     pub(super) fn capture(parts: &NodeParts) -> Self {
         Self {
             advertised: parts.node.config.load().listeners.advertised.clone(),
@@ -105,10 +105,10 @@ struct ListenerReconciler {
 }
 
 impl ListenerReconciler {
-    /// Returns whether all configured listeners are open.
+    /// Closes removed listeners and opens added ones. Returns whether all configured listeners are now open.
     async fn reconcile(&mut self) -> bool {
-        // The config and the certificates are updated separately and may briefly disagree; another notification
-        // follows.
+        // The config and the certificates are updated separately. If they disagree now, the second update triggers
+        // another pass.
         let (desired, previous) = (configured_listeners(&self.parts), self.open.clone());
         let config = self.parts.node.config.load_full();
         self.open.retain(|it| contains_listener(&desired, it));

@@ -70,7 +70,7 @@ pub(super) fn format_if_new(
     Ok(())
 }
 
-/// The options for formatting automatically, or `None` if the node must not.
+/// The options for formatting at startup, derived from the config. `None` if the node must not format itself.
 fn default_format_options(
     config: &BrokerConfig,
     has_cluster_id: bool,
@@ -95,14 +95,14 @@ pub(super) fn take_clean_shutdown_markers(
     directories
         .into_iter()
         .map(|log| {
-            let mark = log.take_clean_mark()?;
-            Ok(OpenedDirectory { log, clean_marker: mark })
+            let marker = log.take_clean_mark()?;
+            Ok(OpenedDirectory { log, clean_marker: marker })
         })
         .collect()
 }
 
-/// Restores the clean-shutdown markers if the files are intact but need a different release. That release would
-/// otherwise assume a crash, and the broker would lose its status as an eligible leader replica.
+/// Restores the clean-shutdown markers if startup failed only because the data needs a different release. Otherwise
+/// that release would assume a crash, and the broker would lose its status as an eligible leader replica.
 pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], error: &StartError) {
     let is_other_release =
         matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
@@ -111,7 +111,7 @@ pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], er
     }
     for directory in directories {
         if let Some(Err(error)) =
-            directory.clean_marker.map(|mark| directory.log.write_clean_mark(mark))
+            directory.clean_marker.map(|marker| directory.log.write_clean_mark(marker))
         {
             tracing::warn!(%error, "failed to restore the clean-shutdown marker; the next startup will run log recovery");
         }

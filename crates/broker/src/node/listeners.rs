@@ -45,8 +45,8 @@ pub(super) fn bind_one(
     options.backlog = config.network.listen_backlog.unwrap_or(DEFAULT_BACKLOG);
     options.receive_buffer = config.network.receive_buffer_bytes.map(to_usize);
     options.send_buffer = config.network.send_buffer_bytes.map(to_usize);
-    // The controller listener has its own connection limit. A dedicated inter-broker listener is protected, so that
-    // other brokers can still connect after clients have exhausted the limit.
+    // Controller listeners count against a separate connection limit. A dedicated inter-broker listener is exempt from
+    // the limit, so that other brokers can still connect after clients have exhausted it.
     let listeners = &config.listeners;
     options.group = u8::from(listeners.is_controller(&listener.name));
     options.protected = 1 < listeners.broker().count() && listeners.inter_broker == listener.name;
@@ -94,7 +94,7 @@ pub(super) fn local_controller_address(
     let name = config.listeners.controller_names.first()?;
     let listener = bound.iter().find(|bound| bound.name() == name)?;
     let address = listener.address();
-    // Certificates are usually issued for a host name, not an IP address.
+    // On a secured listener, prefer the advertised host: certificates usually name a host, not an IP address.
     let advertised = config.listeners.advertised_controller.iter().find(|it| it.name == *name);
     let advertised = advertised.filter(|_| config.security.listeners.contains_key(name));
     if let Some(host) = advertised.and_then(|listener| listener.host.clone()) {

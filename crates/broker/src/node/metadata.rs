@@ -86,14 +86,14 @@ pub(super) fn open_metadata(
     }
     let quorum = Quorum::open(quorum_config(config, bound, cluster_id, replica_key), &disk, now)?;
     if quorum.adopted() {
-        tracing::info!("adopted a metadata log directory written by another implementation");
+        tracing::info!("taking over a metadata log written by another Kafka implementation");
     }
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
     let bootstrap = match storage::read_bootstrap(root)? {
         Some(bootstrap) => Some(bootstrap),
-        // Newer Kafka versions have already written the bootstrap records to the log.
+        // The file may be missing because newer Kafka versions write the bootstrap records to the log instead.
         None => Bootstrap::new(None, &Default::default(), config.quorum.voters.is_empty())
             .map_err(StorageError::from)
             .map(Some)?,
@@ -188,9 +188,9 @@ fn controller_config(config: &BrokerConfig, cluster_id: &str) -> ControllerConfi
     controller
 }
 
-/// Applies a new image: first to configs, partitions and coordinators, and last to request handling. Returns whether it
-/// was applied to partitions. Partitions skip images until this process is registered in one, because earlier images
-/// may still list this broker as the leader of partitions that other brokers now lead.
+/// Applies a new image to configs, ACLs, partitions and coordinators, then publishes it to the request handlers. `last`
+/// is the last image that was applied to partitions; returns whether this one was. A broker's partitions skip images
+/// until one contains this process's registration, because older images may show leaderships that it has lost.
 pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage) -> bool {
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
@@ -201,18 +201,18 @@ pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage)
         parts.telemetry.record_elections(last.elections(), image.elections());
     }
     let previous = node.image.load();
-    // As in Kafka, setting an unchanged value reloads files and resolves references again (KAFKA-14136).
-    let has_own_configs = [node.id().to_string(), String::new()].into_iter().any(|name| {
+    // As in Kafka, rewriting a config with the same value reloads its files and config provider values (KAFKA-14136).
+    let own_configs_written = [node.id().to_string(), String::new()].into_iter().any(|name| {
         image.is_config_written_since(&previous, &ConfigResource::new(ConfigKind::Broker, name))
     });
-    // Before the bootstrap records there is nothing to apply, and partitions on disk must not be treated as stray.
-    if (has_own_configs || !delta.is_empty()) && image.metadata_version().is_some() {
+    // Skip images from before the bootstrap records: they have no topics, so every partition on disk would look stray.
+    if (own_configs_written || !delta.is_empty()) && image.metadata_version().is_some() {
         // Configs and ACLs are applied from every image, including those that partitions skip. To see removals, they
         // need the delta since the previous image rather than since `last`.
         let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
         let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
         let settings = since_previous.as_ref().unwrap_or(&delta);
-        apply_configs(parts, settings, image, has_own_configs);
+        apply_configs(parts, settings, image, own_configs_written);
         parts.authorization.apply(settings);
         if applies_to_partitions && node.is_broker() {
             parts.replicas.apply(&delta, image);
@@ -224,7 +224,7 @@ pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage)
 }
 
 /// Starts the task that retries opening or recovering partitions after a resource shortage.
-pub(super) fn retry_partitions(parts: &NodeParts, publisher: Publisher) -> JoinHandle<()> {
+pub(super) fn spawn_partition_retries(parts: &NodeParts, publisher: Publisher) -> JoinHandle<()> {
     let directories = parts.replicas.directories.clone();
     tokio::spawn(async move {
         loop {
@@ -263,22 +263,21 @@ pub(super) fn maintain_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
 
 const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Applies changed configs and quotas. `has_own_configs` is set if this node's configs or the cluster defaults were
-/// written.
+/// Applies changed configs and quotas. `own_configs_written` covers this node's configs and the cluster defaults.
 fn apply_configs(
     parts: &NodeParts,
     delta: &ImageDelta,
     image: &ClusterImage,
-    has_own_configs: bool,
+    own_configs_written: bool,
 ) {
     if !delta.quotas.is_empty() {
         parts.quotas.apply(image);
         apply_connection_limits(parts);
     }
-    if has_own_configs {
+    if own_configs_written {
         apply_own_configs(parts, image);
     }
-    parts.replicas.apply_configs(delta, image, has_own_configs);
+    parts.replicas.apply_configs(delta, image, own_configs_written);
 }
 
 fn apply_own_configs(parts: &NodeParts, image: &ClusterImage) {

@@ -77,20 +77,20 @@ pub(crate) fn validate_security(
         parts.authentication.build_listeners(&config)?;
         for destination in Destination::ALL {
             if destination.listener(&config).is_some_and(|it| is_affected(it)) {
-                let is_running = !parts.outgoing_awaiting_repair.lock().contains(&destination);
+                let is_running = !parts.outgoing_with_static_settings.lock().contains(&destination);
                 outgoing_security(parts, destination, &config, &texts, is_running)?;
             }
         }
         dynamic_listeners::check_addresses(parts, &config)
     });
     // Withhold an error that may quote a config provider's value, or a client could read any secret that the provider
-    // can. Stored configs are checked too, because a change can make them apply for the first time.
-    let is_exposed = |key: &str| {
+    // can. This covers all configs, not only the request's, because a change can activate one that was stored earlier.
+    let may_leak = |key: &str| {
         if is_resolved { may_be_quoted(key, layers.texts()) } else { !is_sensitive(key) }
     };
     let mut references =
         layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|it| it.0);
-    match references.find(|key| is_security_config(key) && is_exposed(key)) {
+    match references.find(|key| is_security_config(key) && may_leak(key)) {
         Some(key) if validated.is_err() => Err(format!(
             "the change is invalid. The reason is withheld, because {key} refers to a config provider and the \
              reason could contain a secret: to see it, set the value without a reference"
@@ -102,7 +102,7 @@ pub(crate) fn validate_security(
 /// Whether a validation error may quote part of this config's value. Errors may quote the JAAS options of OAUTHBEARER
 /// and GSSAPI, which include paths.
 fn may_be_quoted(key: &str, texts: &RawConfigs) -> bool {
-    // With a dot in a listener name, a key's mechanism is ambiguous.
+    // If a listener name contains a dot, the SASL mechanism cannot be reliably parsed from the key.
     let is_ambiguous =
         texts.get("listener.security.protocol.map").is_some_and(|map| map.contains('.'));
     let has_only_passwords = ["plain", "scram-sha-256", "scram-sha-512"]
@@ -158,7 +158,7 @@ fn validate_certificates(
             // As in Kafka: other brokers use the same trust store, and must accept this broker's certificate.
             if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
-                // An unopened listener still has its static stores, which other brokers may no longer use.
+                // Skip an unopened listener: it still has its static stores, which other brokers may no longer use.
                 if parts.opened_listeners.lock().contains(listener) {
                     tls.check_rolling_change(&settings, now)?;
                 }
@@ -187,9 +187,10 @@ pub(crate) fn apply_security(parts: &NodeParts) {
     parts.listeners_changed.notify_one();
 }
 
-/// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
+/// Applies the security configs, and returns the listeners whose certificates could not be applied. An error means that
+/// the configs could not be resolved or the authentication settings are invalid, which affects every secured listener.
 fn try_to_apply(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
-    let awaiting = &parts.outgoing_awaiting_repair;
+    let awaiting = &parts.outgoing_with_static_settings;
     if !has_caught_up(parts) {
         awaiting.lock().extend(Destination::ALL);
     }
@@ -225,7 +226,7 @@ pub(crate) async fn wait_until_listener_may_open(
     ready: impl Future<Output = ()>,
 ) {
     let mut ready = std::pin::pin!(ready);
-    // A broker with a closed listener stays fenced, so it retries while it waits.
+    // Retry while waiting, because a broker stays fenced, and so never becomes ready, while a listener is outdated.
     while tokio::time::timeout(RETRY_INTERVAL, &mut ready).await.is_err() {
         retry_if_outdated(parts, listener);
     }
@@ -234,7 +235,7 @@ pub(crate) async fn wait_until_listener_may_open(
     }
 }
 
-/// Returns whether the listener is still outdated.
+/// Applies the security configs again if they failed for this listener. Returns whether they still fail.
 fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
     let is_outdated = || parts.outdated_listeners.lock().contains(listener);
     if is_outdated() {
@@ -252,8 +253,8 @@ fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
     is_outdated
 }
 
-/// Builds the security settings for outgoing connections, whose certificate changes are validated like those of
-/// listeners. Until the node `is_running`, dynamic settings replace the static ones without being compared to them.
+/// Builds the security settings for outgoing connections. If `is_running`, a certificate change must pass the same
+/// checks as on a listener; at startup, dynamic settings replace the static ones without being compared to them.
 fn outgoing_security(
     parts: &NodeParts,
     destination: Destination,

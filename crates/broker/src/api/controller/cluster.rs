@@ -20,7 +20,7 @@ use crate::api;
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
-/// Handles DescribeCluster. A controller requires a different ACL for it than a broker does.
+/// Handles DescribeCluster. Unlike a broker, a controller requires the Alter permission on the cluster.
 pub(crate) fn describe(
     parts: (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
     ctx: &RequestContext,

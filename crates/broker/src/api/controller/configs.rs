@@ -22,7 +22,7 @@ use super::{
     unexpected_response,
 };
 use crate::api::alter_configs::{
-    AlterRequest, ResourceKey, ResourceResult, changes_of, check_own_security,
+    AlterRequest, ResourceKey, ResourceResult, changes_of, remove_invalid_security_changes,
 };
 use crate::api::broker_loggers;
 use crate::authorization::Permissions;
@@ -38,7 +38,7 @@ pub(crate) fn incremental_alter(
     if request.resources.iter().any(is_malformed) {
         return Reply::Now(malformed_response(&request));
     }
-    let mut rejected = check_own_security(parts, ctx, &mut request);
+    let mut rejected = remove_invalid_security_changes(parts, ctx, &mut request);
     let mut loggers = Vec::new();
     for (at, resource) in request.resources.iter().enumerate() {
         let resource_key = (resource.resource_type, resource.resource_name.detached());
@@ -99,8 +99,8 @@ fn authorize_resource(ctx: &RequestContext, resource: &ConfigResource) -> Outcom
     }
 }
 
-/// A resource's config operations, by config name; if a name repeats, the last operation wins. Returns `None` if an
-/// operation is unknown or has no value; Kafka's controller fails on such a request.
+/// A resource's config operations, each with its config name. Returns `None` if an operation code is unknown, or if an
+/// APPEND or SUBTRACT has no value; Kafka's controller fails on such a request.
 fn operations(
     resource: &incremental_alter_configs_request::AlterConfigsResource,
 ) -> Option<Vec<(String, ConfigOp)>> {
@@ -123,7 +123,7 @@ fn is_malformed(resource: &incremental_alter_configs_request::AlterConfigsResour
     kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger) && operations(resource).is_none()
 }
 
-/// The response to a malformed request, on which Kafka's controller fails. No changes are applied.
+/// Fails every resource of a malformed request with UNKNOWN_SERVER_ERROR, as Kafka's controller does.
 fn malformed_response(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let code = ErrorCode::UnknownServerError;
     let all_results = request.resources.iter().map(|resource| {
@@ -165,7 +165,7 @@ pub(crate) fn replace(
 ) -> Reply<AlterConfigsResponse> {
     let mut resources: Vec<(ConfigResource, NameValues)> = Vec::new();
     let controller = parts.controller.as_ref();
-    let mut rejected = check_own_security(parts, ctx, &mut request);
+    let mut rejected = remove_invalid_security_changes(parts, ctx, &mut request);
     for resource in &request.resources {
         let resource_key = (resource.resource_type, resource.resource_name.detached());
         let Some(kind) = ConfigKind::from_code(resource_key.0) else {

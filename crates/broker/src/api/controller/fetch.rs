@@ -79,7 +79,7 @@ pub(crate) fn fetch(
 
 fn single_partition(request: &FetchRequest, version: i16) -> Option<&FetchPartition> {
     let [topic] = request.topics.as_slice() else { return None };
-    // Kafka checks the topic id here, which versions up to 12 do not carry.
+    // Kafka identifies the metadata topic by id, so it rejects versions up to 12, which carry no topic id.
     let is_metadata_topic = version >= 13 && topic.topic_id == Uuid::ONE;
     match topic.partitions.as_slice() {
         [partition] if is_metadata_topic && partition.partition == 0 => Some(partition),
@@ -108,7 +108,7 @@ struct ObserverFetch {
     observer: Option<ReplicaKey>,
     version: i16,
     limit: usize,
-    /// The leader's endpoint, if the response may include it.
+    /// The quorum leader's node id, host and port, if they are known and the response version includes them.
     leader: Option<(i32, Str, u16)>,
 }
 
@@ -225,7 +225,7 @@ enum PositionStatus {
     Valid,
     /// The follower needs a snapshot, because its position was deleted or a snapshot is faster.
     Snapshot(SnapshotId),
-    /// The follower's log has diverged; the logs can match at most up to this position.
+    /// The follower's log has diverged: it matches this log at most up to offset `end`, where `epoch` ends here.
     Diverging { epoch: LeaderEpoch, end: Offset },
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn authorize_cluster(ctx: &RequestContext) -> Outcome {
     ctx.check_cluster().map_err(ApiError::from)
 }
 
-/// Like [`authorize_cluster`], for APIs that require a different operation on a controller than on a broker.
+/// Checks that the client may perform `operation` on the cluster, regardless of the API's row in the permission table.
 pub(crate) fn authorize_cluster_operation(ctx: &RequestContext, operation: Operation) -> Outcome {
     match ctx.permissions.allows_on_cluster(operation) {
         true => Ok(()),
@@ -56,8 +56,8 @@ pub(crate) fn send_to_controller<R: Send + 'static>(
     Reply::later(async move { respond(wait.await) })
 }
 
-/// Like [`send_to_controller`], for a change that `respond` writes to the audit log. `respond` runs even if the client
-/// disconnects first.
+/// Like [`send_to_controller`], but `respond` runs even if the client disconnects first, so that it can always write
+/// the change to the audit log.
 pub(crate) fn send_audited<R: Send + 'static>(
     authorized: Outcome,
     controller: Option<&ControllerHandle>,

@@ -31,7 +31,7 @@ pub(crate) fn describe(
         });
     }
     let is_metadata_partition = match request.topics.as_slice() {
-        [topic] => topic.topic_name == METADATA_TOPIC && is_only_partition(&topic.partitions),
+        [topic] => topic.topic_name == METADATA_TOPIC && is_only_partition_zero(&topic.partitions),
         _ => false,
     };
     if !is_metadata_partition {
@@ -52,7 +52,7 @@ pub(crate) fn describe(
     })
 }
 
-fn is_only_partition(
+fn is_only_partition_zero(
     partitions: &[ottla_protocol::describe_quorum_request::PartitionData],
 ) -> bool {
     matches!(partitions, [partition] if partition.partition_index == 0)
@@ -100,7 +100,7 @@ fn quorum_response(
     DescribeQuorumResponse { topics: vec![metadata_topic(data)], nodes, ..Default::default() }
 }
 
-/// Directory ids are included since version 2.
+/// Converts a replica's state to its wire form. The directory id is included since version 2.
 fn replica_state(view: &ReplicaView, version: i16) -> ReplicaState {
     let directory = view.key.directory.filter(|_| version >= 2);
     ReplicaState {

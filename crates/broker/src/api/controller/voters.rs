@@ -52,7 +52,7 @@ async fn add_voter(
     quorum: &QuorumHandle,
     request: &AddRaftVoterRequest,
 ) -> Result<(), VoterError> {
-    check_request(node, quorum, request.cluster_id.as_ref())?;
+    check_cluster_and_leader(node, quorum, request.cluster_id.as_ref())?;
     let key = replica_key(request.voter_id, request.voter_directory_id);
     let key = key.ok_or_else(|| invalid("Add voter request didn't include a valid voter"))?;
     let endpoint = |l: &ottla_protocol::add_raft_voter_request::Listener| Endpoint {
@@ -108,7 +108,7 @@ async fn remove_voter(
     quorum: &QuorumHandle,
     request: &RemoveRaftVoterRequest,
 ) -> Result<(), VoterError> {
-    check_request(node, quorum, request.cluster_id.as_ref())?;
+    check_cluster_and_leader(node, quorum, request.cluster_id.as_ref())?;
     let key = replica_key(request.voter_id, request.voter_directory_id);
     let key = key.ok_or_else(|| invalid("Remove voter request didn't include a valid voter"))?;
     let outcome = quorum.change_voters(VoterRequest::Remove(key)).await;
@@ -169,7 +169,7 @@ async fn update_voter(
 /// Minimum time that a new voter gets to catch up, even if the request timeout is shorter.
 const MIN_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn check_request(
+fn check_cluster_and_leader(
     node: &NodeContext,
     quorum: &QuorumHandle,
     cluster_id: Option<&Str>,

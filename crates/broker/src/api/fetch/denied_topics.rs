@@ -16,7 +16,7 @@ use crate::request::RequestContext;
 pub(super) enum DeniedTopics {
     /// The client may read every requested partition.
     Nothing,
-    /// The client claims to be a follower but lacks the cluster permission.
+    /// The client claims to be a follower but lacks the ClusterAction permission on the cluster.
     All,
     /// The client may not read these topics; each has its error code.
     Topics(HashMap<TopicKey, ErrorCode>),

@@ -41,7 +41,7 @@ impl PendingFetch {
         let full = matches!(self.context, FetchContext::Full { .. });
         let mut leaders = Vec::new();
         for (key, outcome) in read.outcomes {
-            let settled = outcome.as_ref().is_ok_and(|found| found.caught_up);
+            let caught_up = outcome.as_ref().is_ok_and(|found| found.caught_up);
             let data = self.partition_data(&key, outcome, &mut leaders);
             let summary = PartitionSummary {
                 high_watermark: data.high_watermark,
@@ -50,7 +50,7 @@ impl PendingFetch {
                     || data.records.as_ref().is_some_and(|records| !records.is_empty())
                     || data.diverging_epoch.epoch >= 0
                     || data.preferred_read_replica >= 0,
-                settled,
+                caught_up,
             };
             if self.context.should_include(&key, summary) {
                 push_partition(&mut response, &key, data);

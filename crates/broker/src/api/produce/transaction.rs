@@ -1,5 +1,5 @@
-//! Transactional batches. If the transaction is not yet open in a partition, it is verified with the coordinator first
-//! (KIP-890).
+//! Transactional batches. Before a transaction's first write to a partition, the leader verifies with the transaction
+//! coordinator that the partition is part of the transaction (KIP-890).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +41,8 @@ pub(super) struct PendingVerification {
     appends: Few<PendingAppend>,
 }
 
-/// Returns the appends if none of them needs verification; otherwise queues the request for verification.
+/// Returns `Ok` with the appends if they can be written now. `Err` is not a failure: it holds the request, queued
+/// behind the producer's earlier requests for verification.
 pub(super) fn begin_verification(
     node: &NodeContext,
     coordinators: &Coordinators,
@@ -168,8 +169,8 @@ impl PendingVerification {
     }
 }
 
-/// Maps a coordinator error for the producer. Older producers retry only some errors, so they get NOT_ENOUGH_REPLICAS,
-/// which they retry without a metadata refresh.
+/// Converts a transaction coordinator error into a Produce error. Transient errors become NOT_ENOUGH_REPLICAS, because
+/// even older producers retry that, and without a metadata refresh.
 fn coordinator_rejection(code: ErrorCode, adds_partitions: bool) -> Rejection {
     match code {
         ErrorCode::InvalidTxnState => {

@@ -103,7 +103,7 @@ pub(super) fn validate_member(
     Ok((group.as_str().into(), member.into()))
 }
 
-/// The current leader and its epoch, if `code` is NOT_LEADER_OR_FOLLOWER. Also adds the leader to `leaders`.
+/// If `code` is NOT_LEADER_OR_FOLLOWER, returns the current leader's id and epoch and adds the id to `leaders`.
 pub(super) fn leader_hint(
     parts: &NodeParts,
     key: TopicIdPartition,
@@ -191,7 +191,7 @@ impl PendingAcks {
         }
     }
 
-    /// Waits until the acknowledgements are persisted. They may still take effect after an error.
+    /// Waits until the acknowledgements are persisted. One that is reported as failed may still take effect later.
     pub(super) async fn results(
         self,
         parts: &NodeParts,

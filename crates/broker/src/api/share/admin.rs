@@ -159,7 +159,7 @@ pub(super) fn force_acknowledge(
     })
 }
 
-/// Parses a request that releases or rejects one offset range: the partition, the offsets, and true for a rejection.
+/// Parses a request for one offset range. Returns the partition, the offsets, and true to reject or false to release.
 fn parse_single_range(
     request: &ShareAcknowledgeRequest,
 ) -> Option<(TopicIdPartition, std::ops::Range<ottla_types::Offset>, bool)> {

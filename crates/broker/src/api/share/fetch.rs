@@ -1,6 +1,6 @@
 //! ShareFetch (78): applies a member's acknowledgements and acquires the next records from its session's partitions.
 //!
-//! Acquired records are not split by the request's batch size, because a member may acknowledge any range of them.
+//! The request's `batch_size` is ignored, because a member may acknowledge any range of the records that it acquired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,18 +42,18 @@ pub(crate) fn handle(
                 parts.coordinators.shares.partitions.config(&fetch.id.0),
                 Instant::now() + timeout,
             );
-            let on_disk = fetch
+            let uncached = fetch
                 .share_partitions
                 .iter()
                 .filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
-            let on_disk = Vec::from_iter(on_disk);
-            if on_disk.is_empty() {
+            let uncached = Vec::from_iter(uncached);
+            if uncached.is_empty() {
                 // Acquire available records right away, to preserve the order of the connection's requests.
                 fetch.deliver(!timeout.is_zero());
             }
             Reply::later(async move {
-                if !on_disk.is_empty() {
-                    fetch.parts.disk_reads.load(on_disk).await;
+                if !uncached.is_empty() {
+                    fetch.parts.disk_reads.load(uncached).await;
                     if fetch.is_open() {
                         fetch.deliver(!timeout.is_zero());
                     }
@@ -215,7 +215,7 @@ impl PendingShareFetch {
         for (key, share_partition) in &self.share_partitions {
             let (member, mode, records, max_bytes) =
                 (&self.id.1, self.mode, self.max_records, self.max_bytes);
-            let order = AcquireRequest {
+            let acquire = AcquireRequest {
                 member,
                 config: &config,
                 mode,
@@ -223,7 +223,7 @@ impl PendingShareFetch {
                 min_bytes,
                 max_bytes,
             };
-            let result = share_partition.deliver(now, &order, &parts.read_buffers);
+            let result = share_partition.deliver(now, &acquire, &parts.read_buffers);
             if let Ok(Delivery { records, acquired }) = &result {
                 if acquired.is_empty() {
                     continue;
@@ -258,7 +258,7 @@ impl PendingShareFetch {
             (records, acquired.into_iter().map(acquired_to_wire).collect());
     }
 
-    /// Authorizes again after the wait: the member controls the wait time, and may have lost its permissions meanwhile.
+    /// Authorizes again, because the member chooses how long to wait and may have lost its permissions meanwhile.
     fn reauthorize(&mut self) {
         if !self.ctx.permissions.has_authorizer() {
             return;
@@ -288,7 +288,7 @@ impl PendingShareFetch {
             self.share_partitions
                 .iter()
                 .for_each(|(_, share_partition)| share_partition.wake_on_change(&wait));
-            // Records may have arrived before the registration.
+            // Records may have arrived before the waiter was registered.
             self.deliver(true);
             may_wait = self.is_done || timeout_at(deadline, wait.done()).await.is_ok();
             if !self.is_done {

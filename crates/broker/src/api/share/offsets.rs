@@ -162,7 +162,7 @@ async fn describe_group(
     Ok(topics.collect())
 }
 
-/// The lag is the number of records between the start offset and `end` whose delivery is not complete.
+/// Builds a partition's result. Its lag counts the records from the start offset to `end` whose delivery is incomplete.
 fn partition_response(
     partition_index: i32,
     state: Result<Stored, Rejection>,
@@ -226,14 +226,14 @@ pub(crate) fn alter(
 ) -> Reply<AlterShareGroupOffsetsResponse> {
     let (parts, ctx) = (parts.clone(), ctx.clone());
     Reply::later(async move {
-        match reset(&parts, &ctx, request).await {
+        match reset_offsets(&parts, &ctx, request).await {
             Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
             Err(rejection) => error_response!(AlterShareGroupOffsetsResponse, rejection),
         }
     })
 }
 
-async fn reset(
+async fn reset_offsets(
     parts: &NodeParts,
     ctx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,

@@ -12,17 +12,17 @@ use super::error_fields;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Defines a handler. `$ask` builds the coordinator request from a partition's data; the `$field: $value` pairs fill in
-/// the partition's result, apart from its error.
+/// Defines a handler. `$call` builds the coordinator request from a partition's `$data`. The `$field: $value` pairs
+/// build the partition's result, apart from its error, from the `$stored` state that the coordinator returns.
 macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
-     |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
+     |$data:pat_param| $call:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
         pub(crate) fn $name(parts: &Arc<NodeParts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
-            let (right, mut pending) = (ctx.check_cluster(), Vec::new());
+            let (allowed, mut pending) = (ctx.check_cluster(), Vec::new());
             for topic in &request.topics {
                 let partitions = topic.partitions.iter().map(|data| {
                     let (index, $data) = (data.partition, data);
-                    (index, call_share_coordinator(parts, right, (&request.group_id, topic.topic_id, index), $ask))
+                    (index, call_share_coordinator(parts, allowed, (&request.group_id, topic.topic_id, index), $call))
                 });
                 pending.push((topic.topic_id, Vec::from_iter(partitions)));
             }
@@ -30,8 +30,8 @@ macro_rules! handler {
                 let mut results = Vec::new();
                 for (topic_id, responses) in pending {
                     let mut partitions = Vec::new();
-                    for (partition, answer) in responses {
-                        let result = answer.await;
+                    for (partition, response) in responses {
+                        let result = response.await;
                         let ((error_code, error_message), $stored) = (error_fields(&result), result.unwrap_or_default());
                         partitions.push($module::PartitionResult { partition, error_code, error_message, $($field: $value),* });
                     }
@@ -47,13 +47,13 @@ fn call_share_coordinator(
     parts: &NodeParts,
     authorized: Result<(), ErrorCode>,
     (group, topic, index): (&str, Uuid, i32),
-    ask: StateRequest,
+    request: StateRequest,
 ) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
     let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
     let pending =
         authorized.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
             let key = ShareKey { group: group.into(), topic: TopicId(topic), partition };
-            parts.coordinators.shares.store.call_local(key, ask)
+            parts.coordinators.shares.store.call_local(key, request)
         });
     async move { pending?.await }
 }
