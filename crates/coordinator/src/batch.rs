@@ -21,7 +21,7 @@ pub struct Record {
 impl Record {
     /// Upper bound on the record's size in a batch, in bytes.
     pub(crate) fn max_size(&self) -> usize {
-        // Length, attributes, two deltas and two lengths are varints of at most 10 bytes each.
+        // Six fields of at most 10 bytes: length, attributes, timestamp and offset deltas, key and value lengths.
         const OVERHEAD: usize = 60;
         OVERHEAD + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
@@ -123,7 +123,7 @@ pub fn replay(
 ) -> Result<Offset, BatchError> {
     for batch in Batches::new(records) {
         let batch = batch?;
-        // The first batch may start before the requested offset.
+        // The first batch may start before `next`; it is replayed in full.
         machine.replay_batch(&batch)?;
         next = next.max(batch.header().next_offset());
     }

@@ -24,7 +24,7 @@ pub trait Log {
     fn high_watermark(&self) -> Offset;
 }
 
-/// Maps the error code of a rejected append to a failure, grouping codes as Kafka does.
+/// Classifies the error code of a rejected append, as Kafka's coordinators do.
 pub fn append_failure(code: ErrorCode) -> AppendFailure {
     use ErrorCode as E;
     match code {
@@ -46,7 +46,7 @@ pub fn append_failure(code: ErrorCode) -> AppendFailure {
 pub enum Output<M: Machine, C> {
     /// Respond to a request.
     Reply {
-        /// The caller value that was passed with the request.
+        /// The `caller` that was passed to [`Driver::handle`] with the request.
         caller: C,
         /// The response.
         response: M::Response,
@@ -61,7 +61,7 @@ pub enum Output<M: Machine, C> {
 #[derive(Debug)]
 pub struct Driver<M: Machine, C> {
     machine: M,
-    /// A state machine that has replayed the log up to this offset. It becomes active only once that offset is
+    /// A loaded state machine and the end offset of its replay. It replaces `machine` only once that offset is
     /// committed, because uncommitted records may still be lost after a crash.
     replayed: Option<(M, Offset)>,
     epoch: LeaderEpoch,
@@ -112,7 +112,7 @@ impl<M: Machine, C> Driver<M, C> {
         is_next
     }
 
-    /// Activates `machine`, which has replayed the log up to `end`, as soon as that offset is committed.
+    /// Supplies a `machine` that has replayed the log up to `end`. It becomes active once that offset is committed.
     pub fn replayed(&mut self, machine: M, end: Offset) {
         if self.phase() == Phase::Loading {
             self.replayed = Some((machine, end));
@@ -157,7 +157,7 @@ impl<M: Machine, C> Driver<M, C> {
                 match step {
                     Step::Reply { token, response } => {
                         let caller = self.callers.remove(&token);
-                        let caller = caller.expect("each token gets exactly one response");
+                        let caller = caller.expect("a request must not get a second response");
                         return Some(Output::Reply { caller, response });
                     }
                     Step::Append { id, writer, records } => {
@@ -166,7 +166,7 @@ impl<M: Machine, C> Driver<M, C> {
                     Step::Effect(effect) => return Some(Output::Effect(effect)),
                 }
             }
-            // If writes are considered durable without an fsync, the append itself has advanced the high watermark.
+            // An append that needs neither an fsync nor replication has already advanced the high watermark.
             if !self.advance(now, log) {
                 return None;
             }
@@ -188,7 +188,7 @@ impl<M: Machine, C> Driver<M, C> {
         }
     }
 
-    /// Reports the high watermark to the state machine. Returns false if it has not reached [`Self::next_uncommitted`].
+    /// Reports the high watermark to the state machine and returns true, if it has reached [`Self::next_uncommitted`].
     fn advance(&mut self, now: Now, log: &impl Log) -> bool {
         let Some(next) = self.next_uncommitted() else { return false };
         let high_watermark = log.high_watermark();

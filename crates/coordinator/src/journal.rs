@@ -45,14 +45,14 @@ struct WrittenAppend {
 
 /// All uncommitted appends, with their changes `C` and the requests `W` waiting for them.
 ///
-/// From oldest to newest: `committed`, `appended`, `outstanding`, `queued`. `changes` and `waiting` are in the same
-/// order.
+/// An append moves from `queued` to `outstanding` (being written) to `appended` (in the log) to `committed`. `changes`
+/// and `waiting` hold the items of all appends, oldest first.
 #[derive(Debug)]
 pub struct Journal<C, W> {
     queued: VecDeque<QueuedAppend>,
     outstanding: Option<(AppendId, ItemCount)>,
     appended: VecDeque<WrittenAppend>,
-    /// Items of a committed append that have not been returned yet.
+    /// The items of the last committed append that [`Self::next_committed`] has not returned yet.
     committed: ItemCount,
     changes: VecDeque<C>,
     waiting: VecDeque<W>,
@@ -180,7 +180,7 @@ impl<C, W> Journal<C, W> {
         self.appended.push_back(WrittenAppend { end, since, deadline, count });
     }
 
-    /// Removes the outstanding append after it failed.
+    /// Removes only the failed outstanding append; the queued appends are kept.
     ///
     /// # Panics
     /// If `id` is not the outstanding append.
@@ -203,7 +203,7 @@ impl<C, W> Journal<C, W> {
     }
 
     fn take_outstanding(&mut self, id: AppendId) -> ItemCount {
-        let (expected, count) = self.outstanding.take().expect("an append is outstanding");
+        let (expected, count) = self.outstanding.take().expect("no append is outstanding");
         assert!(expected == id, "appends must complete in order");
         count
     }
@@ -218,7 +218,7 @@ impl<C, W> Journal<C, W> {
         }
     }
 
-    /// Pops the next item of the oldest append if the high watermark covers that append.
+    /// Pops the next change or waiting request of the oldest append, if that append is below `high_watermark`.
     pub fn next_committed(&mut self, high_watermark: Offset) -> Option<Committed<C, W>> {
         loop {
             if 0 < self.committed.changes {
@@ -234,7 +234,7 @@ impl<C, W> Journal<C, W> {
         }
     }
 
-    /// Removes the requests that have timed out; their changes remain.
+    /// Removes and returns the requests that have timed out. Their changes stay in the journal and may still commit.
     pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
         let expired = self.appended.iter_mut().take_while(|appended| appended.deadline <= now);
         let count: usize = expired.map(|expired| std::mem::take(&mut expired.count.waiting)).sum();
@@ -285,7 +285,7 @@ mod tests {
         journal.push(Writer::Coordinator, vec![record], [change], [waiting], target);
     }
 
-    /// Appends the oldest queued batch, ending at `end`.
+    /// Marks the oldest queued append as written at time `second`, with end offset `end`. Returns its record count.
     fn append(journal: &mut TestJournal, end: u64, second: u64) -> usize {
         let (id, _, records) = journal.next_append().unwrap();
         let since = MonoTime::from_millis(second * 1000);

@@ -101,7 +101,7 @@ pub enum GroupError {
 }
 
 impl From<AppendFailure> for GroupError {
-    /// Maps append errors to errors that group clients understand, as Kafka does.
+    /// Maps an append failure to the error code that Kafka returns to group clients.
     fn from(failure: AppendFailure) -> Self {
         match failure {
             AppendFailure::Unavailable => Self::CoordinatorNotAvailable,
@@ -170,7 +170,7 @@ pub enum Request {
     DeleteGroups(Vec<GroupId>),
     /// Join, stay in or leave a consumer group.
     ConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeat>),
-    /// A consumer group heartbeat from a member that is not authorized for all topics.
+    /// A consumer group heartbeat whose regex may match only the topics that the member is authorized to see.
     LimitedConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeat>, TopicView),
     /// Describe consumer groups.
     ConsumerGroupDescribe(Vec<GroupId>),
@@ -226,9 +226,8 @@ pub enum Output {
         /// The response.
         response: Response,
     },
-    /// Append this batch to the partition; then call
-    /// [`crate::GroupShard::appended`] or [`crate::GroupShard::append_failed`] before anything
-    /// else.
+    /// Append this batch to the partition, then call [`crate::GroupShard::appended`] or
+    /// [`crate::GroupShard::append_failed`] before any other method.
     Append {
         /// Identifies the append.
         id: AppendId,
@@ -264,7 +263,7 @@ pub struct JoinGroup {
     pub random: Uuid,
     /// Whether a new member must rejoin with its assigned member id (version 4 and up, KIP-394).
     pub member_id_required: bool,
-    /// Whether the response can instruct the leader to skip the assignment (version 9, KIP-814).
+    /// Whether the client supports being told to skip the assignment as leader (version 9, KIP-814).
     pub skip_assignment: bool,
     /// The client's reason for joining (version 8, KIP-800).
     pub reason: Option<String>,
@@ -291,7 +290,7 @@ pub struct JoinGroupResponse {
     pub members: Vec<JoinedMember>,
 }
 
-/// A member as sent to the leader, which computes the assignment.
+/// An entry in the member list from which the group leader computes the assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
     /// The member id.
@@ -409,9 +408,9 @@ pub struct OffsetCommit {
 /// Commits offsets in a transaction (API key 28).
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommit {
-    /// The offsets. Older clients send neither member nor generation.
+    /// The offsets to commit. Clients from before KIP-447 send no member id or generation.
     pub commit: OffsetCommit,
-    /// The producer. Its transaction coordinator has added this partition to the transaction.
+    /// The producer. Its transaction must already include this `__consumer_offsets` partition.
     pub producer: TransactionProducer,
 }
 
@@ -459,13 +458,13 @@ pub struct OffsetCommitTopicResult {
 pub struct OffsetFetch {
     /// The group.
     pub group: GroupId,
-    /// The member that sends the request, if given (version 9); only consumer groups check it.
+    /// The sender's member id, if given (version 9). Only consumer and streams groups validate it.
     pub member: Option<MemberId>,
     /// The member epoch; `None` if negative.
     pub member_epoch: Option<Epoch>,
     /// The partitions to fetch offsets for; `None` fetches all offsets of the group.
     pub topics: Option<Vec<OffsetFetchTopic>>,
-    /// Wait for in-flight offset commits, and reject partitions with a pending transactional commit (KIP-447).
+    /// Whether to wait for in-flight commits and reject partitions with a pending transactional commit (KIP-447).
     pub require_stable: bool,
 }
 
@@ -536,7 +535,7 @@ pub struct DescribedGroup {
     pub error: Option<GroupError>,
     /// The error message if the group was not found (version 6).
     pub error_message: Option<String>,
-    /// The state's name in Kafka; empty for most errors.
+    /// The state's name in Kafka. On error it is `Dead` if the group was not found, and empty otherwise.
     pub state: &'static str,
     /// The protocol type; empty if the group has none.
     pub protocol_type: ProtocolType,

@@ -1,6 +1,7 @@
 //! A classic group: its members, the protocols they support, and its state.
 //!
-//! Each submodule handles one request type; this file holds the state and the mutations that maintain its invariants.
+//! The submodules handle requests and rebalances; this file holds the state and maintains its invariants. A request is
+//! "parked" while its response is delayed, like a request in Kafka's purgatory.
 
 mod convert;
 mod join;
@@ -71,9 +72,9 @@ impl Member {
         }
     }
 
-    /// Whether the member survives a session timeout: true while it has a parked request. New members never survive,
-    /// because the long initial session timeout is the only way to detect that they are dead.
-    fn survives_session_timeout(&self) -> bool {
+    /// Whether session expiry is ignored because the member cannot heartbeat while its request is parked. It is never
+    /// ignored for a new member, because only `new_member_join_timeout` can detect that such a member is dead.
+    fn ignores_session_timeout(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
@@ -109,7 +110,7 @@ impl ClassicGroup {
         Self::from_record(id, Some(now))
     }
 
-    /// Creates an empty group from the fields of a record; the caller adds the members.
+    /// Creates an empty group that is restored from the log or downgraded; the caller fills in the rest.
     pub(crate) fn from_record(id: GroupId, state_since: Option<WallTime>) -> Self {
         Self {
             id,
@@ -129,7 +130,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group has a pending member or has completed a join phase, so that some client knows it exists.
+    /// Whether some client knows that the group exists: a member id has been issued, or a join phase has completed.
     pub(crate) fn is_known_to_clients(&self) -> bool {
         !self.pending_join.is_empty() || Generation::ZERO < self.generation
     }
@@ -150,13 +151,12 @@ impl ClassicGroup {
         self.state_since = Some(now);
     }
 
-    /// Marks a group that was loaded with members as stable.
-    pub(crate) fn mark_stable_after_load(&mut self) {
+    /// Sets the state of a loaded or downgraded group to Stable, bypassing the transition check.
+    pub(crate) fn restore_as_stable(&mut self) {
         assert!(!self.members.is_empty(), "a stable group must have members");
         self.state = State::Stable;
     }
 
-    /// All members, sorted by id.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.values()
     }
@@ -196,7 +196,6 @@ impl ClassicGroup {
         self.pending_join.clear();
     }
 
-    /// Starts the session timers of all members after loading.
     pub(crate) fn start_all_sessions(&self, fx: &mut Effects, now: Now) {
         for member in self.members.values() {
             fx.start_session(now, &self.id, &member.id, member.session_timeout);
@@ -217,7 +216,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the members' subscriptions are known; if not, [`Self::is_subscribed_to`] is conservative.
+    /// Whether the members are consumers and all their subscriptions could be parsed.
     pub(crate) fn has_known_subscription(&self) -> bool {
         self.subscribed_topics.is_some()
     }
@@ -259,7 +258,7 @@ impl ClassicGroup {
         self.leader.get_or_insert_with(|| member.id.clone());
         self.pending_join.remove(&member.id);
         self.awaiting_join += usize::from(member.awaiting_join.is_some());
-        self.count_protocols(&member.protocols, true);
+        self.adjust_protocol_counts(&member.protocols, true);
         let previous = self.members.insert(member.id.clone(), member);
         assert!(previous.is_none(), "member ids must be unique");
     }
@@ -275,7 +274,7 @@ impl ClassicGroup {
                 member.awaiting_sync.is_none(),
                 "a parked sync must be completed before the member is removed"
             );
-            self.count_protocols(&member.protocols, false);
+            self.adjust_protocol_counts(&member.protocols, false);
             if let Some(instance) = &member.instance {
                 self.static_members.remove(instance);
             }
@@ -386,7 +385,7 @@ impl ClassicGroup {
             })
     }
 
-    fn count_protocols(&mut self, protocols: &[(ProtocolName, Bytes)], increment: bool) {
+    fn adjust_protocol_counts(&mut self, protocols: &[(ProtocolName, Bytes)], increment: bool) {
         for (name, _) in protocols {
             let count = self.supported_protocols.entry(name.clone()).or_default();
             if increment {
@@ -401,8 +400,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Reads the members' subscriptions from their metadata.
-    pub(crate) fn read_subscription(&mut self) {
+    /// Recomputes `subscribed_topics` from the members' metadata.
+    pub(crate) fn update_subscribed_topics(&mut self) {
         self.subscribed_topics = None;
         if !self.uses_consumer_protocol_type() {
             return;

@@ -103,7 +103,7 @@ impl MigrationPolicy {
     }
 }
 
-/// The timeouts and intervals of a consumer group.
+/// The session timeout and intervals of a consumer, share or streams group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerTimes {
     /// Session timeout.

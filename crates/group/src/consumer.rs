@@ -56,7 +56,7 @@ pub(crate) enum Change {
     Current(MemberId, Option<CurrentAssignment>),
     /// Topics that match a regular expression.
     Regex(Arc<str>, Option<ResolvedRegex>),
-    /// Whether the topic metadata record of Kafka before 4.1 is present. Ottla writes only its tombstone.
+    /// Whether a ConsumerGroupPartitionMetadata record (Kafka before 4.1) exists. Ottla writes only its tombstone.
     LegacyMetadata(bool),
     /// Removes the group.
     GroupTombstone,
@@ -101,7 +101,7 @@ pub(crate) struct ConsumerGroup {
     /// The member epoch of each partition's current owner. A partition has an owner until its revocation completes.
     partition_epochs: HashMap<TopicId, PartitionMap<Epoch>>,
     has_legacy_metadata: bool,
-    /// The topic metadata must be refreshed at this deadline, or once the group epoch exceeds this epoch.
+    /// The time of the next topic metadata refresh, and the group epoch of the last one. `None` forces a refresh.
     metadata_refresh_deadline: Option<(MonoTime, Epoch)>,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
@@ -194,7 +194,7 @@ impl EditableGroup for ConsumerGroup {
             Change::LegacyMetadata(present) => {
                 Undo::LegacyMetadata(std::mem::replace(&mut self.has_legacy_metadata, present))
             }
-            // The shard removes the group; the group's own state does not change.
+            // The shard removes the group, so nothing changes here and the undo step is a no-op.
             Change::GroupTombstone => Undo::Epoch(self.epoch, self.metadata_hash),
         }
     }
@@ -320,7 +320,7 @@ impl ConsumerGroup {
             let mut released = partitions.keys().peekable();
             held.retain(|index, since| {
                 while released.next_if(|released| *released < index).is_some() {}
-                // Another member may own the partition in a later epoch; this can occur when replaying a compacted log.
+                // Keep an entry with a different epoch: while a compacted log is replayed, another member may own it.
                 released.peek() != Some(&index) || since != current.epoch
             });
             if held.is_empty() {
@@ -336,12 +336,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the target assignment is older than the group epoch.
     pub(crate) fn is_target_stale(&self) -> bool {
         self.target_epoch < self.epoch
     }
 
-    /// All members, sorted by id.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }

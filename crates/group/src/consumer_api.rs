@@ -76,7 +76,7 @@ impl fmt::Debug for TopicView {
     }
 }
 
-/// Views are compared by identity.
+/// Two views are equal only if they share the same predicate object, or both include all topics.
 impl PartialEq for TopicView {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {

@@ -16,7 +16,7 @@ pub(crate) trait EditableGroup: Sized + 'static {
     const KIND: GroupKind;
     /// A change to the group, written as one record.
     type Change;
-    /// The previous state that a change has replaced.
+    /// An undo step: the state that a change has replaced.
     type Undo;
 
     fn new(id: GroupId) -> Self;
@@ -24,7 +24,6 @@ pub(crate) trait EditableGroup: Sized + 'static {
     /// Wraps the group for the registry.
     fn into_group(self) -> Group;
 
-    /// Encodes a change as a record.
     fn encode(&self, change: &Self::Change) -> Record;
 
     /// Whether the change is the tombstone that removes the group itself.
@@ -36,7 +35,7 @@ pub(crate) trait EditableGroup: Sized + 'static {
     /// Wraps an undo step for the journal.
     fn undo_op(&self, undo: Self::Undo) -> Op;
 
-    /// Undoes the newest change after a failed append, and restarts the timers of a member that it restores.
+    /// Undoes the newest change after a failed append. If that restores a member, restarts the member's timers.
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Self::Undo);
 
     /// Rebuilds any derived state after log replay and starts the timers of all members.

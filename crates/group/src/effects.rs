@@ -1,6 +1,6 @@
 //! Side effects of groups: responses, timers, appends and counters.
 //!
-//! They are separate from the groups so that both can be borrowed mutably at once.
+//! They are stored outside the groups so that a group and the effects can be borrowed mutably at the same time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Effects {
         self.append_as(Writer::Coordinator, records, ops, done);
     }
 
-    /// Like [`Self::append`], for transactional records or a transaction marker.
+    /// Queues an append whose batch type is set by `writer`: plain records, transactional records or a marker.
     pub(crate) fn append_as(
         &mut self,
         writer: Writer,
@@ -94,7 +94,6 @@ impl Effects {
         self.timers.schedule(now.mono.after(timeout), timer);
     }
 
-    /// Cancels a member's session timer.
     pub(crate) fn end_session(&mut self, group: &GroupId, member: &MemberId) {
         self.timers.cancel(&TimerKey::Session(group.clone(), member.clone()));
     }

@@ -1,5 +1,5 @@
-//! The consumer protocol embedded in classic requests: subscriptions and assignments. The coordinator parses and writes
-//! them only for groups with members of both protocols (KIP-848).
+//! The subscriptions and assignments that consumers embed in JoinGroup and SyncGroup (Kafka's `ConsumerProtocol`). They
+//! are fully parsed and written only during migration between the classic and consumer protocols (KIP-848).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};

@@ -7,7 +7,7 @@ use crate::api::{
 use crate::names::{GroupId, ProtocolName, ProtocolType};
 
 impl Request {
-    /// Builds the response that rejects the entire request, for callers without a shard.
+    /// Builds the error response for the entire request, for a caller that has no shard to pass the request to.
     pub fn refuse(self, error: GroupError) -> Response {
         reject(self, error)
     }
@@ -69,8 +69,8 @@ pub(crate) fn into_error_response(response: Response, error: GroupError) -> Resp
         }
         Response::EndTransaction(_) => Response::EndTransaction(Err(error)),
         Response::OffsetFetch(_) => {
-            // Consumers before 3.9 do not handle COORDINATOR_NOT_AVAILABLE here. NOT_COORDINATOR makes them rediscover
-            // the coordinator, which is the desired behavior.
+            // Consumers before Kafka 3.9 do not handle COORDINATOR_NOT_AVAILABLE in OffsetFetch. Send NOT_COORDINATOR
+            // instead, which makes them rediscover the coordinator.
             let unavailable = error == GroupError::CoordinatorNotAvailable;
             let error = if unavailable { GroupError::NotCoordinator } else { error };
             Response::OffsetFetch(Err(error))

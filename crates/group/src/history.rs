@@ -41,7 +41,7 @@ pub enum GroupChange {
     Away(MemberId),
     /// A member was removed because its session timed out.
     Silent(MemberId),
-    /// A member did not join or sync in time during a rebalance, and was removed.
+    /// A member was removed because it did not rejoin, sync or complete a revocation within the rebalance timeout.
     Late(MemberId),
     /// A rebalance began.
     Rebalancing,

@@ -22,7 +22,7 @@ pub(crate) type Journal = ottla_coordinator::Journal<Op, Completion>;
 pub(crate) enum Op {
     /// An offset was set or removed.
     Offset { group: GroupId, topic: Topic, partition: PartitionIndex },
-    /// A transaction wrote a pending offset; `before` is its previous pending value for the same key.
+    /// A transaction wrote a pending offset; `before` is what the same transaction had written for this key, if any.
     PendingOffset { producer: ProducerId, key: OffsetKey, before: Option<OffsetEntry> },
     /// A transaction has ended; `marked_at` is the position of its marker.
     TransactionEnded { producer: ProducerId, committed: bool, marked_at: Offset },
@@ -47,6 +47,6 @@ pub(crate) enum Completion {
     Assigned { group: GroupId, generation: Generation, assignments: BTreeMap<MemberId, Bytes> },
     /// Complete the join of a static member whose new id is now stored, without a rebalance.
     StaticReplaced { group: GroupId, replacement: Box<StaticReplacement> },
-    /// Finish the creation of a group; its first member may have a parked join.
+    /// If the new group's record is not committed in time, reject the first member's parked join.
     GroupCreated { group: GroupId, token: Token },
 }

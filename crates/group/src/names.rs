@@ -23,8 +23,7 @@ text_names! {
     Topic
 }
 
-/// A group epoch, assignment epoch or member epoch (KIP-848). Negative values encode member states, in requests and in
-/// records.
+/// A group epoch, assignment epoch or member epoch (KIP-848). A negative member epoch marks a member that has left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub i32);
 

@@ -1,5 +1,5 @@
-//! The offsets of all groups, in two views: the newest view, on which the coordinator bases its decisions, and the
-//! committed view, which clients read.
+//! The offsets of all groups, in two views: the newest view, which the coordinator acts on, and the committed view,
+//! which clients read. Here "committed" means that the offset's record is below the high watermark.
 //!
 //! Writes are committed or undone in log order, so a queue of uncommitted versions per offset is sufficient.
 
@@ -14,8 +14,8 @@ use crate::names::{GroupId, Topic};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) value: OffsetValue,
-    /// The record's position in write order. Between transactions, the order of the records decides which offset wins,
-    /// not the order of the markers. After loading, positions continue from the log's last offset.
+    /// The record's position in write order, continuing from the last replayed log offset. If several transactions
+    /// write the same offset, the highest position wins, regardless of the order of their markers.
     pub(crate) position: Offset,
 }
 
@@ -32,8 +32,8 @@ pub(crate) enum View {
 #[derive(Debug, Default)]
 struct Versions {
     committed: Option<OffsetEntry>,
-    /// Uncommitted versions with their record positions. Never empty between calls; the last entry equals the newest
-    /// view.
+    /// The uncommitted writes with their positions, oldest first; `None` is a tombstone. The last one is the newest
+    /// view. `Versions` is dropped when this queue becomes empty.
     uncommitted: VecDeque<(Offset, Option<OffsetEntry>)>,
 }
 
@@ -56,7 +56,6 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    /// Number of offsets in the newest view.
     pub(crate) fn count(&self) -> usize {
         self.count
     }
@@ -89,7 +88,6 @@ impl Offsets {
         Some(&entry.value)
     }
 
-    /// All offsets of a group, by topic and partition.
     pub(crate) fn group_offsets(
         &self,
         view: View,
@@ -255,8 +253,8 @@ impl Offsets {
 
 /// Transactional offset commits.
 impl Offsets {
-    /// Writes a pending offset, which takes effect when the transaction commits. Returns the transaction's previous
-    /// pending value, for [`Self::undo_pending`].
+    /// Writes a pending offset, which takes effect when the transaction commits. Returns what the same transaction had
+    /// written for this key, for [`Self::undo_pending`].
     pub(crate) fn write_pending(
         &mut self,
         producer: ProducerId,
@@ -301,14 +299,14 @@ impl Offsets {
 
     fn decrement_pending(&mut self, key: &OffsetKey) {
         let pending_count =
-            self.pending_counts.get_mut(key).expect("a released offset must be pending");
+            self.pending_counts.get_mut(key).expect("the offset must have a pending count");
         *pending_count -= 1;
         if *pending_count == 0 {
             self.pending_counts.remove(key);
         }
     }
 
-    /// Drops the pending transactional writes of an offset that precede its removal at `removed_at`.
+    /// Drops the pending transactional writes of an offset that are older than its tombstone at `removed_at`.
     fn drop_pending_before(&mut self, key: OffsetKey, removed_at: Offset) {
         if !self.pending_counts.contains_key(&key) {
             return;
@@ -354,7 +352,7 @@ impl Offsets {
         groups.into_iter().collect()
     }
 
-    /// Stores an offset of a committed transaction, unless a later record has replaced it.
+    /// Stores an offset of a committed transaction, unless a later record has replaced it. Returns true if stored.
     fn apply_transactional_commit(&mut self, key: &OffsetKey, entry: OffsetEntry) -> bool {
         let (group, topic, partition) = key;
         let versions = self.versions.get_mut(group);

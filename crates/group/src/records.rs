@@ -19,8 +19,8 @@ use crate::generated::{
 use crate::names::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
 use crate::{share, streams};
 
-/// Record ids, stored in the first two bytes of a key. Ids 0 and 1 are both offset commits, because they used to be key
-/// versions.
+/// Record type ids, stored in the first two bytes of a key. Ids 0 and 1 are both offset commits, because this field was
+/// originally the key's version.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
@@ -31,8 +31,8 @@ const OFFSET_COMMIT_VERSION: i16 = 4;
 /// The only version with a field for the expiry time.
 const OFFSET_COMMIT_EXPIRING_VERSION: i16 = 1;
 
-/// The group metadata record after a rebalance. `assignments` is passed separately because it has not been applied to
-/// the members yet.
+/// The metadata record of a classic group. `assignments` is passed separately because a new assignment is written
+/// before it is applied to the members.
 pub(crate) fn group_metadata(
     group: &ClassicGroup,
     assignments: &BTreeMap<MemberId, Bytes>,
@@ -122,7 +122,7 @@ pub(crate) fn encode_versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
     encode_with_prefix(prefix, message, version).expect("strings must fit their length fields")
 }
 
-/// Encodes the key of a share or streams group record. All such keys have one of two layouts.
+/// Encodes the key of any share or streams group record: the group id, optionally followed by a member id.
 pub(crate) fn encode_key(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
     let group_id = text(group);
     match member.map(|member| text(member)) {
@@ -281,7 +281,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
         }
     }
     if 0 < group.members().len() {
-        group.mark_stable_after_load();
+        group.restore_as_stable();
     }
     group.protocol_type = (!protocol_type.is_empty()).then_some(protocol_type);
     group.protocol_name = protocol;
@@ -290,7 +290,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
     if let Some(leader) = leader {
         group.leader = Some(leader.into());
     }
-    group.read_subscription();
+    group.update_subscribed_topics();
     group
 }
 

@@ -50,8 +50,8 @@ struct GroupSlot {
 }
 
 impl GroupSlot {
-    /// Whether the group is visible to clients: it is committed, or a member has already received a response and so
-    /// must not get an error that the group does not exist.
+    /// Whether clients can see the group. An uncommitted classic group is visible once a member has received a
+    /// response, because that member must not then be told that the group does not exist.
     fn is_visible(&self) -> bool {
         self.committed
             || matches!(&self.group, Group::Classic(group) if group.is_known_to_clients())
@@ -66,7 +66,6 @@ pub(crate) struct GroupRegistry {
 }
 
 impl GroupRegistry {
-    /// Number of groups in the newest view.
     pub(crate) fn len(&self) -> usize {
         self.newest.len()
     }
@@ -100,7 +99,7 @@ impl GroupRegistry {
         slot.committed.then_some(&slot.group)
     }
 
-    /// The group with this id, as clients see it.
+    /// The group with this id if clients can see it, which they still can while its removal is uncommitted.
     pub(crate) fn visible(&self, id: &str) -> Option<&Group> {
         let newest = self.newest.get(id).filter(|slot| slot.is_visible());
         let removed =

@@ -224,7 +224,7 @@ impl GroupShard {
                 Group::Classic(group) => group,
                 Group::Consumer(group) => {
                     stats.members += group.members().len();
-                    stats.count_consumer(group.state());
+                    stats.count_consumer_group(group.state());
                     continue;
                 }
                 Group::Share(group) => {

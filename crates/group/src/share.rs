@@ -1,8 +1,8 @@
 //! A share group (KIP-932): its members, and which partitions have state at the share coordinators.
 //!
-//! The group's state consists of its record values. Replay, new changes and rollbacks all go through
-//! [`EditableGroup::apply`]. Partitions need not be revoked before they are assigned to other members, so members
-//! adopt their target assignment immediately.
+//! The group is held in memory as the latest value of each of its records. Replay, new changes and rollbacks all go
+//! through [`EditableGroup::apply`]. Partitions need not be revoked before they are assigned to other members, so
+//! members adopt their target assignment immediately.
 
 mod assignor;
 mod heartbeat;
@@ -41,9 +41,9 @@ pub(crate) struct ShareGroup {
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Target>,
     current_assignments: BTreeMap<MemberId, Current>,
-    /// The topic metadata version for which a heartbeat last found nothing to update.
+    /// The topic metadata version at which a heartbeat last found nothing to assign or initialize; cleared on a change.
     up_to_date_version: Option<u64>,
-    /// No new `StateWork` is issued until this time, because earlier work may still be in flight.
+    /// Heartbeats start no initialization before this time, because earlier `StateWork` may still be in flight.
     work_retry_deadline: Option<MonoTime>,
     /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,

@@ -1,7 +1,7 @@
 //! Share group requests and responses (KIP-932).
 //!
-//! Share-partition state is stored by the share coordinators. A response may contain [`StateWork`], which the caller
-//! sends to the share coordinators and whose completion it reports in another request.
+//! Share-partition state is stored by the share coordinators. If a response contains [`StateWork`], the caller sends
+//! that work to the share coordinators, then reports the result to the shard in another request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,13 @@ pub enum ShareRequest {
     Heartbeat(Box<ShareHeartbeat>),
     /// Describes the group.
     Describe,
-    /// Lists the partitions that have state.
+    /// Lists the partitions whose share state is initialized.
     Partitions,
     /// Starts resetting the start offsets of these partitions. The group must be empty, and is created if it does not
     /// exist.
     Reset(PartitionSet),
-    /// Completes the [`StateWork`] from a heartbeat or reset, assuming that no later work covers the same partitions.
-    /// [`Self::CompleteInitialization`] is safe without that assumption.
+    /// Reports the result of the [`StateWork`] from a heartbeat or reset. Prefer [`Self::CompleteInitialization`],
+    /// which is also correct if later work covers the same partitions.
     Initialized {
         /// All partitions that the work covered.
         asked: PartitionSet,
@@ -38,8 +38,8 @@ pub enum ShareRequest {
     Delete(Option<Vec<TopicId>>),
     /// Completes a deletion: the state of these topics has been deleted.
     Deleted(Vec<TopicId>),
-    /// Completes the [`StateWork`] from a heartbeat or reset. The response lists the partitions in `done` that remain
-    /// uninitialized, because work with a later epoch may still replace their state.
+    /// Reports the result of the [`StateWork`] from a heartbeat or reset. The response lists the partitions in `done`
+    /// that remain uninitialized, because work with a later epoch may still replace their state.
     CompleteInitialization {
         /// The work being completed.
         work: StateWork,
@@ -77,7 +77,7 @@ pub enum ShareResponse {
     Work(StateWork),
 }
 
-/// Partitions whose share state is to be read or changed; may be empty.
+/// Partitions whose state the caller must initialize, read or delete at the share coordinators; may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateWork {
     /// The group epoch, which becomes the partitions' state epoch.

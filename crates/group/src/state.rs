@@ -25,7 +25,7 @@ pub(crate) enum State {
     Dead,
 }
 
-/// The kind of join phase, which determines when it ends.
+/// Whether this is an empty group's initial join phase or a rejoin, which determines when the phase ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JoinPhase {
     /// The group was empty: wait for the initial rebalance delay, which is extended when new members join.

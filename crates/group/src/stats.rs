@@ -13,7 +13,7 @@ pub struct Counters {
     pub completed_rebalances: u64,
     /// Consumer group epoch bumps (`consumer-group-rebalance`).
     pub consumer_rebalances: u64,
-    /// Log records that could not be decoded and were skipped.
+    /// Log records skipped during loading, because they could not be decoded or do not match their group's type.
     pub skipped_records: u64,
     /// Appends that failed.
     pub failed_appends: u64,
@@ -68,8 +68,7 @@ impl Stats {
     pub const STREAMS_STATES: [&str; 5] =
         ["Empty", "NotReady", "Assigning", "Reconciling", "Stable"];
 
-    /// Counts a consumer group by its state.
-    pub(crate) fn count_consumer(&mut self, state: &str) {
+    pub(crate) fn count_consumer_group(&mut self, state: &str) {
         let count = match state {
             "Empty" => &mut self.consumer_groups_empty,
             "Assigning" => &mut self.consumer_groups_assigning,

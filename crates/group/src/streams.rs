@@ -1,7 +1,7 @@
 //! A streams group (KIP-1071): the topology of a Kafka Streams application, its threads, and their tasks.
 //!
-//! The group's state consists of its record values. Replay, new changes and rollbacks all go through
-//! [`EditableGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to
+//! The group is held in memory as the latest value of each of its records. Replay, new changes and rollbacks all go
+//! through [`EditableGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to
 //! another.
 
 mod assignor;
@@ -49,7 +49,7 @@ pub(crate) struct StreamsGroup {
     offsets: BTreeMap<MemberId, TaskOffsets>,
     /// The topology, resolved against the topic metadata as of the last heartbeat.
     resolved_topology: Option<Arc<ResolvedTopology>>,
-    /// The cached endpoints and their epoch; cleared when an endpoint changes.
+    /// The cached interactive query endpoints and their epoch; cleared when they or their partitions may change.
     endpoints: Option<(i32, Arc<Endpoints>)>,
     /// The end of the initial rebalance delay, during which a previously empty group waits for more members.
     initial_delay_deadline: Option<MonoTime>,

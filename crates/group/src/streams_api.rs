@@ -1,4 +1,4 @@
-//! Streams group requests and responses (KIP-1071). Topologies and members are represented by their record types.
+//! Streams group requests and responses (KIP-1071). Topologies and members reuse the generated log record types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,7 +106,7 @@ pub struct StreamsHeartbeat {
     pub client_host: String,
 }
 
-/// The sum of changelog offsets for each task. Fields that are `None` are unchanged.
+/// Restoration progress: each task's offsets, summed over its changelogs. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskOffsets {
     /// The offsets up to which the member has restored its state.
@@ -137,10 +137,10 @@ pub struct StreamsAssignment {
     pub epoch: Epoch,
     /// The heartbeat interval.
     pub interval: Duration,
-    /// The maximum lag, in records, at which a warm-up task is considered caught up. The member then reports its
-    /// offsets immediately.
+    /// The maximum lag, in records, at which a warm-up task is considered caught up. A member reports its task offsets
+    /// as soon as a task catches up.
     pub recovery_lag: i64,
-    /// The interval at which the member otherwise reports its task offsets.
+    /// The interval between the member's periodic task offset reports.
     pub offsets_interval: Duration,
     /// The member's tasks; `None` if the member is already up to date.
     pub tasks: Option<Tasks>,

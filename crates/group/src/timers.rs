@@ -15,7 +15,7 @@ pub(crate) enum TimerKey {
     Sync(GroupId),
     /// The session timeout of a member or pending member.
     Session(GroupId, MemberId),
-    /// The deadline for a consumer group member to revoke partitions.
+    /// The deadline for a consumer or streams group member to revoke partitions or tasks.
     Rebalance(GroupId, MemberId),
     /// The deadline for a classic member of a consumer group to rejoin.
     MemberJoin(GroupId, MemberId),
@@ -40,7 +40,7 @@ pub(crate) enum Timer {
     PendingSync(GroupId, Generation),
     /// Remove a member that sent no heartbeat.
     Session(GroupId, MemberId),
-    /// Remove a member that is still in this epoch, because it has not completed its revocation in time.
+    /// Remove a member that has not completed its revocation in time, unless its epoch has changed since.
     Rebalance(GroupId, MemberId, Epoch),
     /// Remove a classic member that has not rejoined.
     MemberJoin(GroupId, MemberId),

@@ -1,4 +1,4 @@
-//! Topic metadata for consumer group coordinators (KIP-848). The caller provides the metadata; this file defines the
+//! Topic metadata for consumer, share and streams groups. The caller provides the metadata; this file defines the
 //! queries, and the hash that a group uses to detect changes.
 
 use std::collections::BTreeMap;
@@ -89,7 +89,7 @@ impl TopicMetadata {
     /// The combined hash of the named topics that exist, as stored in a group's record; 0 if none exist.
     pub(crate) fn group_hash<'a>(&mut self, names: impl Iterator<Item = &'a Topic>) -> i64 {
         let mut bytes = Vec::new();
-        // The names are sorted, because they come from a sorted map.
+        // The hash depends on the order, so callers must pass the names sorted.
         for name in names {
             let Some(info) = self.image.find(name) else { continue };
             let hash = match self.hashes.get(name) {
@@ -127,7 +127,7 @@ fn topic_hash(topics: &dyn Topics, name: &str, info: TopicInfo) -> u64 {
     XxHash3_64::oneshot(&bytes)
 }
 
-/// Appends a big-endian number in little-endian order.
+/// Appends a number in little-endian order, given its big-endian bytes.
 fn put_le(bytes: &mut Vec<u8>, big_endian: &[u8]) {
     bytes.extend(big_endian.iter().rev());
 }

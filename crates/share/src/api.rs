@@ -13,8 +13,8 @@ text_names! {
     Member
 }
 
-/// Identifies a share-partition: one topic partition as consumed by one share group. The key's string form determines
-/// its coordinator.
+/// Identifies a share-partition: one topic partition as consumed by one share group. Its string form,
+/// `group:topicId:partition`, is hashed to find the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
     /// The group.
@@ -31,7 +31,7 @@ impl fmt::Display for ShareKey {
     }
 }
 
-/// The group epoch at which a share-partition was last initialized. It fences leaders that have older state.
+/// The group epoch at which a share-partition was last initialized. Writes with an older state epoch are fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateEpoch(pub i32);
 
@@ -47,7 +47,7 @@ impl StateEpoch {
 pub enum StateRequest {
     /// Resets the state, discarding all state batches. Without a start offset, the partition leader chooses one.
     Initialize(Option<StateEpoch>, Option<Offset>),
-    /// Returns the state, and fences earlier leaders.
+    /// Returns the state and stores the leader epoch, which fences earlier partition leaders.
     Read(Option<LeaderEpoch>),
     /// Returns the state without its batches, or an empty state if there is none.
     Summarize,

@@ -31,7 +31,7 @@ pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");
 #[doc(hidden)]
 pub use StateRequest as Ask;
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// `Redundant` was released under this name. A type alias would break its use as a constructor, so it is a re-export.
 #[deprecated(since = "0.1.2", note = "renamed to `PruneOffset`")]
 #[doc(hidden)]
 pub use PruneOffset as Redundant;

@@ -2,14 +2,14 @@
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | available | acquired | a member fetches the record, and its last release is persisted |
+//! | available | acquired | a member fetches it; a released record must be persisted as available first |
 //! | acquired | acknowledged | the member accepts it |
 //! | acquired | available | the member releases it or leaves, or the acquisition lock expires |
 //! | acquired | archived | the member rejects it, or it is released at the delivery count limit |
 //! | available | archived | it is not in the log, or its transaction was aborted |
 //!
-//! If the group has a dead-letter queue, an acquired record passes through the archiving state first: it holds back the
-//! start offset until its dead letter is written.
+//! If the group has a dead-letter queue, an acquired record is "archiving" before it is archived. The start offset
+//! cannot pass it until its dead letter is written.
 //!
 //! Changes take effect immediately and are never rolled back: the caller either resends [`SharePartition::unsaved`]
 //! until the coordinator has stored it, or drops the share-partition. Locks are not persisted, so a new leader
@@ -32,8 +32,8 @@ pub struct SharePartitionConfig {
     pub lock: Duration,
     /// The delivery count limit. A record that is released after this many deliveries is archived.
     pub deliveries_max: u16,
-    /// The size of the in-flight window, in offsets from the oldest incomplete record. No new record beyond the window
-    /// is delivered.
+    /// The size of the in-flight window, in offsets from the start offset (the oldest record that is neither
+    /// acknowledged nor archived). No new record beyond the window is delivered.
     pub in_flight_max: u32,
     /// Whether members may renew their locks.
     pub renews: bool,
@@ -118,8 +118,8 @@ pub struct Acquired {
 pub struct DeadLetters {
     /// The records.
     pub records: Acquired,
-    /// Whether the records were rejected, as opposed to reaching the delivery count limit. A new leader infers this
-    /// from the delivery count.
+    /// True if the records were rejected, false if they reached the delivery count limit. The cause is not persisted,
+    /// so a new leader infers it from the delivery count.
     pub are_rejected: bool,
 }
 
@@ -129,7 +129,7 @@ pub struct SharePartition {
     spans: Spans,
     revision: Revision,
     saved: Revision,
-    /// A lower bound on the next lock expiry.
+    /// No acquisition lock expires before this time.
     next_expiry: Option<MonoTime>,
 }
 
@@ -165,8 +165,8 @@ impl SharePartition {
             && self.spans.by_start.values().all(|it| it.is_acquirable() || it.is_complete())
     }
 
-    /// The offset range to read to deliver the next `records` records; it may extend past the log end offset. Returns
-    /// `None` while the in-flight limit is reached.
+    /// The offset range to read from the log to deliver up to `records` records; it may extend past the log end offset.
+    /// Returns `None` if the in-flight limit is reached and no record is available for redelivery.
     pub fn wanted(&self, rules: &SharePartitionConfig, records: u32) -> Option<Range<Offset>> {
         let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
         let redeliverable = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
@@ -346,7 +346,7 @@ impl SharePartition {
         count
     }
 
-    /// The delivered but incomplete records, each range with the member that has acquired it, if any.
+    /// The ranges that were delivered but are not yet acknowledged or archived, each with its lock holder, if any.
     pub fn pending(&self) -> impl Iterator<Item = (Acquired, Option<&Member>)> {
         let incomplete =
             self.spans.by_start.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
@@ -356,7 +356,7 @@ impl SharePartition {
         })
     }
 
-    /// The number of incomplete records before `end`.
+    /// The number of offsets from the start offset to `end` that are neither acknowledged nor archived.
     pub fn lag(&self, end: Offset) -> u64 {
         let complete = self.spans.by_start.iter().filter(|(_, it)| it.is_complete());
         let complete: u64 = complete.map(|(first, it)| it.end.since(*first)).sum();

@@ -20,7 +20,7 @@ const UPDATE: i16 = 1;
 pub(crate) struct Snapshot {
     pub(crate) stored: Stored,
     pub(crate) epoch: i32,
-    /// The creation time. It differs from `written` if this is a rewrite of an older snapshot.
+    /// When the snapshot was taken. `written` is later if pruning has since rewritten it at the end of the log.
     pub(crate) created: WallTime,
     pub(crate) written: WallTime,
 }

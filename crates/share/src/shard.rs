@@ -23,7 +23,7 @@ pub struct ShardConfig {
     pub commit_timeout: Duration,
     /// The number of updates to a share-partition between two snapshots.
     pub updates_per_snapshot: u32,
-    /// A snapshot older than this is rewritten, so that it does not block the deletion of later records.
+    /// A snapshot older than this is rewritten at the end of the log, so that the log can be pruned past the old copy.
     pub snapshot_age_max: Duration,
     /// How often old snapshots are rewritten and redundant records are deleted.
     pub prune_interval: Duration,
@@ -53,12 +53,13 @@ struct StateEntry {
     updates: u32,
 }
 
-/// An uncommitted record.
+/// An uncommitted record, with the entry to restore if its append fails.
 #[derive(Debug)]
 struct PendingChange {
     key: ShareKey,
     before: Option<StateEntry>,
-    /// A lower bound on the record's offset, and `true` for a snapshot, `false` for a tombstone. `None` for an update.
+    /// The update to `snapshots` on commit: `(min_offset, true)` for a snapshot, `(_, false)` for a tombstone, `None`
+    /// for an update record.
     replaces: Option<(Offset, bool)>,
 }
 
@@ -148,7 +149,7 @@ impl ShareShard {
                 let entry = check_leader_epoch(entry, leader)?;
                 check_state_epoch(epoch)?;
                 let stored = &entry.snapshot.stored;
-                // An abandoned update may arrive after a newer one, and must not move the start offset backwards.
+                // A delayed update may arrive after a newer one, and must not move the start offset backwards.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
                     (update.start, update.complete) =
                         (stored.records.start, stored.records.complete);
@@ -182,7 +183,7 @@ impl ShareShard {
         self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
     }
 
-    /// Applies a change. Returns whether the share-partition exists afterwards, or `None` for an update.
+    /// Applies a change. Returns `Some(true)` for a snapshot, `Some(false)` for a deletion and `None` for an update.
     fn apply(&mut self, key: &ShareKey, change: Change) -> Option<bool> {
         match change {
             Change::Deleted => drop(self.entries.remove(key)),
@@ -229,7 +230,7 @@ impl ShareShard {
     fn prune(&mut self, now: Now) {
         let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
         self.steps.push_back(Step::Effect(PruneOffset(oldest)));
-        // If nothing has changed, the log does not grow and no snapshot needs rewriting.
+        // If every snapshot is already a rewrite without later updates, the log is idle and rewriting gains nothing.
         let has_changed =
             |it: &StateEntry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
         if !self.entries.values().any(has_changed) {

@@ -9,7 +9,7 @@ use ottla_types::{MonoTime, Offset};
 use crate::api::Member;
 use crate::state::DeliveryState;
 
-/// A counter of the share-partition changes that must be persisted.
+/// The version of a share-partition's in-memory state. It increases with every change that must be persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revision(pub(crate) u64);
 
@@ -21,7 +21,7 @@ pub(crate) struct Span {
     /// The member that has acquired these records, and the lock's expiry. `state` remains `Available` meanwhile.
     pub(crate) lock: Option<(Member, MonoTime)>,
     pub(crate) deliveries: u16,
-    /// The number of offsets in the range that these records were first delivered with.
+    /// The size of the offset range in which these records were first delivered; redeliveries use a fraction of it.
     pub(crate) first_delivery_size: u64,
     /// Whether a member rejected the records. Not persisted.
     pub(crate) is_rejected: bool,
@@ -104,7 +104,7 @@ impl Spans {
         before.take_while(move |span| offsets.start < span.end)
     }
 
-    /// Drops the records before `start`, and the complete records that directly follow.
+    /// Moves the start offset to `start`, then past any acknowledged or archived records.
     pub(crate) fn advance(&mut self, start: Offset) {
         self.grow(start);
         self.split(start);

@@ -7,7 +7,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::api::StateEpoch;
 
-/// A record's persisted delivery state. When updates with the same delivery count are merged, the later variant wins.
+/// A record's persisted delivery state. In a merge at equal delivery counts, the variant declared later wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeliveryState {
     /// The record may be delivered.
@@ -108,8 +108,8 @@ pub struct Stored {
     pub records: Update,
 }
 
-/// Merges batches into sorted, non-overlapping batches at or after `start`. The higher delivery count wins, then the
-/// later state, so the input order does not matter.
+/// Merges batches into sorted, non-overlapping batches at or after `start`. Where they overlap, the higher delivery
+/// count wins, then the greater [`DeliveryState`], so the input order does not matter.
 pub(crate) fn combine<'a>(
     batches: impl Iterator<Item = &'a StateBatch>,
     start: Offset,

@@ -207,7 +207,6 @@ fn run(driver: &mut Driver<NumberStore, u32>, log: &mut MemoryLog) -> Vec<(u32, 
     responses.collect()
 }
 
-/// An active driver that has loaded the log.
 fn active_driver(log: &mut MemoryLog) -> Driver<NumberStore, u32> {
     let mut driver = Driver::new(NumberStore::new(), LeaderEpoch(1));
     log.commit();

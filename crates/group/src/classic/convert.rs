@@ -48,8 +48,8 @@ impl ClassicGroup {
             classic.add_member(member, &ProtocolType::from(CONSUMER));
         }
         classic.protocol_name = Some(classic.select_protocol()?);
-        classic.mark_stable_after_load();
-        classic.read_subscription();
+        classic.restore_as_stable();
+        classic.update_subscribed_topics();
         let protocol = classic.protocol_name.clone();
         for member in classic.members.values_mut() {
             let metadata = member.metadata(protocol.as_ref());

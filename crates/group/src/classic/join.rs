@@ -111,12 +111,12 @@ impl ClassicGroup {
         let same_protocols = member.protocols == request.protocols;
         match self.state {
             State::PreparingRebalance(_) => self.rejoin(fx, now, request, token),
-            // The client may have missed its JoinGroup response.
+            // The client may have missed its JoinGroup response, so resend it without a rebalance.
             State::CompletingRebalance if same_protocols => {
                 fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
-            // A join from the leader triggers a rebalance even if its metadata is unchanged, because the partition
-            // counts of its topics may have changed.
+            // An unchanged follower needs no rebalance. An unchanged leader does, because it may be rejoining after its
+            // topics gained partitions.
             State::Stable if same_protocols && self.leader.as_ref() != Some(&id) => {
                 fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
@@ -161,7 +161,7 @@ impl ClassicGroup {
         // The member cannot send heartbeats while its join is parked, and a lost connection goes unnoticed. A long
         // initial session timeout removes the member if it is dead.
         fx.start_session(now, &self.id, &id, fx.config.new_member_join_timeout);
-        self.rebalance_or_complete(fx, now);
+        self.start_or_advance_rebalance(fx, now);
     }
 
     fn rejoin(&mut self, fx: &mut Effects, now: Now, request: JoinGroup, token: Token) {
@@ -171,10 +171,9 @@ impl ClassicGroup {
             fx.history.record(now, &self.id, event);
         }
         self.update_member(fx, &id, request, token);
-        self.rebalance_or_complete(fx, now);
+        self.start_or_advance_rebalance(fx, now);
     }
 
-    /// Updates a member's protocols and timeouts, and parks its join.
     pub(super) fn update_member(
         &mut self,
         fx: &mut Effects,
@@ -182,12 +181,12 @@ impl ClassicGroup {
         request: JoinGroup,
         token: Token,
     ) {
-        self.count_protocols(&request.protocols, true);
+        self.adjust_protocol_counts(&request.protocols, true);
         let member = self.members.get_mut(id).expect("the member to update must exist");
         member.rebalance_timeout = request.rebalance_timeout;
         member.session_timeout = request.session_timeout;
         let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
-        self.count_protocols(&old_protocols, false);
+        self.adjust_protocol_counts(&old_protocols, false);
         self.park_join(fx, id, token);
     }
 

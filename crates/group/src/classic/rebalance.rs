@@ -15,8 +15,8 @@ use crate::state::{JoinPhase, State};
 use crate::timers::{Timer, TimerKey};
 
 impl ClassicGroup {
-    /// Starts a rebalance after a member has joined, changed or left, or continues the current one.
-    pub(super) fn rebalance_or_complete(&mut self, fx: &mut Effects, now: Now) {
+    /// Reacts to a join: starts a rebalance, or completes the current join phase if all members have now joined.
+    pub(super) fn start_or_advance_rebalance(&mut self, fx: &mut Effects, now: Now) {
         match self.state {
             State::Empty | State::Stable | State::CompletingRebalance => {
                 self.prepare_rebalance(fx, now);
@@ -120,9 +120,9 @@ impl ClassicGroup {
         self.pending_sync.clear();
         self.transition_to(State::Empty, now.wall);
         fx.history.record_rebalance_end(now, &self.id, self.generation.0, 0);
-        self.read_subscription();
-        // If this record cannot be written, the previous generation is loaded after a restart and
-        // its members time out: nothing is lost.
+        self.update_subscribed_topics();
+        // A write failure is harmless: a new coordinator would load the previous generation, whose members then time
+        // out.
         let record = records::group_metadata(self, &self.assignments());
         fx.append(vec![record], Vec::new(), Vec::new());
     }
@@ -133,7 +133,7 @@ impl ClassicGroup {
         assert!(self.protocol_name.is_some(), "admitted members must have a protocol in common");
         self.pending_sync.clear();
         self.transition_to(State::CompletingRebalance, now.wall);
-        self.read_subscription();
+        self.update_subscribed_topics();
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = self.join_response(&id);
             self.respond_to_join(fx, &id, || response);
@@ -160,14 +160,13 @@ impl ClassicGroup {
         self.prepare_rebalance(fx, now);
     }
 
-    /// Handles the session expiry of a member or pending member.
     pub(crate) fn on_session_timeout(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
         if self.pending_join.contains(id) {
             self.remove_member(id);
             if matches!(self.state, State::PreparingRebalance(_)) && self.all_joined() {
                 self.complete_join(fx, now);
             }
-        } else if self.members.get(id).is_some_and(|member| !member.survives_session_timeout()) {
+        } else if self.members.get(id).is_some_and(|member| !member.ignores_session_timeout()) {
             fx.history.record(now, &self.id, GroupChange::Silent(id.clone()));
             self.remove_and_rebalance(fx, now, id);
         }
@@ -182,7 +181,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Rejects a member's parked requests and removes the member.
     pub(super) fn evict(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
         if self.members.contains_key(id) {
             self.reject_parked(fx, id, error);

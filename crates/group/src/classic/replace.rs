@@ -76,7 +76,7 @@ impl ClassicGroup {
                 let done = Completion::StaticReplaced { group, replacement: Box::new(replacement) };
                 fx.append(vec![record], Vec::new(), vec![done]);
             }
-            // In the sync phase the leader may already be computing an assignment for the old id.
+            // Rebalance if the protocol changed, or if the leader may be computing an assignment for the old id.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(fx, now),
             State::PreparingRebalance(_) => self.complete_if_all_joined(fx, now),
             State::Empty | State::Dead => {
@@ -94,7 +94,7 @@ impl ClassicGroup {
         result: Result<(), GroupError>,
     ) {
         let StaticReplacement { new, token, .. } = &replacement;
-        // If a rebalance has begun since, the parked join is part of it.
+        // If a rebalance has begun in the meantime, that rebalance responds to the parked join.
         let parked = self.member_awaiting_join(*token).as_ref() == Some(new);
         if !matches!(self.state, State::Stable) || !parked {
             return;
@@ -108,7 +108,7 @@ impl ClassicGroup {
             // The leader receives the member list and is instructed to skip the assignment.
             response.skip_assignment = self.leader.as_ref() == Some(new);
         } else {
-            // An older client would compute an assignment if the response named it as the leader.
+            // Report the old leader id: a client before KIP-814 would compute an assignment if it saw its own id.
             response.leader = replacement.old_leader.clone().unwrap_or_default();
             response.members = Vec::new();
         }
@@ -132,12 +132,12 @@ impl ClassicGroup {
         };
         self.respond_to_join(fx, &replacement.new, || response);
         self.rename_member(fx, now, &replacement.instance, &replacement.new, &replacement.old);
-        self.count_protocols(&replacement.old_protocols, true);
+        self.adjust_protocol_counts(&replacement.old_protocols, true);
         let member = self.members.get_mut(&replacement.old).expect("the member was just renamed");
         member.rebalance_timeout = replacement.old_rebalance_timeout;
         member.session_timeout = replacement.old_session_timeout;
         let new_protocols = std::mem::replace(&mut member.protocols, replacement.old_protocols);
-        self.count_protocols(&new_protocols, false);
+        self.adjust_protocol_counts(&new_protocols, false);
         self.restart_session(fx, now, &replacement.old);
     }
 

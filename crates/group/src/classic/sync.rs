@@ -97,7 +97,7 @@ impl ClassicGroup {
         fx.append(vec![record], Vec::new(), vec![done]);
     }
 
-    /// Handles the result of writing the assignment to the log.
+    /// Sends the assignment to the members once it is committed, or starts a new rebalance if the write failed.
     pub(crate) fn on_assignment_stored(
         &mut self,
         fx: &mut Effects,

@@ -34,7 +34,7 @@ pub(crate) struct ClassicJoin {
     pub(crate) owned: Vec<(TopicId, Vec<PartitionIndex>)>,
     /// Whether the member replaces an earlier member with the same instance id.
     pub(crate) replaces_static_member: bool,
-    /// Whether no member uses the consumer protocol after this join.
+    /// Whether this join downgrades the group, because it replaces the last member that uses the consumer protocol.
     pub(crate) downgrades: bool,
 }
 
@@ -77,7 +77,7 @@ impl ConsumerGroup {
         let downgrades = holder.is_some_and(|(holder, member)| {
             let replaced = BTreeSet::from([holder.clone()]);
             let fits = self.members.len() <= config.group_size_max;
-            uses_consumer_protocol(member) && fits && self.others_are_classic(config, &replaced)
+            uses_consumer_protocol(member) && fits && self.can_downgrade_without(config, &replaced)
         });
         Ok(ClassicJoin {
             member: id.clone(),
@@ -92,7 +92,7 @@ impl ConsumerGroup {
         })
     }
 
-    fn others_are_classic(&self, config: &GroupConfig, replaced: &BTreeSet<MemberId>) -> bool {
+    fn can_downgrade_without(&self, config: &GroupConfig, replaced: &BTreeSet<MemberId>) -> bool {
         let mut rest = self.members.iter().filter(|(id, _)| !replaced.contains(*id));
         config.consumer_migration.downgrades()
             && rest.all(|(_, member)| member.subscription.classic.is_some())
@@ -128,7 +128,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Finds the classic member that sent a request.
+    /// Finds the classic member that sent a request, and validates its instance id and generation.
     fn classic_member(
         &self,
         id: &MemberId,
@@ -162,8 +162,9 @@ impl ConsumerGroup {
             self.classic_member(id, request.instance.as_ref(), request.generation)?;
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let current = &member.current;
-        // Kafka compares the member epoch only with the assignment epoch. But in a group of only classic members,
-        // nothing would then trigger a new target assignment, and a departed member's partitions would stay unassigned.
+        // Unlike in Kafka, a group of only classic members also rejoins when the member epoch is behind the group
+        // epoch. Otherwise nothing would compute a new target, and a departed member's partitions would stay
+        // unassigned.
         let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
             || current.epoch < self.epoch && all_are_classic()
@@ -222,7 +223,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Starts the timer within which the member must rejoin, unless it is already running.
+    /// Sets the member's deadline for rejoining, unless one is already set.
     fn schedule_join_timeout(&self, fx: &mut Effects, now: Now, id: &MemberId, member: &Member) {
         if !fx.timers.is_set(&TimerKey::MemberJoin(self.id.clone(), id.clone())) {
             let at = now.mono.after(from_millis(member.subscription.rebalance_timeout_ms));
@@ -288,9 +289,9 @@ impl GroupEditor<'_, ConsumerGroup> {
         }
     }
 
-    /// Completes a rebalance that the classic group had started, by triggering a new target assignment. The join that
-    /// upgrades the group usually does this already, except when a static member rejoins with the same subscription. In
-    /// that case Kafka leaves the partitions of removed members unassigned.
+    /// Bumps the group epoch if the classic group was rebalancing when it was upgraded. The upgrading join usually
+    /// bumps it already, but not if it comes from a static member with an unchanged subscription. In that case Kafka
+    /// leaves the partitions of removed members unassigned.
     pub(crate) fn resume_classic_rebalance(&mut self, classic: &ConvertedGroup) {
         if classic.rebalancing && self.group.epoch == classic.epoch {
             self.refresh_topic_metadata(true);

@@ -87,7 +87,7 @@ impl ConsumerGroup {
         match epoch.cmp(&member.current.epoch) {
             std::cmp::Ordering::Equal => Ok(()),
             std::cmp::Ordering::Greater => Err(stale),
-            // An older epoch is valid for partitions that the member has owned since that epoch.
+            // An older epoch is accepted if the member has owned every partition in the commit since that epoch.
             std::cmp::Ordering::Less => {
                 let since = |topic: TopicId, index: PartitionIndex| {
                     member.current.assignment_epoch(topic, index).filter(|since| *since <= epoch)

@@ -21,7 +21,7 @@ use crate::effects::Effects;
 use crate::names::{Epoch, InstanceId, MemberId, Now};
 use crate::timers::{Timer, TimerKey};
 
-/// How long a topic metadata refresh stays valid if no change is reported: `i32::MAX` milliseconds, as in Kafka.
+/// The time between topic metadata refreshes if no topic changes: `i32::MAX` milliseconds, as in Kafka.
 const METADATA_REFRESH_INTERVAL: Duration = Duration::from_millis(2_147_483_647);
 
 /// The error code and error message of a rejected request.
@@ -78,7 +78,6 @@ pub(crate) fn check_heartbeat(
     }
 }
 
-/// Rejects a new member if the group is full.
 pub(super) fn check_group_size(
     group: &ConsumerGroup,
     config: &GroupConfig,
@@ -97,7 +96,7 @@ pub(super) fn check_group_size(
     Ok(())
 }
 
-/// Finds the existing member that a heartbeat belongs to.
+/// Validates the heartbeat's member id, instance id and epoch. Returns the member, or `None` if it is new.
 fn check_member<'a>(
     group: &'a ConsumerGroup,
     heartbeat: &ConsumerGroupHeartbeat,
@@ -221,7 +220,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             assignment: None,
         };
         match heartbeat.beat {
-            // The shard removes the member, because that may downgrade the group to a classic group.
+            // Only respond here: the shard removes the member, because the removal may downgrade the group.
             HeartbeatKind::Leave => leave_response(Epoch::LEFT),
             HeartbeatKind::LeaveForNow => {
                 if let Some(member) = self.group.member(&heartbeat.member) {
@@ -298,9 +297,9 @@ impl GroupEditor<'_, ConsumerGroup> {
                 None => old.is_some(),
             };
         }
-        // A classic member's request has no topic authorization, so regex resolution waits for another heartbeat.
+        // A classic member's request carries no `view`, so regex resolution waits for a consumer protocol heartbeat.
         if let Some(view) = view {
-            self.schedule_resolve(regex_changed && new_to_group, view);
+            self.schedule_regex_resolution(regex_changed && new_to_group, view);
         }
         let bump = names_changed || resolved;
         if bump || self.group.needs_metadata_refresh(self.now) {
@@ -407,7 +406,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
         let is_classic = member.subscription.classic.is_some();
         if is_classic {
-            // Classic members have join and sync timeouts instead.
+            // Classic members have join and sync timeouts instead of a revocation timeout.
         } else if next.state == MemberState::Unrevoked {
             let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
             self.fx.timers.schedule(self.now.mono.after(timeout), timer);
@@ -437,7 +436,6 @@ impl ConsumerGroup {
         }
     }
 
-    /// Records that the topic metadata was refreshed in the current group epoch.
     pub(super) fn mark_metadata_refreshed(&mut self, now: Now) {
         self.metadata_refresh_deadline =
             Some((now.mono.after(METADATA_REFRESH_INTERVAL), self.epoch));

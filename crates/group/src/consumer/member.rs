@@ -63,8 +63,7 @@ pub(crate) struct Subscription {
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) topics: BTreeSet<Topic>,
-    /// The subscription regex. An empty string means none, but is reported as empty, not null, when the group is
-    /// described.
+    /// The subscription regex. `None` and `""` both mean no regex, but ConsumerGroupDescribe tells them apart.
     pub(crate) regex: Option<Arc<str>>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<String>,
@@ -116,7 +115,7 @@ impl Default for CurrentAssignment {
 }
 
 impl CurrentAssignment {
-    /// The state of a member between the tombstones of its current assignment record and its subscription record.
+    /// The placeholder for a member whose current assignment is tombstoned but whose subscription is not yet.
     pub(crate) fn left() -> Self {
         Self { epoch: Epoch::LEFT, previous_epoch: Epoch::LEFT, ..Self::default() }
     }

@@ -83,7 +83,6 @@ impl<V: Copy> PartitionMap<V> {
         self.0.iter_mut().for_each(|(_, entry_value)| *entry_value = value);
     }
 
-    /// Iterates over the entries in partition order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (PartitionIndex, V)> {
         self.0.iter().copied()
     }

@@ -44,7 +44,7 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Whether the member owns any of these partitions. Returns true if it did not report its owned partitions.
+    /// Whether the member reports owning any partition in `held`. Without a report, it is assumed to own them.
     fn owns_any(&self, held: &AssignedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, partitions)| {
@@ -96,7 +96,7 @@ impl Reconciliation<'_> {
             let mut taken = PartitionCursor::new(self.partition_epochs.get(topic));
             let mut free = Vec::new();
             for index in target.iter().filter(|index| !held.seek(*index)) {
-                // A partition that this member is revoking can be reassigned to it.
+                // Wait for another owner to release the partition. One that this member is revoking needs no wait.
                 if taken.seek(index) && !pending_revocation.seek(index) {
                     unreleased = true;
                 } else {

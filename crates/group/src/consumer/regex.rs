@@ -1,5 +1,5 @@
-//! Regex subscriptions. Kafka uses RE2 syntax. The `regex` crate belongs to the same family (no backtracking, so no
-//! pattern takes exponential time); this file bridges the differences: `\Q...\E` and the error messages.
+//! Regex subscriptions. Kafka uses RE2; the `regex` crate has nearly the same syntax and also matches in linear time.
+//! This file adds what differs: `\Q...\E` quoting and RE2's error messages.
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, ErrorKind};

@@ -12,12 +12,11 @@ use crate::timers::Timer;
 use crate::topics::TopicMetadata;
 
 /// The minimum time between two regex resolutions for one group, in milliseconds.
-const REFRESH_MILLIS_MIN: i64 = 10_000;
+const RESOLVE_INTERVAL_MIN_MS: i64 = 10_000;
 
 impl GroupEditor<'_, ConsumerGroup> {
-    /// Schedules regex resolution if needed. The result is a separate change, so the heartbeat response does not wait
-    /// for it.
-    pub(super) fn schedule_resolve(&mut self, new_to_group: bool, view: &TopicView) {
+    /// Schedules regex resolution if needed. It runs from a timer, so the heartbeat response does not wait for it.
+    pub(super) fn schedule_regex_resolution(&mut self, new_to_group: bool, view: &TopicView) {
         let group = &mut *self.group;
         if group.regexes.is_empty() || !group.resolving.is_empty() {
             return;
@@ -25,7 +24,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         let wall = self.now.wall.as_millis();
         let first = group.resolved.values().next();
         let elapsed = first.map(|resolved| wall.saturating_sub(resolved.timestamp));
-        if elapsed.is_some_and(|elapsed| elapsed <= REFRESH_MILLIS_MIN) {
+        if elapsed.is_some_and(|elapsed| elapsed <= RESOLVE_INTERVAL_MIN_MS) {
             return;
         }
         let interval = self.fx.config.consumer_regex_refresh_interval.as_millis();
@@ -39,7 +38,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             || elapsed.is_none_or(|elapsed| interval < elapsed);
         if needed {
             group.resolving = group.regexes.keys().cloned().collect();
-            // As in Kafka, this member's permissions apply to the expressions of all members.
+            // As in Kafka, the regexes of all members are resolved with the permissions of this heartbeat's sender.
             group.view = view.clone();
             self.fx.timers.schedule(self.now.mono, Timer::Resolve(group.id.clone()));
         }

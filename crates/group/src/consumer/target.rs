@@ -30,7 +30,7 @@ impl ConsumerGroup {
         let members = self.members.len();
         match self.regexes.values().next() {
             None => self.subscribed_topics.values().all(|counts| counts.by_name == members),
-            // All members use the same expression and no topic names.
+            // With a regex, all members must use that same regex and none may subscribe by topic name.
             Some(count) if *count == members => self
                 .subscribed_topics
                 .values()
@@ -39,8 +39,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members prefer. As in Kafka, ties are broken by the iteration order of a small Java hash
-    /// table.
+    /// The assignor that most members prefer. To match Kafka, ties are broken by the iteration order of a Java
+    /// `HashMap` with 16 buckets.
     pub(super) fn preferred_assignor(&self) -> Option<&str> {
         let bucket = |name: &str| {
             let hash = java_string_hash(name).cast_unsigned();

@@ -13,7 +13,7 @@ use crate::registry::Group;
 use crate::state::State;
 
 impl GroupShard {
-    /// The description of a group as [`crate::Request::DescribeGroups`] would return it.
+    /// Describes a classic group directly, without going through [`crate::Request::DescribeGroups`].
     pub fn describe_now(&self, group: &GroupId) -> DescribedGroup {
         self.describe(group.clone())
     }
@@ -101,7 +101,7 @@ impl GroupShard {
 }
 
 fn describe_classic(id: GroupId, group: &ClassicGroup) -> DescribedGroup {
-    // Member metadata is per protocol, and a protocol is selected only while the group is stable.
+    // Member metadata depends on the selected protocol, so both are reported only while the group is stable.
     let stable = matches!(group.state(), State::Stable);
     let protocol = group.protocol_name.as_ref().filter(|_| stable);
     let member = |member: &Member| DescribedMember {

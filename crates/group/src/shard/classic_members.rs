@@ -102,7 +102,7 @@ impl GroupShard {
         }
     }
 
-    /// Removes members that leave or that an administrator removes, with a single epoch bump.
+    /// Handles a LeaveGroup request to a consumer group. All members in it are removed with one group epoch bump.
     pub(super) fn classic_leave_consumer_group(
         &mut self,
         now: Now,
@@ -176,7 +176,7 @@ impl GroupShard {
         }
     }
 
-    /// Resumes a group that was restored because its removal failed to be written to the log.
+    /// Restarts the timers of a group whose removal was undone after a failed append. A classic group also rebalances.
     pub(super) fn resume_restored_group(&mut self, now: Now, id: &GroupId) {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {

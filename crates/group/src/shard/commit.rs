@@ -27,7 +27,7 @@ impl GroupShard {
 
     /// Reports the high watermark of the partition.
     pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        // A new leader may not know the latest high watermark and report an older one.
+        // Ignore a lower value: a new leader may not know the latest high watermark yet.
         if self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
             self.complete_committed(now);
@@ -78,7 +78,7 @@ impl GroupShard {
 
     fn commit(&mut self, op: Op) {
         match op {
-            // These groups have only one view; responses about them wait for their uncommitted records.
+            // These changes are already applied, and there is no committed view to update: responses wait instead.
             Op::Consumer { .. } | Op::Share { .. } | Op::Streams { .. } => {}
             Op::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);

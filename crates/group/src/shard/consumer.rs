@@ -23,7 +23,7 @@ impl GroupShard {
         view: TopicView,
         token: Token,
     ) {
-        let converted = match self.admit_consumer_heartbeat(heartbeat) {
+        let converted = match self.check_consumer_heartbeat(heartbeat) {
             Ok(converted) => converted,
             Err(rejected) => {
                 return self.fx.reply(token, Response::ConsumerGroupHeartbeat(Err(rejected)));
@@ -64,8 +64,8 @@ impl GroupShard {
         }
     }
 
-    /// Validates a heartbeat. If it upgrades a classic group, returns that group's members.
-    fn admit_consumer_heartbeat(
+    /// Validates a heartbeat. If it upgrades a classic group, returns that group converted for import.
+    fn check_consumer_heartbeat(
         &self,
         heartbeat: &ConsumerGroupHeartbeat,
     ) -> Result<Option<ConvertedGroup>, Refused> {
@@ -156,7 +156,8 @@ impl GroupShard {
         self.record_rebalance_progress(now, group, epoch);
     }
 
-    /// Records a rebalance start if the group epoch differs from `before`, and its end if the group is stable or empty.
+    /// Adds history events: a rebalance start if the epoch is no longer `before`, and an end if the group is stable or
+    /// empty.
     pub(super) fn record_rebalance_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
         let (epoch, members, group) = match self.groups.get(id) {
             Some(any_group @ Group::Consumer(group)) => {

@@ -61,7 +61,7 @@ impl GroupShard {
             return;
         }
         let existing = self.groups.get(id);
-        // In a compacted log, offset records may precede the group's records, and they create a simple group.
+        // In a compacted log, offset records may come first and create a simple group, which is replaced here.
         let is_vacant =
             existing.is_none_or(|it| matches!(it, Group::Classic(group) if group.is_simple()));
         if is_vacant && !is_tombstone {

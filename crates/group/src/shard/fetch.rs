@@ -1,5 +1,5 @@
-//! OffsetFetch: reads the committed view, or with `require_stable` the newest view, in which case the response waits
-//! for the commit.
+//! OffsetFetch. It normally reads the committed view. With `require_stable` it reads the newest view, and the response
+//! waits until those records are committed.
 
 use super::GroupShard;
 use crate::api::{
@@ -35,7 +35,6 @@ impl GroupShard {
         };
         let response = Response::OffsetFetch(Ok(topics));
         if request.require_stable {
-            // The offsets may not be committed yet; the response waits until they are.
             self.fx.reply_when_committed(token, response);
         } else {
             self.fx.reply(token, response);

@@ -72,7 +72,7 @@ impl GroupShard {
         }
     }
 
-    /// Creates a simple group to hold offsets if the group does not exist. Such a group has no group metadata record.
+    /// Creates a simple group (offsets only, no members and no group metadata record) if the group does not exist.
     pub(super) fn ensure_group(&mut self, id: &GroupId) {
         if self.groups.get(id).is_none() {
             let group = ClassicGroup::from_record(id.clone(), None);
@@ -107,7 +107,8 @@ impl GroupShard {
         let Self { groups, fx, .. } = self;
         for group in groups.all_of::<ClassicGroup>() {
             group.start_all_sessions(fx, now);
-            // The size limit may have been lowered; the last members to rejoin are rejected.
+            // If `group.max.size` was lowered below the group's size, rebalance so that the excess members are
+            // rejected.
             if fx.config.group_size_max < group.members().len() {
                 group.prepare_rebalance(fx, now);
             }

@@ -219,7 +219,7 @@ impl GroupShard {
         }
     }
 
-    /// Removes an offset if it exists.
+    /// Writes a tombstone for an offset if it is stored or pending in a transaction.
     pub(super) fn remove_offset(
         &mut self,
         group: &GroupId,

@@ -90,7 +90,7 @@ impl GroupShard {
     }
 }
 
-/// When the retention time starts; `None` if nothing may expire.
+/// When the retention period of the group's offsets starts; `None` if they cannot expire in its current state.
 fn retention_start(group: &Group) -> Option<RetentionStart> {
     let group: &ClassicGroup = match group {
         Group::Classic(group) => group,

@@ -21,7 +21,7 @@ impl GroupShard {
         request: ShareRequest,
         token: Token,
     ) {
-        if let Err(rejected) = self.admit_share(id, &request) {
+        if let Err(rejected) = self.check_share_request(id, &request) {
             return self.fx.reply_when_committed(token, Response::Share(Err(rejected)));
         }
         let mut edit = self.edit_or_create::<ShareGroup>(now, id);
@@ -70,7 +70,7 @@ impl GroupShard {
     }
 
     /// Validates a request. If the group does not exist, the request must be one that creates it.
-    fn admit_share(&self, id: &GroupId, request: &ShareRequest) -> Result<(), Refused> {
+    fn check_share_request(&self, id: &GroupId, request: &ShareRequest) -> Result<(), Refused> {
         let not_found = |text: String| Err(Refused::new(GroupError::GroupIdNotFound, text));
         let creates = match request {
             ShareRequest::Heartbeat(heartbeat) => heartbeat.epoch == Epoch(0),
@@ -98,7 +98,6 @@ impl GroupShard {
         }
     }
 
-    /// Removes a member whose session has expired.
     pub(super) fn expire_share_member(&mut self, now: Now, id: &GroupId, member: &MemberId) {
         if let Some(mut edit) = self.edit::<ShareGroup>(now, id)
             && edit.group.members.contains_key(member)

@@ -9,8 +9,8 @@ use ottla_types::{PartitionIndex, TopicId};
 
 use crate::api::PartitionSet;
 
-/// Returns each member's partitions. `topics` yields each topic's partitions and its subscribers, which are indexes
-/// into `before`.
+/// Returns each member's new partitions, in the order of `before`, the previous assignment. `topics` yields each
+/// topic's partitions and its subscribers, as indexes into `before`.
 pub(super) fn assign(
     topics: impl Iterator<Item = (Vec<(TopicId, PartitionIndex)>, Vec<usize>)>,
     before: &[PartitionSet],

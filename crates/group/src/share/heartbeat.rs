@@ -41,7 +41,7 @@ pub(crate) fn check_heartbeat(
             return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
         }
     }
-    // The response that carried the latest epoch may have been lost.
+    // The previous epoch is accepted too, because the response with the current epoch may have been lost.
     let valid_epochs =
         group.current_assignments.get(member).map(|it| [it.member_epoch, it.previous_member_epoch]);
     if 0 < heartbeat.epoch.0
@@ -83,7 +83,7 @@ impl GroupEditor<'_, ShareGroup> {
             let hash = self.topics.group_hash(names.iter());
             if subscription_changed
                 || hash != self.group.metadata_hash()
-                || self.group.has_unassigned(self.topics, &names)
+                || self.group.has_unassigned_partitions(self.topics, &names)
             {
                 self.fx.share_rebalances += 1;
                 self.bump_epoch(hash);
@@ -98,7 +98,7 @@ impl GroupEditor<'_, ShareGroup> {
                 work = self.begin_initializing(missing);
             }
         }
-        // A joining member has no epoch yet, and a member that sends its previous epoch has missed a response.
+        // Resend the assignment to a joining member, and to one whose old epoch shows that it missed a response.
         let has_stale_epoch = self
             .group
             .current_assignments
@@ -224,7 +224,7 @@ impl GroupEditor<'_, ShareGroup> {
 
 impl ShareGroup {
     /// Whether a partition was initialized after the current target assignment was computed, and is missing from it.
-    fn has_unassigned(&self, topics: &TopicMetadata, names: &BTreeSet<Topic>) -> bool {
+    fn has_unassigned_partitions(&self, topics: &TopicMetadata, names: &BTreeSet<Topic>) -> bool {
         if self.assignment_epoch() < self.epoch() {
             return false;
         }
@@ -240,7 +240,7 @@ impl ShareGroup {
     }
 }
 
-/// The heartbeat interval while a new assignment is imminent.
+/// The shortened heartbeat interval while partitions are being initialized or the target assignment is stale.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The only state that a share group member can be in.
 const STABLE: i8 = 0;

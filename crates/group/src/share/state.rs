@@ -44,12 +44,12 @@ impl ShareGroup {
         self.state_partitions().initialized
     }
 
-    /// Whether a share coordinator may have state of this group.
+    /// Whether a share coordinator may hold state for this group.
     pub(crate) fn has_state(&self) -> bool {
         self.state_partitions() != StatePartitions::default()
     }
 
-    /// The partitions for which an initialization with a state epoch above `epoch` may still be in flight.
+    /// The subset of `partitions` for which an initialization with a state epoch above `epoch` may still be in flight.
     fn superseded_partitions(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
         let mut superseded = PartitionSet::new();
         for key in flatten(partitions) {
@@ -79,7 +79,7 @@ impl GroupEditor<'_, ShareGroup> {
         if after == before {
             return;
         }
-        // The share coordinators clean up deleted topics on their own.
+        // Deleted topics have no name and are left out of the record; the share coordinators delete their state.
         let name = |id| self.topics.image.name_of(TopicId(id)).map(|name| text(&name));
         let with_names = |all: &PartitionSet| {
             Vec::from_iter(to_wire(all).filter_map(|(topic_id, partitions)| {
@@ -97,7 +97,7 @@ impl GroupEditor<'_, ShareGroup> {
         })));
     }
 
-    fn issue_work(&mut self, partitions: PartitionSet) -> StateWork {
+    fn issue_state_work(&mut self, partitions: PartitionSet) -> StateWork {
         if !partitions.is_empty() {
             self.group.work_retry_deadline =
                 Some(self.now.mono.after(self.fx.config.share_initialize_retry_interval));
@@ -113,16 +113,16 @@ impl GroupEditor<'_, ShareGroup> {
         let (epoch, pending) = (self.group.epoch(), &mut self.group.pending_state_epochs);
         pending.retain(|(id, _), _| self.topics.image.name_of(*id).is_some());
         pending.extend(flatten(&partitions).map(|key| (key, epoch)));
-        self.issue_work(partitions)
+        self.issue_state_work(partitions)
     }
 
-    /// Starts reinitializing `partitions` in a new group epoch, which fences leaders that still have the old state.
+    /// Reinitializes `partitions` in a new group epoch, which fences partition leaders that still have the old state.
     pub(crate) fn reset(&mut self, partitions: PartitionSet) -> StateWork {
         self.bump_epoch(self.group.metadata_hash());
         self.begin_initializing(partitions)
     }
 
-    /// Marks partitions as initialized unless `work` was superseded for them. Returns the superseded partitions.
+    /// Marks `done` as initialized, except for the partitions that a later initialization supersedes. Returns those.
     pub(crate) fn complete_initialization(
         &mut self,
         work: StateWork,
@@ -168,7 +168,7 @@ impl GroupEditor<'_, ShareGroup> {
             }
             state.deleting.extend(partitions.keys());
         });
-        self.issue_work(partitions)
+        self.issue_state_work(partitions)
     }
 
     pub(crate) fn mark_deleted(&mut self, topic_ids: &[TopicId]) {

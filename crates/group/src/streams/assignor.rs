@@ -1,8 +1,8 @@
 //! The streams group assignor: balanced first, then as sticky as possible.
 //!
-//! Active task counts differ by at most one between members, and the remainder is spread proportionally across
-//! processes. A task that must move goes to a process that has its state, if that process has capacity. A task's
-//! standby replicas are placed in different processes.
+//! Active task counts differ by at most one between members, and the members with an extra task are spread across
+//! processes in proportion to their thread counts. A task that must move goes to a process that has its state, if that
+//! process has capacity. A task's standby replicas are placed in different processes.
 
 #![allow(
     clippy::indexing_slicing,
@@ -59,8 +59,8 @@ struct AssignmentBuilder<'a> {
     assignment: Vec<Tasks>,
     /// The processes that each task has been assigned to so far.
     task_processes: BTreeMap<Task, Vec<usize>>,
-    /// (task count, index within process, thread index) for each thread. The first entry is the least loaded thread;
-    /// ties alternate between processes.
+    /// (task count, index within process, thread index) for each thread, least loaded first. The index within the
+    /// process breaks ties, so that equally loaded threads of different processes take turns.
     by_load: BTreeSet<(usize, usize, usize)>,
 }
 
@@ -173,7 +173,7 @@ impl<'a> AssignmentBuilder<'a> {
     }
 }
 
-/// The threads that an active task may be assigned to in one round.
+/// Where one pass of `assign_active` may place a task, from most to least sticky.
 #[derive(Clone, Copy, PartialEq)]
 enum Placement {
     SameThread,

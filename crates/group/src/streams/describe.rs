@@ -56,7 +56,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Returns the endpoints and their epoch, which is 0 if there are no endpoints.
+    /// Returns the epoch of the interactive query endpoints (their hash, or 0 if there are none) and the endpoints.
     pub(super) fn endpoints(&mut self, topics: &dyn Topics) -> (i32, Arc<Endpoints>) {
         if let Some(cached) = &self.endpoints {
             return cached.clone();
@@ -123,7 +123,7 @@ impl StreamsGroup {
         if !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
-        // An older epoch is valid for tasks that the member has owned since that epoch.
+        // An older epoch is accepted if the member has owned the task of every committed partition since that epoch.
         let owned_all_since_epoch = || {
             commit.topics.iter().all(|topic| {
                 let Some(reader) = self.subtopology_for_topic(&topic.topic) else { return false };

@@ -26,10 +26,10 @@ use crate::topics::TopicMetadata;
 /// The heartbeat interval while the member is waiting for tasks.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The response to a rejected heartbeat.
+/// A rejected heartbeat: `Ok` holds an `InvalidRequest` or `InvalidTopology` response, and `Err` a [`GroupError`].
 pub(crate) type Rejection = Result<StreamsResponse, Refused>;
 
-/// Validates a heartbeat and returns the group's resulting resolved topology, which is empty if the member is leaving.
+/// Validates a heartbeat and returns the resolved topology that the group will use; empty if the member is leaving.
 pub(crate) fn check_heartbeat(
     group: &StreamsGroup,
     config: &GroupConfig,
@@ -57,7 +57,7 @@ pub(crate) fn check_heartbeat(
         (None, Some(topology)) => {
             Arc::new(ResolvedTopology::resolve(topology, topics).map_err(invalid)?)
         }
-        // The topology record was corrupt. The member resends the topology when it rejoins.
+        // The group has no topology because its record was corrupt. Fence the member, so that it resends the topology.
         (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
     };
     for (_, task) in
@@ -95,7 +95,7 @@ fn check_member(
         }
     }
     let is_valid_epoch = group.current_assignments.get(member).is_some_and(|it| {
-        // The response that carried the latest epoch may have been lost.
+        // The previous epoch is accepted too, because the response with the current epoch may have been lost.
         let is_subset = |owned: &Tasks| owned.iter().all(|task| it.assigned.contains_key(task));
         heartbeat.epoch == it.epoch
             || (heartbeat.epoch == it.previous_epoch
@@ -141,7 +141,6 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether the member is still revoking tasks in this epoch.
     pub(crate) fn is_revoking(&self, id: &MemberId, epoch: Epoch) -> bool {
         self.current_assignments
             .get(id)
@@ -241,8 +240,8 @@ impl GroupEditor<'_, StreamsGroup> {
             .current_assignments
             .get(id)
             .expect("reconciliation always gives a new member a current assignment");
-        // The client waits only two heartbeat intervals for missing source topics, so the interval is shortened only if
-        // the topology is ready.
+        // Shorten the heartbeat interval only if the topology is ready: the client gives up on missing source topics
+        // after two intervals.
         let is_waiting = resolved.not_ready_status.is_none()
             && (delay.is_some() || current.state == MemberState::Unreleased);
         StreamsAssignment {
@@ -355,7 +354,7 @@ impl GroupEditor<'_, StreamsGroup> {
         let after = assignor::assign(&resolved.tasks, &Vec::from_iter(threads), settings.standbys);
         let mut targets: BTreeMap<_, _> = group.members.keys().cloned().zip(after).collect();
         if 0 < settings.warmups {
-            group.defer_cold_moves(&mut targets, resolved, settings);
+            group.defer_moves_until_warm(&mut targets, resolved, settings);
         }
         targets.retain(|id, tasks| group.targets.get(id) != Some(tasks));
         for (id, tasks) in targets {

@@ -50,8 +50,7 @@ impl CurrentAssignment {
 }
 
 impl StreamsGroup {
-    /// Computes the member's next assignment, or `None` if it cannot advance. `owned` contains the tasks that it
-    /// reports as owned.
+    /// Computes the member's next assignment; `None` if it is unchanged. `owned` is what the member reports owning.
     pub(super) fn next_assignment(
         &self,
         id: &MemberId,
@@ -71,7 +70,8 @@ impl StreamsGroup {
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
             old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
         if may_own(&revoking) {
-            // A second revocation in a row gets a new epoch, so that the timeout of the first does not apply to it.
+            // Bump the epoch for a second consecutive revocation, so that the first one's timer cannot fence the
+            // member.
             let epoch = if old.revoking.is_empty() {
                 old.epoch
             } else {

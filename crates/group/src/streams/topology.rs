@@ -48,7 +48,7 @@ pub(super) fn partition_count(topics: &dyn Topics, name: &str) -> Option<i32> {
     topics.find(name).map(|it| i32::try_from(it.partitions).unwrap_or(i32::MAX))
 }
 
-/// Whether two topologies differ only in the order of their subtopologies.
+/// Whether two topologies are equal, ignoring the order of their subtopologies.
 pub(super) fn topologies_equal(one: &Topology, other: &Topology) -> bool {
     fn by_id(topology: &Topology) -> BTreeMap<&Str, &Subtopology> {
         topology
@@ -99,7 +99,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
     Ok(())
 }
 
-/// The source topics and repartition topics of a copartition group.
+/// The source topics and repartition topics of a copartition group; `None` if one of its indexes is out of range.
 fn copartitioned_topics<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
@@ -240,7 +240,7 @@ fn repartition_counts(
     }
 }
 
-/// Sets the partition count of a copartition group's repartition topics to that of its other topics.
+/// Gives a copartition group's repartition topics a common partition count. Fails if the fixed counts differ.
 fn enforce_copartitioning(
     (sources, repartitions): &(Vec<&Str>, Vec<&TopicInfo>),
     topics: &dyn Topics,
@@ -267,7 +267,7 @@ fn enforce_copartitioning(
     Ok(())
 }
 
-/// Formats the first three names, followed by the number of remaining names.
+/// Formats names as `a, b, c and 2 additional topics`.
 fn summarize_names<'a>(names: impl ExactSizeIterator<Item = &'a Str>) -> String {
     let more = names.len().saturating_sub(3);
     let first = Vec::from_iter(names.take(3).map(Str::as_str)).join(", ");

@@ -54,9 +54,9 @@ impl StreamsGroup {
             && warming.any(|(_, task)| self.is_within_recovery_lag(id, task, settings))
     }
 
-    /// Keeps tasks with their current owners if `targets` would move them to a process without their state. The number
-    /// of concurrent warm-up tasks is limited; tasks that are already warming up take priority.
-    pub(super) fn defer_cold_moves(
+    /// Edits `targets` so that a stateful task stays with its current owner until its new owner has caught up. Up to
+    /// `settings.warmups` new owners get a warm-up task, starting with those that are already warming up.
+    pub(super) fn defer_moves_until_warm(
         &self,
         targets: &mut BTreeMap<MemberId, Tasks>,
         layout: &ResolvedTopology,

@@ -93,7 +93,7 @@ impl World {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
-    /// Starts a new coordinator from the log, which may have been compacted.
+    /// Starts a new coordinator from the log, after compacting the log if `compacted` is set.
     fn restart(&mut self, compacted: bool) {
         if compacted {
             let mut last: BTreeMap<Bytes, usize> = BTreeMap::new();

@@ -9,7 +9,7 @@ use ottla_group::{
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 
-/// Topics with their partition counts, which only grow.
+/// The partition count of each topic. Counts only grow, so their sum serves as the metadata version.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TestTopics(pub(crate) BTreeMap<String, u32>);
 

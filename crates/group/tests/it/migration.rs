@@ -49,7 +49,7 @@ struct Client {
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
     assigned: Owned,
-    /// When the client last saw its session renewed.
+    /// The time of the last successful heartbeat response, or of the client's start.
     last_response_at: u64,
     /// The step at which the client last received an assignment.
     assigned_at_step: u64,
@@ -72,10 +72,10 @@ struct World {
     members: u64,
     random: u64,
     fail_next: bool,
-    /// Whether response loss is turned off.
+    /// If set, no more responses are dropped, so that the group can converge.
     quiet: bool,
     kind: Option<GroupKind>,
-    /// The number of inputs to the shard so far; `changed_at` is its value when the group last changed its type.
+    /// The number of `drive` calls so far. `changed_at` is the step of the last upgrade or downgrade.
     steps: u64,
     changed_at: u64,
     events: EventCounts,
@@ -146,7 +146,7 @@ impl World {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
-    /// Starts a new coordinator from the log, which may have been compacted. In-flight requests are lost.
+    /// Starts a new coordinator from the log, compacted first if `compacted` is set. In-flight requests are lost.
     fn restart(&mut self, compacted: bool) {
         if compacted {
             let keys: Vec<Bytes> = self.log.iter().map(|r| r.key.clone().unwrap()).collect();
@@ -265,8 +265,8 @@ impl World {
     }
     fn assert_no_double_ownership(&self) {
         let mut owners: BTreeMap<u32, &Client> = BTreeMap::new();
-        // As in Kafka, a migrating group assumes that its classic members own their target assignments. A member that
-        // owns more partitions learns of the change with its next request, so this check skips it until then.
+        // As in Kafka, a migration assumes that classic members own exactly their target assignments. A member may own
+        // more until its next request, so skip classic members that have received no assignment since the migration.
         let has_current_assignment = |client: &&Client| {
             client.protocol == Protocol::Consumer || self.changed_at < client.assigned_at_step
         };
@@ -274,7 +274,7 @@ impl World {
             for partition in &client.owned {
                 if let Some(other) = owners.insert(*partition, client) {
                     panic!(
-                        "seed {}: {partition} is owned by both {other:?} and {client:?}",
+                        "seed {}: partition {partition} is owned by both {other:?} and {client:?}",
                         self.seed
                     );
                 }
@@ -293,9 +293,9 @@ impl World {
             4..=5 if alive => self.leave(number),
             // The process is killed: its member keeps the partitions until the session expires.
             6 if alive => self.clients[number].alive = false,
-            // As in Kafka, a new coordinator does not know that a group was about to rebalance because its last
-            // consumer protocol member had left.
-            7 if self.kind != Some(GroupKind::Classic) || self.has_settled() => {
+            // Do not restart right after a downgrade: as in Kafka, the new coordinator would not know that the group
+            // still has to rebalance.
+            7 if self.kind != Some(GroupKind::Classic) || self.assigned_since_migration() => {
                 let compacted = self.random_below(2) == 0;
                 self.restart(compacted);
             }
@@ -318,7 +318,7 @@ impl World {
     }
 
     /// Whether any client has received an assignment since the group changed its type.
-    fn has_settled(&self) -> bool {
+    fn assigned_since_migration(&self) -> bool {
         self.changed_at == 0
             || self.clients.iter().any(|client| self.changed_at < client.assigned_at_step)
     }
@@ -331,7 +331,7 @@ impl World {
         let all = self.cluster.topics[0].2;
         assert!(
             alive.is_empty() || owned == (0..all).collect(),
-            "seed {}: only {owned:?} of {all} partitions are owned: {alive:?}",
+            "seed {}: of {all} partitions only {owned:?} are owned; live clients: {alive:?}",
             self.seed
         );
     }

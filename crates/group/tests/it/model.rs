@@ -80,7 +80,7 @@ struct World {
     clients: Vec<Client>,
     pending_requests: BTreeMap<Token, Option<usize>>,
     tokens: u64,
-    /// The leader of each generation, until the group is removed.
+    /// The leader of each (group, generation). A group's entries are cleared when the group is removed.
     leaders: BTreeMap<(usize, Generation), MemberId>,
     hold: bool,
     fail_next: bool,
@@ -361,8 +361,8 @@ impl World {
         }
     }
 
-    /// Whether the client's group is stable and the leader gave the client an assignment. False if the leader lost its
-    /// member list before it could assign.
+    /// Whether the client's group is stable and the client has a non-empty assignment. The assignment is empty if the
+    /// simulated leader synced without knowing the member list.
     fn has_assignment(&self, client: usize) -> bool {
         let Client { member, generation, .. } = &self.clients[client];
         let group = self.describe(group_of(client));
@@ -382,7 +382,7 @@ impl World {
         let prefix = |id: &MemberId| id.split('-').next().unwrap_or_default().to_owned();
         assert!(
             *known_leader == leader || prefix(known_leader) == prefix(&leader),
-            "both {known_leader} and {leader} lead the same generation"
+            "members {known_leader} and {leader} both lead generation {generation}"
         );
     }
 
@@ -408,7 +408,6 @@ impl World {
     }
 }
 
-/// The description of a group, without sending a request.
 fn describe(shard: &GroupShard, group: &str) -> DescribedGroup {
     shard.describe_now(&group.into())
 }
@@ -466,7 +465,7 @@ fn check_replay(world: &mut World) {
     }
 }
 
-/// A deterministic runner with 1,000 cases. A failure prints the shortest script that reproduces it.
+/// A deterministic proptest runner with 1,000 cases. A failure prints the shrunk list of actions.
 fn runner() -> TestRunner {
     let config = Config { cases: 1000, failure_persistence: None, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha))
@@ -499,7 +498,7 @@ fn invariants_hold_under_random_clients() {
 
 #[test]
 fn random_clients_complete_rebalances() {
-    // `invariants_hold_under_random_clients` would also pass if no rebalance ever completed.
+    // Guards against `invariants_hold_under_random_clients` passing only because no rebalance ever completes.
     let mut runner = runner();
     let actions = prop::collection::vec(action(), 120);
     let mut completed = 0;

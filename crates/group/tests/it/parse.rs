@@ -70,8 +70,8 @@ pub(crate) fn partition(text: &str) -> (&str, PartitionIndex) {
     (topic, PartitionIndex(index.parse().expect("the partition should be a number")))
 }
 
-/// Expands abbreviations: `c~1` is the member id that client `c` gets from the script's first random number, and `''`
-/// is the empty string.
+/// Expands abbreviations: `c~N` is the member id that client `c` gets from the script's Nth `join` command, and `''` is
+/// the empty string.
 pub(crate) fn expand(word: &str) -> String {
     let word = if word == "''" { "" } else { word };
     let mut out = String::new();

@@ -37,7 +37,7 @@ pub(crate) fn check(name: &str) {
     }
 }
 
-/// Returns the commands with their results. `---` starts a new shard.
+/// Runs a script and returns its lines, each followed by its output. A `---` line starts a new shard.
 pub(crate) fn run(script: &str) -> String {
     execute(script).out
 }
@@ -151,7 +151,7 @@ impl World {
             }]),
             "stats" => {
                 let stats = self.shard.stats();
-                writeln!(self.out, "  {stats:?}").expect("text");
+                writeln!(self.out, "  {stats:?}").expect("write failed");
             }
             "history" => {
                 let line = |GroupEvent { at, group, what }: &GroupEvent| {
@@ -217,11 +217,11 @@ impl World {
                 let mut key = BytesMut::new();
                 key.put_i16(line.word(1).parse().expect("the record id should be a number"));
                 let group = line.word(2);
-                key.put_i16(i16::try_from(group.len()).expect("short"));
+                key.put_i16(i16::try_from(group.len()).expect("name too long"));
                 key.put_slice(group.as_bytes());
                 let member = line.word(3);
                 if !member.is_empty() {
-                    key.put_i16(i16::try_from(member.len()).expect("short"));
+                    key.put_i16(i16::try_from(member.len()).expect("name too long"));
                     key.put_slice(member.as_bytes());
                 }
                 let value = match line.word(1) {
@@ -251,12 +251,12 @@ impl World {
         while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
             self.now = self.now.max(at.as_millis());
             let now = self.now();
-            writeln!(self.out, "  ({})", self.now).expect("text");
+            writeln!(self.out, "  ({})", self.now).expect("write failed");
             let before = self.out.len();
             self.shard.handle_timeout(now);
             self.drive();
             if self.out.len() == before {
-                writeln!(self.out, "    nothing to say").expect("text");
+                writeln!(self.out, "    nothing to say").expect("write failed");
             }
         }
         self.now = to;
@@ -303,7 +303,7 @@ impl World {
 
     fn print(&mut self, text: &str) {
         for line in shorten(text).lines() {
-            writeln!(self.out, "  {line}").expect("text");
+            writeln!(self.out, "  {line}").expect("write failed");
         }
     }
 
@@ -378,9 +378,9 @@ fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
     let topics: Vec<&str> = topics.split_terminator('+').collect();
     let mut metadata = BytesMut::new();
     metadata.put_i16(0);
-    metadata.put_i32(i32::try_from(topics.len()).expect("few"));
+    metadata.put_i32(i32::try_from(topics.len()).expect("too many entries"));
     for topic in topics {
-        metadata.put_i16(i16::try_from(topic.len()).expect("short"));
+        metadata.put_i16(i16::try_from(topic.len()).expect("name too long"));
         metadata.put_slice(topic.as_bytes());
     }
     (name.into(), metadata.freeze())
@@ -392,10 +392,10 @@ fn consumer_subscription(text: &str) -> Bytes {
     metadata[1] = 1;
     metadata.put_i32(-1);
     let owned: Vec<&str> = owned.split_terminator('+').collect();
-    metadata.put_i32(i32::try_from(owned.len()).expect("few"));
+    metadata.put_i32(i32::try_from(owned.len()).expect("too many entries"));
     for word in owned {
         let (topic, index) = partition(word);
-        metadata.put_i16(i16::try_from(topic.len()).expect("short"));
+        metadata.put_i16(i16::try_from(topic.len()).expect("name too long"));
         metadata.put_slice(topic.as_bytes());
         metadata.put_i32(1);
         metadata.put_i32(index.to_wire());

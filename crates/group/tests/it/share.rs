@@ -24,7 +24,7 @@ impl Harness {
         result.map_err(|rejected| rejected.error)
     }
 
-    /// Sends a heartbeat and completes the resulting work immediately. Returns the member's epoch and partitions.
+    /// Sends a heartbeat and reports its state initialization as done. Returns the member's epoch and partitions.
     fn heartbeat_and_complete(
         &mut self,
         member: &str,
@@ -67,7 +67,7 @@ impl Harness {
         Ok(work)
     }
 
-    /// Reports that all of the work succeeded, and returns the partitions for which it was superseded.
+    /// Reports that `work` succeeded for all its partitions. Returns those that a later initialization supersedes.
     fn complete(&mut self, work: &StateWork) -> Result<PartitionSet, GroupError> {
         let (work, done) = (work.clone(), work.partitions.clone());
         Ok(self.request_work(ShareRequest::CompleteInitialization { work, done })?.partitions)
@@ -256,7 +256,7 @@ fn ten_thousand_members_join_and_leave() {
                 .expect("the member should be able to leave");
         }
         if member < 10_000 {
-            harness.heartbeat_and_complete(&member.to_string(), 0).expect("room");
+            harness.heartbeat_and_complete(&member.to_string(), 0).expect("the join failed");
         }
         harness.advance_time(20);
     }

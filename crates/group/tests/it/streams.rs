@@ -342,7 +342,7 @@ fn invalid_topology_does_not_create_group() {
         let response = world.send(0, &Member::default(), invalid);
         assert!(
             matches!(response, Ok(StreamsResponse::InvalidTopology(_))),
-            "{number}: {response:?}"
+            "invalid topology {number} was not rejected as such: {response:?}"
         );
         assert_eq!((world.describe(), world.harness.log.len()), (None, 0));
     }

@@ -14,7 +14,7 @@ use ottla_types::{
 
 const NOW: Now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1_000_000) };
 
-/// A log entry: a record, or a marker with its producer.
+/// A record, or a transaction marker with its producer id and whether it commits.
 enum LogEntry {
     Record(LoggedRecord),
     Marker(ProducerId, bool),

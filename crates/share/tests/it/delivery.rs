@@ -20,7 +20,7 @@ impl Fixture {
         }
     }
 
-    /// Acquires records and formats each range as `first..end x deliveries`.
+    /// Acquires records and formats each range with its delivery count: `0..3x1` is offsets 0 to 2, first delivery.
     fn fetch(&mut self, member: &str, mode: Mode, records: u32) -> String {
         let Some(wanted) = self.partition.wanted(&self.rules, records) else {
             return String::new();

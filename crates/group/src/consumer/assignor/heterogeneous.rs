@@ -102,8 +102,8 @@ impl<'a> AssignmentBuilder<'a> {
     fn balance(&mut self) {
         let shared = self.subscribers.iter().filter(|(_, members)| 2 <= members.len());
         let topics = self.sort_topics(shared.map(|(topic, _)| *topic));
-        // The last topic in which a partition moved. Balancing is complete when the loop returns to it without another
-        // move.
+        // The position of the last topic in which a partition moved. Balancing ends when a full pass since that topic
+        // moves nothing.
         let mut last = None;
         for _ in 0..ROUNDS_MAX {
             for (position, topic) in topics.iter().enumerate() {
@@ -204,8 +204,8 @@ fn java_order(id: TopicId) -> (i64, i64) {
     (half(bits >> 64), half(bits))
 }
 
-/// A topic's subscribers, sorted by partition count. The `low` range grows from the least loaded end, and the `high`
-/// range from the most loaded end.
+/// A topic's subscribers, sorted by their total number of partitions. Members in `low` (the least loaded) receive
+/// partitions and members in `high` (the most loaded) give them up; both ranges grow towards the middle.
 struct LoadBalancer {
     sorted: Vec<usize>,
     low: LoadRange,
@@ -281,7 +281,7 @@ impl LoadBalancer {
         self.sorted.get(next).copied()
     }
 
-    /// Excludes the last returned member from the most loaded range, because it has no partition to give away.
+    /// Drops the member last returned by `next_most_loaded` from `high`, because it owns no partition of this topic.
     fn exclude_most_loaded(&mut self) {
         let position = self.high.next.map_or(0, |next| next + 1);
         let Some(last) = self.high.end.checked_sub(1) else { return };

@@ -44,7 +44,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
             }
         }
         let mut takes_extra = may_have_extra;
-        // Leave the extra partition to a later member, which may already own one, if enough members remain for that.
+        // Pass on the extra slot if enough members follow: one of them may fill it with a partition it already owns.
         if 0 < quota && may_have_extra && extra < count - position {
             quota -= 1;
             takes_extra = false;

@@ -200,7 +200,7 @@ impl World {
                 None => {
                     client.member = joined.member.clone();
                     client.epoch = joined.generation.map(Generation::to_wire);
-                    // A leader that skipped the assignment must check for new partitions.
+                    // A leader that skipped the assignment rejoins, in case the topic has gained partitions.
                     client.needs_rejoin = joined.skip_assignment;
                     self.sync(number, &joined);
                 }
