@@ -1,4 +1,4 @@
-//! Broker bugs that a [`Proxy`](crate::Proxy) injects. The client still receives a successful response.
+//! Broker bugs that a [`Proxy`](crate::Proxy) simulates. The client still receives a successful Produce response.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use ottla_record::BatchHeader;
 
 use crate::RawClient;
 
-/// How a batch is mishandled. Assumes a non-idempotent producer that writes to a single partition.
+/// How the simulated broker mishandles a batch. Assumes a non-idempotent producer that writes to a single partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// The batch is acknowledged but not written.
@@ -22,7 +22,7 @@ pub enum Bug {
 #[derive(Debug)]
 pub(crate) struct BugInjector {
     bug: Bug,
-    /// The number of requests left until the bug triggers.
+    /// The number of Produce requests to forward unchanged before the bug triggers. Negative once it has triggered.
     countdown: i64,
     held: Option<ProduceRequest>,
     /// The response that a correct broker would send to the next request.
@@ -39,7 +39,7 @@ impl BugInjector {
         }
     }
 
-    /// Handles a Produce request and returns its response. Both frames are length-prefixed.
+    /// Forwards a Produce request, with the bug if it is due, and returns the response. Both have their length prefix.
     pub(crate) fn produce(
         &mut self,
         broker: &str,

@@ -1,4 +1,4 @@
-//! Runs a driver for third-party clients as a child process, with commands on its stdin and responses on its stdout.
+//! A driver is a child process that runs a third-party client: it reads JSON commands on stdin and responds on stdout.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,10 +78,10 @@ impl Driver {
 /// changed.
 fn compiled_classes(java: &Java) -> Result<PathBuf> {
     static COMPILED: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
-    let compiled_classes = COMPILED.get_or_init(|| {
+    let result = COMPILED.get_or_init(|| {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/driver");
         let classes = peers_dir().join("java/driver");
         java.compile(&sources, &classes).map(|()| classes).map_err(|e| format!("{e:#}"))
     });
-    compiled_classes.clone().map_err(anyhow::Error::msg)
+    result.clone().map_err(anyhow::Error::msg)
 }

@@ -9,7 +9,7 @@ use ottla_testkit::wire::{MessageVersion, Value};
 use ottla_types::Uuid;
 use serde_json::{Map, Value as Json};
 
-/// Prefix of a string that is sent as ISO 8859-1, which is invalid UTF-8 if it contains umlauts.
+/// Prefix that makes a JSON string encode as ISO 8859-1, so that a test can send invalid UTF-8 such as an umlaut.
 const LATIN_1: &str = "latin1:";
 
 /// The schema table of all requests and responses.
@@ -85,7 +85,7 @@ fn value_from_json(shape: MessageVersion<'_>, ty: &Type, json: &Json) -> Result<
             Value::Bytes(ottla_testkit::codec::from_hex(hex))
         }
         (Type::Plain(_), Json::Number(value)) => Value::Number(value.as_i64().context("integer")?),
-        // A number stored from an earlier response is substituted as a string.
+        // A script writes a number from an earlier response as `"{NAME}"`, so it arrives here as a string.
         (Type::Plain(_), Json::String(text)) => {
             Value::Number(text.parse().with_context(|| text.clone())?)
         }

@@ -7,10 +7,10 @@ use ottla_protocol::{ProduceRequest, produce_request};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 
-/// The Produce version to use. It identifies topics by name, and every broker since Kafka 2.7 supports it.
+/// A Produce version that identifies topics by name. Every broker since Kafka 2.7 supports it.
 pub const PRODUCE_VERSION: i16 = 9;
 
-/// Builds a request with one batch of identical records. `acks` is the wire value.
+/// Builds a request with one batch of identical records. `acks` is 0, 1, or -1 for all.
 pub fn produce(
     topic_partition: (&str, i32),
     acks: i16,

@@ -35,7 +35,7 @@ struct Shared {
     /// Maps each broker port to its proxy port.
     ports: BTreeMap<i32, i32>,
     holds: Mutex<Vec<(ApiKey, Sender<HeldRequest>)>>,
-    /// The APIs for which every n-th response is dropped: n, and the number of responses so far.
+    /// For each API whose responses are dropped: the `one_in` interval, and the number of responses so far.
     dropped_responses: Mutex<BTreeMap<ApiKey, (u32, u32)>>,
     bug: Mutex<Option<BugInjector>>,
     blocked: Mutex<bool>,
@@ -85,15 +85,15 @@ impl Proxy {
         &self.bootstrap
     }
 
-    /// Holds the next request of this API. Its connection receives no more responses; a retry on another connection is
-    /// forwarded.
+    /// Holds back the next request of this API and passes it to the returned receiver. Its connection gets no more
+    /// responses, but a retry on another connection is forwarded.
     pub fn hold(&self, api: ApiKey) -> Receiver<HeldRequest> {
         let (sender, held) = channel();
         lock(&self.shared.holds).push((api, sender));
         held
     }
 
-    /// Drops one in `one_in` responses of this API and closes the connection each time.
+    /// Drops every `one_in`-th response of this API, and closes the client's connection each time.
     pub fn drop_responses(&self, api: ApiKey, one_in: u32) {
         lock(&self.shared.dropped_responses).insert(api, (one_in, 0));
     }
@@ -204,7 +204,7 @@ fn forward_requests(
     while let Some(frame) = read_frame(downstream)? {
         let (api, version, correlation_id) = parse_request_header(&frame)?;
         if shared.try_hold(api, broker, &frame) {
-            // The client waits for a response until it closes the connection.
+            // Discard further input until the client stops waiting for the response and closes the connection.
             std::io::copy(downstream, &mut std::io::sink())?;
             return Ok(());
         }
@@ -283,8 +283,8 @@ fn rewrite_addresses(
         }
     };
     macro_rules! replace {
-        ($answer:ty, |$it:ident| $change:expr) => {
-            modified_response::<$answer>(api, version, frame, |$it| $change)
+        ($response:ty, |$it:ident| $change:expr) => {
+            modify_response::<$response>(api, version, frame, |$it| $change)
         };
     }
     match api {
@@ -308,7 +308,7 @@ fn rewrite_addresses(
     }
 }
 
-fn modified_response<A: Message>(
+fn modify_response<A: Message>(
     api: ApiKey,
     version: i16,
     frame: Vec<u8>,
@@ -318,7 +318,7 @@ fn modified_response<A: Message>(
     let body = 4 + response_header_len(api, version);
     let mut response: A = decode_exact(frame.slice(body..), version).context(A::NAME)?;
     change(&mut response);
-    let modified_response = encode_to_bytes(&response, version)?;
-    let length = i32::try_from(body - 4 + modified_response.len())?;
-    Ok([&length.to_be_bytes(), &frame[4..body], &modified_response].concat())
+    let encoded = encode_to_bytes(&response, version)?;
+    let length = i32::try_from(body - 4 + encoded.len())?;
+    Ok([&length.to_be_bytes(), &frame[4..body], &encoded].concat())
 }

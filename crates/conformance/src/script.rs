@@ -78,7 +78,7 @@ pub fn parse(text: &str) -> Result<Vec<Step>> {
 fn parse_request(line: usize, text: &str) -> Result<Step> {
     let (text, at_controller) = text.strip_prefix('@').map_or((text, false), |text| (text, true));
     let mut parts = text.splitn(3, ' ');
-    let (name, versions) = (parts.next().context("API")?, parts.next().context("versions")?);
+    let (name, versions) = (parts.next().context("no API")?, parts.next().context("no versions")?);
     let api =
         ApiKey::all().find(|a| a.name() == name).with_context(|| format!("unknown API {name}"))?;
     let supported = api.versions();
@@ -172,7 +172,7 @@ impl ScriptRunner {
         })
     }
 
-    /// Replaces the broker or controller connection, so that later requests come from a different client.
+    /// Reconnects the broker connection (or the controller's, if `at_controller`) with another address or user.
     pub fn switch_client(&mut self, endpoint: Endpoint, at_controller: bool) -> Result<()> {
         let connection = if at_controller { &mut self.controller } else { &mut self.broker };
         *connection = Connection::new(endpoint)?;
@@ -225,11 +225,11 @@ impl ScriptRunner {
         }
     }
 
-    /// Replaces node-specific and stored values with their placeholders.
+    /// Replaces ports, the node's directory and `keep` values with placeholders, to make responses comparable.
     fn normalize(&self, json: Json) -> Json {
         match json {
             Json::Array(items) => items.into_iter().map(|i| self.normalize(i)).collect(),
-            // The digits of a port may also occur in hex-encoded records.
+            // Leave hex-encoded records unchanged: they may contain the digits of a port by chance.
             Json::Object(fields) => {
                 fields
                     .into_iter()
@@ -250,7 +250,7 @@ impl ScriptRunner {
                 let placeholders = self.placeholders.iter();
                 let mut text = placeholders
                     .fold(text, |text, (value, name)| text.replace(value.as_str(), name));
-                // Short values, such as ordinary words and numbers, are not replaced, so they must match literally.
+                // Replace only long values such as ids. A short value could also occur by chance in unrelated text.
                 for (name, value) in self.variables.iter().filter(|(_, v)| v.len() >= 16) {
                     text = text.replace(value.as_str(), &format!("<{name}>"));
                 }
@@ -312,7 +312,7 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     diffs
 }
 
-/// Returns the outermost array element `name[label]` in `path` that this side lacks.
+/// Returns the prefix of `path` up to the first array element, such as `topics[a]`, that the response `side` lacks.
 fn missing_element(side: &BTreeMap<String, String>, path: &str) -> Option<String> {
     let ends = path.match_indices("].").map(|(at, _)| at + 1);
     let mut elements = ends.map(|end| &path[..end]);
@@ -351,7 +351,7 @@ fn flatten_into(json: &Json, path: String, flat: &mut BTreeMap<String, String>) 
             let key = identity_key(items);
             let mut items: Vec<&Json> = items.iter().collect();
             if key.is_none() {
-                // Arrays whose elements have no identifying field may be in any order.
+                // Without an identifying field, sort the elements so that their order does not matter.
                 items.sort_by_key(|i| {
                     (i.get("resourceName").map(ToString::to_string), i.to_string())
                 });
@@ -367,7 +367,7 @@ fn flatten_into(json: &Json, path: String, flat: &mut BTreeMap<String, String>) 
     }
 }
 
-/// Returns the field that identifies the elements of an array, so that their order does not matter.
+/// Returns a field whose value is unique to each array element, so that elements can be matched regardless of order.
 fn identity_key(items: &[Json]) -> Option<&'static str> {
     const KEYS: [&str; 17] = [
         "apiKey",

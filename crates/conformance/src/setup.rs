@@ -54,7 +54,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Starts a node of the kind under test, and a driver.
+    /// Starts the broker under test, which `OTTLA_CONFORMANCE_TARGET` selects, and a driver.
     pub fn start() -> Result<Self> {
         Self::with(NodeOptions::default())
     }
@@ -122,8 +122,7 @@ pub fn tool_class(name: &str) -> Result<&'static str> {
     class.with_context(|| format!("unknown tool {name}"))
 }
 
-/// Returns the number of repetitions: the environment variable `variable`, which long xtask runs set, or else
-/// `default`.
+/// Returns the repetition count in the environment variable `variable` (set by long xtask runs), or else `default`.
 pub fn repetitions(variable: &str, default: u32) -> u32 {
     std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }

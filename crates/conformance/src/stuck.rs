@@ -12,7 +12,7 @@ use crate::frame;
 /// A Fetch version that identifies topics by name. Every broker since Kafka 2.7 supports it.
 const FETCH_VERSION: i16 = 12;
 
-/// Opens consumer connections that fetch all of partition 0 ten times and never read a response.
+/// Opens `count` connections that each send ten Fetch requests for up to 50 MiB of partition 0 and read no response.
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.
@@ -37,22 +37,22 @@ pub fn connect_stalled(bootstrap: &str, topic: &str, count: u32) -> Result<Vec<T
     };
     let body = encode_to_bytes(&request, FETCH_VERSION)?;
     let bytes = frame(ApiKey::Fetch, FETCH_VERSION, 1, &body)?.repeat(10);
-    let connect_stalled = |_| {
+    let connect = |_| {
         let mut stream = TcpStream::connect(bootstrap)?;
         stream.write_all(&bytes)?;
         Ok(stream)
     };
-    (0..count).map(connect_stalled).collect()
+    (0..count).map(connect).collect()
 }
 
-/// Opens half-open connections. There are four equal groups: they send nothing, send half a length prefix, send part of
-/// a large request, or only shut down their write half.
+/// Opens `count` connections that never complete a request. A quarter each: send nothing, send half a length prefix,
+/// send part of a large request, or only shut down their write half.
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.
 pub fn connect_half_open(bootstrap: &str, count: u32) -> Result<Vec<TcpStream>> {
     let request = frame(ApiKey::Produce, 9, 1, &[0; 1 << 20])?;
-    let connect_half_open = |index| {
+    let connect = |index| {
         let mut stream = TcpStream::connect(bootstrap)?;
         match index % 4 {
             0 => {}
@@ -62,5 +62,5 @@ pub fn connect_half_open(bootstrap: &str, count: u32) -> Result<Vec<TcpStream>> 
         }
         Ok(stream)
     };
-    (0..count).map(connect_half_open).collect()
+    (0..count).map(connect).collect()
 }

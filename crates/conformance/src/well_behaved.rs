@@ -26,7 +26,7 @@ pub struct WellBehavedClient {
 }
 
 impl WellBehavedClient {
-    /// Connects and creates the topic.
+    /// Connects, creates the topic `honest`, and waits until it accepts records.
     ///
     /// # Errors
     /// Fails if the connection fails or the topic is not writable in time.

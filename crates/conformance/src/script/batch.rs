@@ -1,9 +1,9 @@
 //! Builds valid and corrupt record batches from a short spec.
 //!
 //! A spec is `batch:` followed by comma-separated options: `count=N`, `key=K`, `time=MS`, `codec=NAME`,
-//! `producer=ID:EPOCH:SEQUENCE`, `transactional`, `control`, `size=BYTES` (of each value), `set=AT:HEX` (overwrites
-//! bytes of the batch and then recomputes the checksum, unless the bytes are the checksum), `cut=N` (drops the last N
-//! bytes), `twice`.
+//! `producer=ID:EPOCH:SEQUENCE`, `transactional`, `control`, `size=BYTES` (of each value), `set=AT:HEX` (overwrites the
+//! bytes at position AT, then recomputes the checksum unless AT is the checksum's own position), `cut=N` (drops the
+//! last N bytes), `twice` (appends a copy of the batch).
 
 use anyhow::{Context, Result, bail};
 use ottla_record::{BatchBuilder, Compression};
@@ -101,7 +101,7 @@ fn apply_patch(bytes: &mut [u8], patch: &str) -> Result<()> {
     Ok(())
 }
 
-/// Builds a batch from the header of another batch and externally compressed records.
+/// Builds a batch from another batch's header and from records already compressed with the codec id `codec`.
 ///
 /// # Errors
 /// Fails if the batch is too long for its length field.

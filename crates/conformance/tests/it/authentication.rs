@@ -90,7 +90,7 @@ fn check(language: &Language, library: &str) -> Result<()> {
     table.check(library, &cells)
 }
 
-/// A node with one listener of each kind.
+/// A node with three TLS listeners: one with SASL, one with client certificates, and one with an expired certificate.
 struct SecuredNode {
     node: Node,
     sasl: String,
@@ -159,7 +159,7 @@ struct Client {
 }
 
 impl Client {
-    /// Returns the cells of the library's row.
+    /// Tests each SASL mechanism, client certificates and untrusted servers. Returns the library's table row.
     fn test_all_methods(&mut self, library: &str, secured: &SecuredNode) -> Result<Vec<String>> {
         let mut cells = Vec::new();
         for mechanism in MECHANISMS {
@@ -209,7 +209,7 @@ impl Client {
         Ok(())
     }
 
-    /// Checks that the client is rejected, or rejects the server, and reports an error in time.
+    /// Checks that the client reports an error within [`FAILURE_TIMEOUT`], whichever side rejects the other.
     fn check_rejected(&mut self, address: &str, security: &Value) -> Result<()> {
         let started = Instant::now();
         let connect = json!({"do": "connect", "bootstrap": address, "security": security});

@@ -1,7 +1,7 @@
 //! Sends every API from six kinds of client to Apache Kafka 4.3.1 and to Ottla, with the same ACLs.
 //!
-//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. Allowed
-//! differences are in `REASONS`. A reason that matches no difference also fails the test.
+//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. `REASONS`
+//! lists the allowed differences. An entry there that matches no difference also fails the test.
 
 mod outcome;
 mod persistence;
@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 
 use table::Request;
 
-/// Allowed differences: a prefix of the cell name, and the reason.
+/// Allowed differences: a prefix of [`Cell::name`] (`@` marks a request to the controller), and the reason.
 const REASONS: &[(&str, &str)] = &[
     ("@Vote", QUORUM_REASON),
     ("@BeginQuorumEpoch", QUORUM_REASON),
@@ -26,9 +26,9 @@ const REASONS: &[(&str, &str)] = &[
 ];
 const QUORUM_REASON: &str = "the controllers of a quorum use implementation-specific messages";
 
-/// The clients: an unauthenticated client, a user without ACLs, a user with the ACLs that the API needs, a user who has
-/// both allow and deny ACLs for them, a super user, and a broker on the inter-broker listener. The third and fourth are
-/// different users for each request.
+/// The clients, in order: an unauthenticated client, a user without ACLs, a user with the ACLs that the request needs,
+/// a user with both allow and deny ACLs for the same permissions, a super user, and a broker on the inter-broker
+/// listener. Each request has its own `may` and `denied` users, such as `may7`.
 const CLIENTS: [&str; 6] = ["anonymous", "stranger", "may", "denied", "root", "broker"];
 const ALLOWED: usize = 2;
 const DENIED: usize = 3;
@@ -36,7 +36,7 @@ const DENIED: usize = 3;
 const PASSWORD: &str = "hush";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// One request. `number` appears in the names of the users that send it.
+/// One request of the table. `number` is the suffix of its `may` and `denied` users.
 struct Row {
     number: usize,
     api: ApiKey,
@@ -88,13 +88,13 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
     );
     // The allowed and the denied client must get different outcomes, or the table lists the wrong permissions.
     let per_row = kafka.chunks(CLIENTS.len()).zip(&rows);
-    let unused: Vec<_> = per_row
+    let ineffective: Vec<_> = per_row
         .filter(|(cells, row)| {
             !row.request.permissions.is_empty() && cells[ALLOWED].outcome == cells[DENIED].outcome
         })
         .map(|(cells, _)| format!("{}: {}", cells[ALLOWED].name, cells[ALLOWED].outcome))
         .collect();
-    ensure!(unused.is_empty(), "permissions that have no effect:\n{}", unused.join("\n"));
+    ensure!(ineffective.is_empty(), "permissions that have no effect:\n{}", ineffective.join("\n"));
     Ok(())
 }
 
@@ -215,7 +215,7 @@ fn options(rows: usize) -> NodeOptions {
         .with("group.share.session.timeout.ms", "600000")
 }
 
-/// Returns the ACLs for all rows, the broker's ACL, and a final ACL that signals that all are in effect.
+/// Returns the ACLs of all rows and of the broker. The last, for user `ready`, shows when all of them are in effect.
 fn acls(rows: &[Row]) -> Vec<Json> {
     let acl = |user: &str, (operation, kind, name): table::Permission, permission: i8| {
         json!({
@@ -282,7 +282,7 @@ fn setup_script() -> String {
     lines.join("\n") + "\n" + MEMBER_AND_TOKEN
 }
 
-/// Creates a share group with initialized state, for which the broker needs its own ACL.
+/// Creates a share group and waits until its state is initialized, which requires the broker's ClusterAction ACL.
 const SHARE_GROUP: &str = r#"
 ShareGroupHeartbeat 1 {"groupId": "share", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
   until errorCode = 0

@@ -83,7 +83,6 @@ fn send_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
     Ok(last)
 }
 
-/// Decodes a hex-encoded response field.
 fn hex_bytes(json: &Json) -> Vec<u8> {
     ottla_testkit::codec::from_hex(json.as_str().unwrap_or_default())
 }

@@ -28,7 +28,7 @@ impl Fixture {
 
     /// Runs a command line against the running brokers. Fails unless it exits with code 0.
     fn run(&mut self, line: &str) -> Result<String> {
-        let (tool, rest) = line.split_once(' ').context("words")?;
+        let (tool, rest) = line.split_once(' ').context("the command line has no space")?;
         let servers = match rest.contains("--bootstrap-controller") {
             true => Vec::new(),
             false => vec!["--bootstrap-server", self.cluster.bootstrap()],
@@ -60,9 +60,9 @@ impl Fixture {
             };
             Some(format!("{}-{}", field("Topic: ")?, field("Partition: ")?))
         };
-        let mut listed_partitions: Vec<String> = text.lines().filter_map(partition).collect();
-        listed_partitions.sort();
-        Ok(listed_partitions)
+        let mut listed: Vec<String> = text.lines().filter_map(partition).collect();
+        listed.sort();
+        Ok(listed)
     }
 
     fn write_file(&self, name: &str, text: &str) -> Result<String> {
@@ -160,14 +160,14 @@ fn check_reassignment(fixture: &mut Fixture) -> Result<()> {
 fn check_broker_failures(fixture: &mut Fixture) -> Result<()> {
     let (three, two) = ("three-0 three-1 three-2", "three-0 three-1 three-2 two-0");
     let (all, leaderless) = (&*format!("one-0 {two}"), "one-0 two-0");
-    // `three` needs two in-sync replicas, the other topics one.
+    // Topic `three` has `min.insync.replicas=2`. For topics `one` and `two`, it is 1.
     wait_for_filters(fixture, ["", "one-0", "", ""])?;
     fixture.cluster.kill9(3)?;
     wait_for_filters(fixture, [all, two, "one-0", "one-0"])?;
     fixture.cluster.ottla(&["produce", "two", "--acks", "all"], "only here\n")?;
     fixture.cluster.kill9(2)?;
     wait_for_filters(fixture, [all, "", all, leaderless])?;
-    // The last in-sync replica of `two` is down, and the other replica is missing records.
+    // The last in-sync replica of topic `two` is on broker 2, which stays down. Broker 3 lacks the latest record.
     fixture.cluster.start_node(3)?;
     wait_for_filters(fixture, [two, &format!("one-0 {three}"), "two-0", "two-0"])?;
     let elect = "kafka-leader-election --election-type unclean --topic two --partition 0";
@@ -176,8 +176,8 @@ fn check_broker_failures(fixture: &mut Fixture) -> Result<()> {
     wait_for_filters(fixture, [two, all, "", ""])
 }
 
-/// Waits until the four filters list these partitions: under-replicated, at min ISR, under min ISR (or leaderless), and
-/// unavailable.
+/// Waits until `kafka-topics --describe` lists the `expected` partitions for each of four filters, in this order:
+/// under-replicated, at min ISR, under min ISR (or leaderless), and unavailable.
 fn wait_for_filters(fixture: &mut Fixture, expected: [&str; 4]) -> Result<()> {
     let filters = [
         "--under-replicated-partitions",
@@ -216,8 +216,7 @@ fn wait_for_voters(fixture: &mut Fixture, controller: &str, expected: &[u64]) ->
     .with_context(|| format!("got {seen:?}, expected {expected:?}"))
 }
 
-/// Voters, including the leader, can be removed and added through any controller. An unregistered broker is no longer
-/// listed.
+/// Any controller can remove and add voters, including the leader. An unregistered broker is no longer listed.
 #[test]
 fn voters_change_and_brokers_unregister() -> Result<()> {
     ensure_java!();
@@ -230,11 +229,10 @@ fn voters_change_and_brokers_unregister() -> Result<()> {
     wait_until("every voter to report its endpoints", TIMEOUT, || fixture.run(upgrade).is_ok())?;
     let leader = fixture.cluster.quorum_leader(1).context("no quorum leader")?;
     let follower = ids.iter().copied().find(|id| *id != leader).context("no follower")?;
-    // Remove and re-add a follower, then the leader. The requests go to a controller that is not the leader at the
-    // time.
+    // Remove and re-add a follower, then the leader, each time through a controller that is neither of the two.
     for removed in [follower, leader] {
         let controller =
-            ids.iter().copied().find(|id| *id != removed && *id != leader).context("another")?;
+            ids.iter().copied().find(|id| *id != removed && *id != leader).context("no voter")?;
         let controller = node_field(&fixture, controller, "controller");
         let quorum = format!("kafka-metadata-quorum --bootstrap-controller {controller}");
         let dir = node_field(&fixture, removed, "folder");

@@ -114,7 +114,7 @@ codecs_of!(group, ottla_group);
 codecs_of!(record, ottla_record);
 codecs_of!(log, ottla_log);
 
-/// A value, encoded by our codec.
+/// A test case: one value of a message version, as JSON and as the hex-encoded bytes that our codec writes.
 struct Case<'a> {
     krate: &'a CodecCrate,
     shape: MessageVersion<'a>,
@@ -247,7 +247,7 @@ fn check(case: &Case<'_>, response: &str) -> Result<bool> {
     }
 }
 
-/// Checks that Kafka decodes our bytes to the original value. Kafka prints no record data.
+/// Checks that Kafka decodes our bytes to the original value, ignoring record data, which Kafka's JSON omits.
 fn check_decoded(shape: MessageVersion<'_>, original: &Json, decoded: &Json) -> Result<()> {
     let original = shape.without_records(original);
     ensure!(original == *decoded, "Kafka decodes our bytes as {decoded}");

@@ -1,5 +1,5 @@
-//! Runs Kafka's log cleaner and Ottla's on copies of the same directory. Both must retain the same records, byte for
-//! byte where neither a codec nor the clock matters, and Kafka must be able to serve the files that Ottla compacted.
+//! Runs Kafka's log cleaner and Ottla's on copies of the same directory. Both must retain the same records, and write
+//! the same bytes unless compression or the clock affects them. Kafka must be able to serve Ottla's files.
 #![allow(
     clippy::disallowed_methods,
     reason = "the test copies and reads the files of stopped nodes"
@@ -91,8 +91,7 @@ fn fill_topics(driver: &mut Driver) -> Result<[LatestValues; 2]> {
         produce(driver, MIXED, &config, random_records(&mut random, round, 10, &mut mixed))?;
         write_transactions(driver, &mut random, round, &mut mixed)?;
     }
-    // These records fill more than a segment. The cleaner skips only the active segment, so it compacts all earlier
-    // records.
+    // Write more than a segment, so that all earlier records are outside the active segment, which is never compacted.
     for (topic, latest) in [(PLAIN, &mut plain), (MIXED, &mut mixed)] {
         let config = json!({"compression.type": "none"});
         produce(driver, topic, &config, random_records(&mut random, 9, 0, latest))?;
@@ -164,7 +163,7 @@ fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
         let names = segment_files(&written.join(format!("{topic}-0")))?;
         let last_segment =
             names.last().context("segments")?.file_stem().context("no file name")?.to_owned();
-        let offset: u64 = last_segment.to_str().context("digits")?.parse()?;
+        let offset: u64 = last_segment.to_str().context("the file name is not UTF-8")?.parse()?;
         Ok(format!("{topic} 0 {offset}"))
     };
     let expected = [active(PLAIN)?, active(MIXED)?];
@@ -231,8 +230,7 @@ fn check_same_files(kafka: &Path, ottla: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns each batch as a string, omitting the fields that depend on a codec's implementation or on the time of
-/// compaction.
+/// Returns each batch as a string, without the fields that depend on the codec's implementation or the compaction time.
 fn describe_batches(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for path in segment_files(dir)? {
@@ -271,12 +269,12 @@ fn check_with_dump_log(dir: &Path) -> Result<()> {
     let output = format!("{}{}", result.stdout, result.stderr);
     ensure!(result.code == Some(0), "{output}");
     for bad in ["ismatch", "isvalid: false", "corrupt", "Exception"] {
-        ensure!(!output.contains(bad), "{bad} in\n{output}");
+        ensure!(!output.contains(bad), "kafka-dump-log printed {bad:?}:\n{output}");
     }
     let passed =
         |line: &&str| line.ends_with(" passed sanity check.") || line.ends_with(" is empty.");
     let passed = output.lines().filter(passed).count();
-    ensure!(passed == 2 * logs.len(), "{passed} of {} indexes\n{output}", 2 * logs.len());
+    ensure!(passed == 2 * logs.len(), "{passed} of {} indexes passed\n{output}", 2 * logs.len());
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Kafka Connect and MirrorMaker 2, started the usual way: all records arrive, across restarts of either side.
 //!
-//! Exactly-once sources need transactions and are not tested here.
+//! Exactly-once source connectors are not tested here.
 
 use std::fs::File;
 use std::io::Write;
@@ -113,8 +113,7 @@ plugin.discovery=service_load\n{}",
     }
 }
 
-/// MirrorMaker copies a topic's configs and records, and a group's offsets, to another cluster, where it authenticates
-/// over TLS.
+/// MirrorMaker copies a topic's configs and records, and a group's offsets, to a cluster that requires SASL over TLS.
 #[test]
 fn mirror_maker_replicates_across_restarts() -> Result<()> {
     ensure_java!();
@@ -183,13 +182,13 @@ fn consume_mirrored(target: &mut Driver) -> Result<Value> {
 
 /// Returns the distinct values of a partition in the order of their first appearance.
 fn distinct_values(records: &Value, partition: i64) -> Vec<&Value> {
-    let mut distinct_values = Vec::new();
+    let mut values = Vec::new();
     for record in records.as_array().into_iter().flatten() {
-        if record["partition"] == json!(partition) && !distinct_values.contains(&&record["value"]) {
-            distinct_values.push(&record["value"]);
+        if record["partition"] == json!(partition) && !values.contains(&&record["value"]) {
+            values.push(&record["value"]);
         }
     }
-    distinct_values
+    values
 }
 
 fn produce(source: &mut Driver, count: u32) -> Result<()> {
@@ -202,14 +201,14 @@ fn produce(source: &mut Driver, count: u32) -> Result<()> {
 }
 
 fn end_offsets(target: &mut Driver) -> Result<[i64; 2]> {
-    let mut end_offsets = [0; 2];
-    for (partition, end) in end_offsets.iter_mut().enumerate() {
+    let mut ends = [0; 2];
+    for (partition, end) in ends.iter_mut().enumerate() {
         let found = target.call(
             &json!({"do": "listOffsets", "topic": "near.orders", "partition": partition, "spec": "latest"}),
         )?;
         *end = found["offset"].as_i64().context("no offset")?;
     }
-    Ok(end_offsets)
+    Ok(ends)
 }
 
 fn start_mirror_maker(dir: &TempDir, source_node: &Node, target_node: &Node) -> Result<Process> {
@@ -250,7 +249,7 @@ plugin.discovery=service_load\n",
     Process::start(command.arg(&file), &dir.path().join("log"))
 }
 
-/// Returns Java with flags for fast startup and enough heap for Connect.
+/// Returns a JVM launcher with flags for fast startup and enough heap for Connect.
 fn java() -> Result<Java> {
     Ok(Java::find()?.with_flags(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]))
 }

@@ -114,7 +114,7 @@ fn console_consumer_prints_the_requested_fields() -> Result<()> {
     )?;
     let next = ["--topic", "lines", "--group", "readers", "--max-messages", "1"];
     assert_eq!(setup.tool_stdout("kafka-console-consumer", &next)?, "four\n");
-    // The group committed after one record, so it resumes at the second.
+    // The previous run committed its offset after `four`, so the group resumes at `five`.
     assert_eq!(setup.tool_stdout("kafka-console-consumer", &next)?, "five\n");
     let at = ["--topic", "lines", "--partition", "0", "--offset", "1", "--max-messages", "2"];
     assert_eq!(setup.tool_stdout("kafka-console-consumer", &at)?, "two\nnull\n");

@@ -51,8 +51,8 @@ fn wait_for_state(setup: &mut Setup, state: &str) -> Result<Value> {
 }
 
 fn consumed_count(setup: &mut Setup) -> Result<i64> {
-    let consumed_count = setup.call(json!({"do": "group.seen", "group": "g"}))?;
-    Ok(consumed_count["records"].as_i64().unwrap_or(-1))
+    let seen = setup.call(json!({"do": "group.seen", "group": "g"}))?;
+    Ok(seen["records"].as_i64().unwrap_or(-1))
 }
 
 fn stop_member(setup: &mut Setup, member: &str) -> Result<()> {

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "read-by-groups";
 
-/// Errors after which a client rediscovers the coordinator or waits for it.
+/// COORDINATOR_LOAD_IN_PROGRESS and the two other errors after which a client finds the coordinator again and retries.
 const LOADING: i16 = 14;
 const NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
@@ -53,8 +53,7 @@ fn find_coordinator(cluster: &Cluster, via_node: u64, group: &str) -> Result<u64
     Ok(u64::try_from(response.node_id)?)
 }
 
-/// Sends a request to the group's coordinator, retrying until it responds with something other than the three errors
-/// above.
+/// Sends a request to the group's coordinator, retrying on [`LOADING`], [`NOT_AVAILABLE`] and [`NOT_COORDINATOR`].
 fn call_coordinator<Q: Message, A: Message>(
     cluster: &Cluster,
     via_node: u64,
@@ -65,7 +64,7 @@ fn call_coordinator<Q: Message, A: Message>(
 ) -> Result<A> {
     wait_for("the coordinator", TIMEOUT, || {
         let node = find_coordinator(cluster, via_node, group).ok()?;
-        // The response may still name a node that has just died.
+        // FindCoordinator may still name a node that has just died, so retry if the connection fails.
         let mut client = RawClient::connect(cluster.bootstrap_of(node)).ok()?;
         let response: A = client.call(api, version, request).ok()?;
         let should_retry = [LOADING, NOT_AVAILABLE, NOT_COORDINATOR].contains(&code(&response));
@@ -182,7 +181,7 @@ fn commit(cluster: &Cluster, via_node: u64, member: &ClassicMember<'_>, offset: 
     Ok(())
 }
 
-/// Builds a request for all offsets of a group. With `stable`, offsets pending in an open transaction are not returned.
+/// Builds a request for all offsets of a group. `stable` sets `require_stable`, as transactional consumers do.
 fn offset_fetch_request_for(group: &str, stable: bool) -> OffsetFetchRequest {
     OffsetFetchRequest {
         groups: vec![offset_fetch_request::OffsetFetchRequestGroup {
@@ -292,8 +291,8 @@ fn members_and_offsets_survive_coordinator_failover() -> Result<()> {
     cluster.stop()
 }
 
-/// While a coordinator is cut off, another broker may have taken over and hold newer offsets. With stale offsets, a
-/// consume-transform-produce client would process records twice.
+/// While a coordinator is cut off from the controller, another broker may have taken over its groups and hold newer
+/// offsets. Stale offsets would make a consume-transform-produce client process records twice.
 #[test]
 fn coordinator_cut_off_from_controller_serves_no_stable_offsets() -> Result<()> {
     let overrides = ["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300"];

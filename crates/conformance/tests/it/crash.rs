@@ -47,11 +47,11 @@ fn acknowledged_records_survive_kills() -> Result<()> {
         recovery_times[recovery_times.len() - 1]
     );
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
+        assert_eq!(report[anomaly], json!(0), "{anomaly} records: {report}");
     }
     assert_eq!(report["found"], report["acknowledged"], "{report}");
     if setup.node.kind() == NodeKind::Ottla {
-        ensure!(median <= MAX_RECOVERY_TIME, "writable after {median:?}");
+        ensure!(median <= MAX_RECOVERY_TIME, "median recovery time: {median:?}");
     }
     Ok(())
 }
@@ -80,7 +80,7 @@ fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
     let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
+        assert_eq!(report[anomaly], json!(0), "{anomaly} records: {report}");
     }
     Ok(())
 }

@@ -15,20 +15,20 @@ use serde_json::Value as Json;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Query fragments that return no data in this test, each with the reason.
+/// Queries that contain one of these fragments are skipped, because they return no data here for the given reason.
 const EMPTY_QUERIES: &[(&str, &str)] = &[
     ("kafka_server_fetcherlagmetrics_consumerlag", "a single node has no follower replicas"),
     ("failedfetchrequests_total", "no fetch request fails"),
 ];
 
-/// Returns the path of a binary from the `prometheus` peer, or `None` if the peer has not been downloaded.
+/// Returns the path of a Prometheus program, or `None` if `cargo xtask peers` has not downloaded it.
 pub(crate) fn binary_path(test: &str, name: &str) -> Option<PathBuf> {
-    let binary_path = peers_dir().join("prometheus/usr/bin").join(name);
-    if !binary_path.is_file() {
-        report_skip(test, "prometheus", &format!("{} does not exist", binary_path.display()));
+    let path = peers_dir().join("prometheus/usr/bin").join(name);
+    if !path.is_file() {
+        report_skip(test, "prometheus", &format!("{} does not exist", path.display()));
         return None;
     }
-    Some(binary_path)
+    Some(path)
 }
 
 /// A node, and a Prometheus that scrapes it every second and has our alerting rules loaded.
@@ -145,8 +145,8 @@ fn panel_queries(node: &Node) -> Result<Vec<(String, String)>> {
 }
 
 #[test]
-fn every_panel_finds_something() -> Result<()> {
-    let Some(fixture) = Fixture::start("dashboards::every_panel_finds_something")? else {
+fn every_panel_query_returns_data() -> Result<()> {
+    let Some(fixture) = Fixture::start("dashboards::every_panel_query_returns_data")? else {
         return Ok(());
     };
     for (topic, config) in
@@ -190,8 +190,8 @@ fn every_panel_finds_something() -> Result<()> {
 }
 
 #[test]
-fn alerts_are_silent_until_a_node_is_gone() -> Result<()> {
-    let test = "dashboards::alerts_are_silent_until_a_node_is_gone";
+fn no_alert_fires_until_a_node_is_down() -> Result<()> {
+    let test = "dashboards::no_alert_fires_until_a_node_is_down";
     let Some(mut fixture) = Fixture::start(test)? else { return Ok(()) };
     let rules = fixture.node.dir().join("prometheus/rules.yml");
     let promtool = binary_path(test, "promtool").context("promtool is missing")?;

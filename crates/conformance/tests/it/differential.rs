@@ -27,7 +27,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 struct AllowedDifference {
     api: &'static str,
     path: &'static str,
-    /// Whether the values may also be equal by chance, as clocks and machine-specific counters can.
+    /// Whether the entry may go unused, because the two values (such as clocks or counters) can be equal by chance.
     may_be_equal: bool,
     used: bool,
 }
@@ -42,8 +42,8 @@ fn responses_match_kafka() -> Result<()> {
         .with("group.streams.initial.rebalance.delay.ms", "0")
         .with("group.streams.num.standby.replicas", "1")
         .with("auto.create.topics.enable", "false")
-        // Retention first runs this long after startup. The nodes start one after the other, so with a short delay only
-        // one of them would have deleted the records with old timestamps.
+        // Keep retention from running during the test. The nodes start at different times, so one would delete the
+        // records with old timestamps before the other.
         .with("log.initial.task.delay.ms", "3600000");
     let kafka = Node::start(NodeKind::Kafka, options.clone())?;
     let ottla = Node::start(NodeKind::target(), options)?;
@@ -53,7 +53,7 @@ fn responses_match_kafka() -> Result<()> {
         supported_versions(&mut runners.0, "@ApiVersions 0")?,
     ];
     let mut allowed = parse_allowed()?;
-    // For each step and difference, the versions that show it.
+    // Maps each unexpected difference (file, line, description) to the API versions in which it occurs.
     let mut found: BTreeMap<(&str, usize, String), Vec<i16>> = BTreeMap::new();
     let mut compared = 0;
     for (file, step) in steps()? {
@@ -151,8 +151,7 @@ fn supported_versions(
     Ok(supported)
 }
 
-/// Parses `API PATH: REASON` lines. `*` matches anything, and a leading `~` means that the values may be equal by
-/// chance.
+/// Parses `API PATH: REASON` lines. `*` matches anything, and a leading `~` sets [`AllowedDifference::may_be_equal`].
 fn parse_allowed() -> Result<Vec<AllowedDifference>> {
     let lines = ALLOWED.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#'));
     lines

@@ -1,4 +1,4 @@
-//! Dynamic config changes through the kafka-clients admin client while records are produced, and their effect.
+//! Changes dynamic configs through the kafka-clients admin client, and checks their effect on produced records.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ fn produce_command(topic: &str, size: u32) -> Value {
     json!({"do": "produce", "topic": topic, "generate": {"count": 1, "size": size}, "config": {"max.request.size": "5000000"}})
 }
 
-/// Sends one record of this size. Returns `taken` on success, otherwise the name of the error.
+/// Sends one record of this size. Returns `accepted` on success, otherwise the name of the error.
 fn try_produce(setup: &mut Setup, topic: &str, size: u32) -> Option<String> {
     setup.driver.try_call(&produce_command(topic, size)).ok().map(|a| match a {
-        Ok(_) => "taken".to_owned(),
+        Ok(_) => "accepted".to_owned(),
         Err(rejected) => rejected.error,
     })
 }
@@ -33,7 +33,7 @@ fn max_message_bytes_follows_broker_and_topic_configs() -> Result<()> {
     let mut setup = Setup::start()?;
     setup.create_topic("sized", 1)?;
     let rejected = Some("RecordTooLargeException".to_owned());
-    let accepted = Some("taken".to_owned());
+    let accepted = Some("accepted".to_owned());
     assert_eq!(try_produce(&mut setup, "sized", 5000), accepted);
     for (kind, name, key, value, size, expected) in [
         // A per-broker value overrides the cluster-wide default, and the topic's value overrides both.
@@ -127,6 +127,6 @@ fn min_isr_is_capped_at_the_replica_count() -> Result<()> {
         configs["min.insync.replicas"]["value"] == json!("2")
     })?;
     // The partition has one replica, so acks=all waits for one in-sync replica only.
-    assert_eq!(try_produce(&mut setup, "alone", 10), Some("taken".to_owned()));
+    assert_eq!(try_produce(&mut setup, "alone", 10), Some("accepted".to_owned()));
     Ok(())
 }

@@ -34,7 +34,6 @@ fn start_cluster() -> Result<Cluster> {
 }
 
 fn create_topic(cluster: &Cluster, topic: &str, partitions: &str) -> Result<()> {
-    let create_topic =
-        ["topic", "create", topic, "--partitions", partitions, "--replication-factor", "3"];
-    cluster.ottla(&create_topic, "").map(drop)
+    let args = ["topic", "create", topic, "--partitions", partitions, "--replication-factor", "3"];
+    cluster.ottla(&args, "").map(drop)
 }

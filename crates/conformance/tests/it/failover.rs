@@ -16,7 +16,7 @@ const PARTITIONS: u64 = 3;
 /// The number of leaders to kill, one after the other.
 const KILLS: u32 = 2;
 
-/// The number of new records that shows that the clients are making progress.
+/// How many more records the group must consume for the clients to count as making progress.
 const PROGRESS_RECORDS: u64 = 200;
 
 /// The timeout for the clients to resume, allowing for a loaded machine.
@@ -38,8 +38,8 @@ fn start_cluster() -> Result<Cluster> {
 
 /// Returns how many distinct records the group has read.
 fn consumed_count(driver: &mut Driver) -> Result<u64> {
-    let consumed_count = driver.call(&json!({"do": "group.seen", "group": "g"}))?;
-    consumed_count["records"].as_u64().with_context(|| consumed_count.to_string())
+    let seen = driver.call(&json!({"do": "group.seen", "group": "g"}))?;
+    seen["records"].as_u64().with_context(|| seen.to_string())
 }
 
 fn wait_for_progress(driver: &mut Driver) -> Result<()> {
@@ -90,7 +90,7 @@ fn kafka_clients_survive_leader_failover() -> Result<()> {
     ensure!(load["failures"] == json!({}), "{load}");
     let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
-        ensure!(report[anomaly] == json!(0), "{anomaly} of {report}");
+        ensure!(report[anomaly] == json!(0), "{anomaly} records: {report}");
     }
     ensure!(report["found"] == load["acknowledged"], "{report} after {load}");
     cluster.stop()

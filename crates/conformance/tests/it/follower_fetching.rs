@@ -1,5 +1,5 @@
-//! Fetch from follower (KIP-392) with two brokers in two racks: the leader redirects a consumer to the replica in its
-//! rack, which does not serve deleted records either. The same steps run against Apache Kafka.
+//! Fetch from follower (KIP-392) with two brokers in two racks. The leader redirects a consumer to the follower in the
+//! consumer's rack, and DeleteRecords also advances that follower's log start offset. Also runs against Apache Kafka.
 
 use std::time::Duration;
 

@@ -26,11 +26,8 @@ fn start_member(
 }
 
 fn consumed_counts(setup: &mut Setup, group: &str) -> Result<(i64, i64)> {
-    let consumed_counts = setup.call(json!({"do": "group.seen", "group": group}))?;
-    Ok((
-        consumed_counts["records"].as_i64().unwrap_or(-1),
-        consumed_counts["deliveries"].as_i64().unwrap_or(-1),
-    ))
+    let seen = setup.call(json!({"do": "group.seen", "group": group}))?;
+    Ok((seen["records"].as_i64().unwrap_or(-1), seen["deliveries"].as_i64().unwrap_or(-1)))
 }
 
 /// Members join and leave while records are written; every acknowledged record is delivered, at least once.
@@ -211,8 +208,7 @@ fn a_group_is_described_with_its_members() -> Result<()> {
     Ok(())
 }
 
-/// The broker is killed twice while members join and leave: committed offsets are kept, and every record is
-/// delivered.
+/// The broker is killed twice while members join: committed offsets are kept, and every record is delivered.
 #[test]
 fn group_survives_broker_kills_under_load() -> Result<()> {
     ensure_java!();
@@ -247,7 +243,7 @@ fn group_survives_broker_kills_under_load() -> Result<()> {
     assert_eq!(load["failures"], json!({}));
     let written = setup.call(json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(written[anomaly], json!(0), "{anomaly} of {written}");
+        assert_eq!(written[anomaly], json!(0), "{anomaly} records: {written}");
     }
     let record_count = written["found"].as_i64().unwrap_or(-1);
     wait_until("every record", TIMEOUT, || {

@@ -47,8 +47,8 @@ fn take_turn(node: &mut Node, broker: NodeKind, turn: usize, records: usize) -> 
     Ok(driver)
 }
 
-/// Takes over a transactional id whose last transaction is still open, and leaves a transaction open for the next
-/// broker.
+/// Reuses the transactional id that the previous turn left with an open transaction, checks what a `read_committed`
+/// consumer sees, and leaves another transaction open for the next turn.
 fn check_transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -> Result<()> {
     if turn == 0 {
         let create =
@@ -112,7 +112,7 @@ impl CompactedTopic {
         let filler = "x".repeat(1000);
         let mut records = Vec::new();
         for number in 0..2500 {
-            // Every tenth key is new in this turn.
+            // Every tenth record has a unique key and survives compaction. The others overwrite a few shared keys.
             let (key, value) = if number % 10 == 0 {
                 (format!("of turn {turn}: {number}"), format!("kept {turn} {filler}"))
             } else {

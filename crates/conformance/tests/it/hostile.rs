@@ -15,10 +15,10 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, Random, ReplayHint, seed};
 /// The maximum growth in resident memory that these frames may cause.
 const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 
-/// How long to wait for a response. Longer polls are abandoned.
+/// How long to wait for a response. Requests that take longer, such as long-polling fetches, are abandoned.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Requests that would take the node out of service by design.
+/// APIs that are never sent, because even a valid request could take the node out of service.
 const FATAL_APIS: [ApiKey; 4] = [
     ApiKey::UnregisterBroker,
     ApiKey::UpdateFeatures,
@@ -90,7 +90,7 @@ fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
     Ok(())
 }
 
-/// Opens a thousand connections of each kind, whose requests together exceed the request memory limit.
+/// Opens 1,000 stalled and 1,000 half-open connections, whose requests together exceed `queued.max.request.bytes`.
 #[test]
 fn stuck_connections_use_bounded_memory_and_block_no_clients() -> Result<()> {
     if NodeKind::target() == NodeKind::Kafka {

@@ -28,7 +28,7 @@ struct MixedCluster {
 impl MixedCluster {
     /// Starts the nodes. Both partitions of topic `t` are on both brokers, and partition 0 has [`RECORDS`].
     fn start(min_isr: u32) -> Result<Self> {
-        // Even after a clean shutdown, Kafka accepts a registration only once the session has expired.
+        // Use a short session timeout: even after a clean shutdown, Kafka waits for it before re-registering a broker.
         Self::with_session_timeout(min_isr, "2500")
     }
 
@@ -106,7 +106,7 @@ fn only_second_partition_has_leader(partition: &Value) -> bool {
     partition["leader"].is_u64() == (partition["partition"] == 1)
 }
 
-/// Kafka's controller keeps a replica in the ELR after a clean shutdown, even once it is reported as lost.
+/// After a broker's clean shutdown, Kafka's controller keeps its replica eligible (in the ELR) even if the log is lost.
 #[test]
 fn an_eligible_replica_with_a_missing_or_corrupt_log_does_not_lead_and_rejoins() -> Result<()> {
     ensure_java!();
@@ -161,7 +161,7 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     cluster.brokers[1].restart()?;
     cluster.await_in_sync()?;
 
-    // The replica is recreated, and its first fetch gets no response before the shutdown.
+    // Delete the replica and delay its first fetch, so that it is still empty when the broker shuts down again.
     cluster.brokers[0].stop()?;
     std::fs::remove_dir_all(&directory)?;
     let file = cluster.brokers[0].properties_file();
@@ -189,7 +189,7 @@ fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     std::fs::remove_dir_all(cluster.log_dirs[0].join("t-0"))?;
     cluster.brokers[0].restart()?;
     wait_until("an election", TIMEOUT, || {
-        // The election fails for the first partition.
+        // Ignore the result: the election must fail for partition 0, whose log is missing.
         drop(cluster.ottla("partition elect --unclean t --yes", ""));
         cluster.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
@@ -231,7 +231,7 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     cluster.check_records()
 }
 
-/// Each broker transfers leadership to the other before it learns that the other's disk is full too.
+/// When both disks fill up, each broker hands its leadership to the other before it learns that both are full.
 #[test]
 fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     ensure_java!();

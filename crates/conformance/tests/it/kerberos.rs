@@ -75,7 +75,7 @@ impl Realm {
             run("kadmin.local", &["-r", REALM, "-q", &export_keytab])?;
             ensure!(file.is_file(), "no keytab for {user}");
         }
-        // Change this user's keys, which makes the keytab stale.
+        // Change the keys of `eve` in the KDC, so that her keytab is stale.
         run("kadmin.local", &["-r", REALM, "-q", "change_password -randkey eve"])?;
         let mut kdc = Process::start(command("krb5kdc")?.arg("-n"), &dir.join("centre.log"))?;
         wait_until("the KDC to listen", TIMEOUT, || {
@@ -180,10 +180,10 @@ fn create_topic(
     run_with_timeout(&mut command, "", TIMEOUT)
 }
 
-/// Re-executes itself with environment variables that point the GSSAPI library to the realm.
+/// The test reruns itself in a child process, with environment variables that point the GSSAPI library to the realm.
 #[test]
-fn one_program_has_several_users() -> Result<()> {
-    let test = "kerberos::one_program_has_several_users";
+fn one_process_uses_keytabs_of_several_users() -> Result<()> {
+    let test = "kerberos::one_process_uses_keytabs_of_several_users";
     let Some(dir) = std::env::var_os("OTTLA_REALM").map(PathBuf::from) else {
         let dir = ottla_testkit::TempDir::new("realm")?;
         let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };

@@ -123,7 +123,7 @@ fn non_leader_returns_the_current_leader() -> Result<()> {
         let expected = LeaderHint::expected(&cluster, not_leader, leader, 0)?;
         ensure!(fetch(&address_of(non_replica), version, id, -1)? == expected, "{version}");
     }
-    // A fetch with a stale epoch returns the new leader, even from the new leader itself.
+    // The response to a fetch with a stale leader epoch names the new leader, even if that is the responding broker.
     let new_leader = move_leader(&cluster, "two")?;
     let mut hint = None;
     let expected = LeaderHint::expected(&cluster, ErrorCode::FencedLeaderEpoch, new_leader, 1)?;
@@ -166,7 +166,7 @@ fn acknowledged(driver: &mut Driver) -> u64 {
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-/// Kafka's producer would wait a minute before refreshing metadata, so it can only follow the leader through the hints.
+/// With a one-minute retry backoff, the Java producer can follow a leader change in time only through the leader hint.
 #[test]
 fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     ensure_java!();
@@ -195,7 +195,7 @@ fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered"] {
-        ensure!(report[anomaly] == json!(0), "{anomaly} of {report}");
+        ensure!(report[anomaly] == json!(0), "{anomaly} records: {report}");
     }
     cluster.stop()
 }

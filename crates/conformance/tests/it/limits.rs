@@ -1,7 +1,7 @@
 //! Hostile clients against a node's limits. The node keeps serving a well-behaved client, its memory stays bounded, and
 //! it logs one useful line per offender.
 //!
-//! No test here measures time. Instead, requests that must not be delayed are sent while a delay would block them.
+//! No test here measures latency. Each checks that requests complete while the hostile connections are still open.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -90,7 +90,7 @@ impl Fixture {
     }
 }
 
-/// Returns a request that is allowed at any time and has a small response.
+/// Returns an ApiVersions request, which a broker accepts at any time and which has a small response.
 fn api_versions() -> Result<Vec<u8>> {
     frame(ApiKey::ApiVersions, 0, 1, &[])
 }
@@ -250,7 +250,7 @@ fn connections_over_the_limit_wait_until_others_close() -> Result<()> {
         stream.write_all(&request)?;
     }
     fixture.check_serving()?;
-    // The well-behaved client uses one connection. The others are served in the order in which they connected.
+    // The well-behaved client uses one of the 20 connections, so the first 19 of the others are served.
     for (at, stream) in open.iter_mut().enumerate().take(19) {
         ensure!(receives_response(stream)?, "connection {at}");
     }
@@ -357,8 +357,7 @@ fn connection_creation_rate_is_limited() -> Result<()> {
         stream.write_all(&request)?;
         stream.set_read_timeout(Some(Duration::from_millis(20)))?;
     }
-    // Kafka measures the rate over a ten-second window, so the first connections are accepted immediately, and then one
-    // per second.
+    // As in Kafka, the rate is averaged over ten seconds: a first burst is accepted at once, then one per second.
     let first_throttled =
         open.iter_mut().position(|stream| !receives_response(stream).unwrap_or(false));
     let unthrottled = first_throttled.context("no connection was throttled")?;

@@ -69,7 +69,7 @@ fn node() -> Result<Node> {
     Node::start(NodeKind::Ottla, NodeOptions::default())
 }
 
-/// The thresholds in the plan file are the assertions.
+/// Runs `load/actions.yaml`, which uses every action. Most assertions are the thresholds in that file.
 pub(crate) fn every_action_runs_and_is_checked(brokers: &str) -> Result<()> {
     let summary =
         LoadFixture::new(brokers, include_str!("load/actions.yaml"))?.run_summary(0, "")?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns the current and future log directory of the first partition's replica, and the future replica's lag.
+/// Returns the current and future log directory of partition `crash-0`, and the lag of both replicas.
 fn describe_replica(setup: &mut Setup) -> Result<Value> {
     setup.call(json!({"do": "describeReplicaLogDirs", "topic": "crash", "partition": 0}))
 }
@@ -81,7 +81,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
     let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
+        assert_eq!(report[anomaly], json!(0), "{anomaly} records: {report}");
     }
     assert_eq!(report["found"], report["acknowledged"], "{report}");
     Ok(())

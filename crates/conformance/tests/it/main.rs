@@ -1,4 +1,4 @@
-//! Third-party clients and tools against the real binary, with one module per topic.
+//! Third-party clients and tools against the real binary, with one module per area.
 //!
 //! `cargo xtask test` runs this binary once per module, so that each module has its own timeout.
 #![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]

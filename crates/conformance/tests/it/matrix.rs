@@ -22,7 +22,7 @@ pub(crate) struct Language {
     peer: &'static str,
     /// A program on the `PATH` or in the peers directory.
     program: &'static str,
-    /// A file in the peers directory that exists once the peer has been downloaded.
+    /// A file in the peers directory that exists once `cargo xtask peers` has downloaded the language's libraries.
     marker: &'static str,
     /// For Java, the jars in the peers directory.
     class_path: Option<&'static str>,
@@ -133,7 +133,7 @@ fn kafka_clients_4() -> Result<()> {
     check(&java("kafka-clients/libs/4.3.1/*"), "kafka-clients 4")
 }
 
-/// Runs all columns with one library and compares the results with its row.
+/// Tests every capability with one library and compares the results with its row in docs/compatibility.md.
 fn check(language: &Language, library: &str) -> Result<()> {
     if !is_fetched(language, library) {
         return Ok(());

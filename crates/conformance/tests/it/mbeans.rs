@@ -86,7 +86,7 @@ fn read_by_python(python: &Path, node: &JolokiaNode) -> Result<Value> {
     serde_json::from_str(&output.stdout).with_context(|| format!("{output:?}"))
 }
 
-/// Returns an MBean's name without its tag values: `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic`.
+/// Returns an MBean's family, which is its name without tag values: `kafka.log:type=Log,name=Size,partition,topic`.
 fn family(bean: &str) -> String {
     let (domain, mut rest) = bean.split_once(':').unwrap_or((bean, ""));
     let mut properties = BTreeMap::new();
@@ -109,7 +109,7 @@ fn family(bean: &str) -> String {
 
 fn families(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTreeSet<String>> {
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    // Kafka creates this MBean only after a delayed fetch has expired.
+    // Skip the DelayedFetch MBeans, which Kafka creates only after a delayed fetch has expired.
     for (bean, attributes) in beans.iter().filter(|(bean, _)| !bean.contains("DelayedFetch")) {
         let attributes = attributes.as_object().into_iter().flat_map(|map| map.keys().cloned());
         all.entry(family(bean)).or_default().extend(attributes);
@@ -139,7 +139,7 @@ impl Row {
         rows.map(row).collect()
     }
 
-    /// Returns whether the row covers this attribute or the whole MBean.
+    /// Returns whether the row lists this attribute of the MBean or, if `attribute` is `None`, the whole MBean.
     fn covers(&self, family: &str, attribute: Option<&str>) -> bool {
         let matches_pattern =
             |text: &str, pattern: &str| match pattern.trim_start_matches('*').strip_suffix('*') {
@@ -156,7 +156,7 @@ impl Row {
     }
 }
 
-/// Returns the MBeans and attributes in `left` that `right` lacks and no row covers, followed by the rows that match no
+/// Returns the MBeans and attributes that only `left` has and that no row lists, then the rows that match no
 /// difference.
 fn undocumented_differences(
     left: &BTreeMap<String, BTreeSet<String>>,
@@ -185,7 +185,7 @@ fn undocumented_differences(
     problems
 }
 
-/// Attributes that must increase by the same amount on both sides.
+/// Attributes that the workload must increase by the same amount in Kafka and in Ottla.
 const COUNTERS: [(&str, &str); 9] = [
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec,topic=honest", "Count"),
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec", "Count"),

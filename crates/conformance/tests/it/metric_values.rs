@@ -102,7 +102,7 @@ fn check_request_metrics(page: &MetricsPage) -> Result<()> {
     }
     let created =
         page.sum("kafka_network_requestmetrics_requests_total", &["request=\"CreateTopics\""])?;
-    // Each request is counted once on the broker and once, inside an Envelope, on the controller.
+    // Each of the two requests is counted twice: on the broker and, inside an Envelope, on the controller.
     assert_eq!(created, 4.0);
     let errors = page.sum(
         "kafka_network_requestmetrics_errors_total",

@@ -37,7 +37,7 @@ pub(crate) fn run_known_workload(well_behaved: &mut WellBehavedClient) -> Result
     for _ in 0..2 {
         let request = HeartbeatRequest { group_id: "one".into(), ..HeartbeatRequest::default() };
         let response: HeartbeatResponse = client.call(ApiKey::Heartbeat, 3, &request)?;
-        ensure!(response.error_code != 0, "the group has no coordinator");
+        ensure!(response.error_code != 0, "a heartbeat succeeded without a coordinator");
     }
     let topic = |name: &str| MetadataRequestTopic {
         name: Some(name.into()),
@@ -99,7 +99,7 @@ fn known_workload_increases_metrics_exactly() -> Result<()> {
     let value = |name: &str| after.get(name).copied().with_context(|| name.to_owned());
     // Each acknowledged write waits for an fsync, whose duration is part of the total time.
     let syncs = increase("kafka_log_logflushstats_logflushrateandtimems_count");
-    ensure!(rounds <= syncs, "{syncs} syncs");
+    ensure!(rounds <= syncs, "only {syncs} fsyncs for {rounds} writes");
     let phase = |name: &str| {
         value(&format!("kafka_network_requestmetrics_{name}_sum{{request=\"Produce\"}}"))
     };
@@ -183,14 +183,14 @@ fn clients_push_their_metrics() -> Result<()> {
         found.peek().is_some() && found.all(|(series, value)| *value == 3.0 && java(series))
     };
     std::thread::scope(|scope| {
-        // The consumer stops after the fourth record, which is produced once its metrics have arrived, because Java
-        // clients may lose metrics that they push while closing.
+        // The consumer closes after a fourth record, which is produced only once the consumer's metrics have arrived.
+        // Java clients may lose metrics that they push while closing.
         let config = json!({"group.id": "g", "isolation.level": "read_committed"});
         let read = json!({
             "do": "consume", "topic": "t", "count": 4, "timeout_ms": 90_000, "config": config,
         });
         let reading = scope.spawn(move || consumer.call(&read));
-        // The producer has one total; the consumer also has a per-topic total.
+        // Every series of these metrics must reach 3, including the consumer's per-topic series.
         let names = ["producer_record_send_total", "consumer_fetch_manager_records_consumed_total"];
         for name in names {
             wait_until(name, Duration::from_secs(60), || all_equal_three(name))?;

@@ -1,9 +1,9 @@
-//! Kafka's tools under their original names: each command line must give the same output and exit code through our
-//! symlinks as through Kafka's own classes, against the same broker.
+//! Ottla's replacements for Kafka's tools, run through symlinks with Kafka's script names. Each command line runs on
+//! two sides, Kafka's Java tool and ours, against the same broker, and must give the same output and exit code.
 //!
-//! The command lines are in `names/*.txt`. A line `!what: reason` before a command allows a difference. `{bs}` is the
-//! broker's address, `{bc}` the controller's, `{x}` a token that differs between the two sides and is normalized in the
-//! output, `{dir}` the test directory, and `{data}` the broker's data directory.
+//! The command lines are in `names/*.txt`. A line `!what: reason` before a command allows a difference in `what` (see
+//! [`Case::allowed`]). `{bs}` is the broker's address, `{bc}` the controller's, `{x}` a token that differs between the
+//! two sides and is masked in the output, `{dir}` the test directory, and `{data}` the broker's data directory.
 
 mod files;
 mod group_types;
@@ -82,7 +82,7 @@ fn compare<'a>(
     let mut mismatches = Vec::new();
     let mut count = 0;
     for (file, text) in files {
-        for case in parsed_cases(text)? {
+        for case in parse_cases(text)? {
             count += 1;
             let for_side = |side: &str| case.substitute(node, side, links.path());
             let (java, ottla) = (for_side(SIDES[0]), for_side(SIDES[1]));
@@ -215,8 +215,8 @@ fn link_tools_is_idempotent_and_never_overwrites_files() -> Result<()> {
     ensure!(dry.code == Some(0) && dry.stdout.contains("would make") && !first.exists());
     let created = link(&[])?;
     ensure!(created.code == Some(0) && first.is_symlink(), "{}{}", created.stdout, created.stderr);
-    let retries = link(&[])?;
-    ensure!(retries.code == Some(0) && retries.stdout.contains("is there"), "{}", retries.stdout);
+    let again = link(&[])?;
+    ensure!(again.code == Some(0) && again.stdout.contains("is there"), "{}", again.stdout);
     std::fs::remove_file(&first)?;
     std::fs::write(&first, "mine")?;
     let rejected = link(&[])?;
@@ -231,12 +231,12 @@ struct Case {
     tool: String,
     args: Vec<String>,
     stdin: String,
-    /// `stdout`, `stderr`, `code`, `usage`, or `order` for the line order on stdout.
+    /// What may differ: `stdout`, `stderr`, `code`, `usage`, or `order` (the order of the lines on stdout).
     allowed: Vec<String>,
 }
 
-fn parsed_cases(text: &str) -> Result<Vec<Case>> {
-    let mut parsed_cases = Vec::new();
+fn parse_cases(text: &str) -> Result<Vec<Case>> {
+    let mut cases = Vec::new();
     let mut allowed = Vec::new();
     for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
         if let Some(difference) = line.strip_prefix('!') {
@@ -248,27 +248,27 @@ fn parsed_cases(text: &str) -> Result<Vec<Case>> {
         }
         let (line, stdin) = line.split_once(" <<< ").unwrap_or((line, ""));
         let mut args = split_args(line).into_iter();
-        parsed_cases.push(Case {
+        cases.push(Case {
             tool: args.next().context("the line names no tool")?,
             args: args.collect(),
             stdin: stdin.replace("\\n", "\n").replace("\\t", "\t"),
             allowed: std::mem::take(&mut allowed),
         });
     }
-    Ok(parsed_cases)
+    Ok(cases)
 }
 
 /// Splits a line into arguments. Single quotes enclose arguments that are empty or contain spaces.
 fn split_args(line: &str) -> Vec<String> {
-    let mut split_args = Vec::new();
+    let mut args = Vec::new();
     for (index, part) in line.split('\'').enumerate() {
         if index % 2 == 1 {
-            split_args.push(part.to_string());
+            args.push(part.to_string());
         } else {
-            split_args.extend(part.split_whitespace().map(str::to_string));
+            args.extend(part.split_whitespace().map(str::to_string));
         }
     }
-    split_args
+    args
 }
 
 impl Case {
@@ -318,12 +318,12 @@ struct NormalizedOutput {
     code: Option<i32>,
     stdout: String,
     stderr: String,
-    /// The options in the usage text. The rest of its wording is our own.
+    /// The options that the usage text lists. The rest of that text is not compared, because we word it differently.
     usage: Vec<String>,
 }
 
 fn normalized(output: &ProgramOutput) -> NormalizedOutput {
-    // A listing contains the entries of both sides.
+    // Mask both sides' tokens, because a listing of topics or groups includes those of the other side.
     let mask_side = |text: &str| text.replace(SIDES[0], "{side}").replace(SIDES[1], "{side}");
     if let Some(normalized) = normalized_argparse(output) {
         return normalized;
@@ -334,7 +334,7 @@ fn normalized(output: &ProgramOutput) -> NormalizedOutput {
     for line in output.stderr.lines() {
         in_usage |= line.starts_with("Option ") && line.trim_end().ends_with("Description");
         if in_usage {
-            // joptsimple marks required options.
+            // Kafka's option parser, joptsimple, marks required options with `* `.
             let line = line.strip_prefix("* ").unwrap_or(line);
             let is_option = |word: &&str| line.starts_with("--") && !word.ends_with('-');
             let option = line.split_whitespace().next().filter(is_option);

@@ -116,7 +116,7 @@ fn check_mutual_replication(driver: &mut Driver) -> Result<()> {
     Ok(())
 }
 
-/// Exercises, on both nodes, everything that a broker does under a controller.
+/// Checks topic creation, produce and consume, config changes and replication through both the Ottla and Kafka brokers.
 fn check_mixed_cluster(ottla: &mut Setup, kafka_driver: &mut Driver, kafka: &Node) -> Result<()> {
     wait_for_both_brokers(kafka_driver)?;
     wait_for_both_brokers(&mut ottla.driver)?;
@@ -188,8 +188,7 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
     found
 }
 
-/// Returns options with short segments and low retention, so that the start of the metadata log is soon replaced by a
-/// snapshot.
+/// Returns options with short segments and low retention, so that a snapshot soon replaces the metadata log's start.
 fn short_metadata_retention() -> NodeOptions {
     NodeOptions::default()
         .with("metadata.log.segment.ms", "200")

@@ -1,4 +1,4 @@
-//! Client quotas throttle third-party clients without losing records, and for as long as Kafka does.
+//! Client quotas throttle third-party clients without losing records, with the same throttle times as Kafka.
 
 use std::time::{Duration, Instant};
 
@@ -59,8 +59,8 @@ impl QuotaClient {
         Ok(())
     }
 
-    /// Repeats the request until the response has a throttle time, and returns both. A quota takes effect only shortly
-    /// after it is set.
+    /// Repeats the request until it is throttled, because a new quota takes a moment to apply. Returns the throttle
+    /// time in milliseconds and the response.
     fn first_throttle(&mut self, line: &str) -> Result<(f64, Json)> {
         wait_for("the quota to take effect", TIMEOUT, || {
             let response = self.send(line).ok()?;
@@ -74,12 +74,12 @@ impl QuotaClient {
 /// Returns the throttle time in milliseconds that each type of quota causes on this broker.
 fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
     let (_node, mut client) = QuotaClient::start(kind)?;
-    let mut throttle_times = Vec::new();
+    let mut times = Vec::new();
     client.create_and_produce()?;
 
     client.set_default_quota("producer_byte_rate", Some(1000.0))?;
     let (throttle_ms, _) = client.first_throttle(PRODUCE)?;
-    throttle_times.push(("bytes sent", throttle_ms));
+    times.push(("bytes sent", throttle_ms));
     let started = Instant::now();
     client.set_default_quota("producer_byte_rate", None)?;
     ensure!(
@@ -87,20 +87,20 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
         "the connection was muted for less than {throttle_ms} ms"
     );
 
-    // The quota covers more than one batch but less than two.
+    // The quota allows 20 kB per ten-second window, so the second fetch of the 12 kB batch is throttled.
     client.set_default_quota("consumer_byte_rate", Some(2000.0))?;
     let (throttle_ms, response) = client.first_throttle(FETCH)?;
-    throttle_times.push(("bytes read", throttle_ms));
+    times.push(("bytes read", throttle_ms));
     ensure!(
         response["responses"] == Json::Array(Vec::new()),
         "a throttled fetch returned records: {response}"
     );
     client.set_default_quota("consumer_byte_rate", None)?;
 
-    // Lower than the cost of any request, so that the throttle time is the maximum.
+    // Any request exceeds this quota by so much that it gets the maximum throttle time.
     client.set_default_quota("request_percentage", Some(0.000_001))?;
     let (throttle_ms, _) = client.first_throttle(r#"Metadata 9 {"topics": []}"#)?;
-    throttle_times.push(("requests", throttle_ms));
+    times.push(("requests", throttle_ms));
     client.set_default_quota("request_percentage", None)?;
 
     client.set_default_quota("controller_mutation_rate", Some(2.0))?;
@@ -110,15 +110,15 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
         )
     };
     let (throttle_ms, response) = client.first_throttle(&create(7))?;
-    throttle_times.push(("partitions rejected", throttle_ms));
+    times.push(("partitions rejected", throttle_ms));
     ensure!(response["topics"][0]["errorCode"] == 89, "{response}");
     let (throttle_ms, response) = client.first_throttle(&create(5))?;
     ensure!(
         response["topics"][0]["errorCode"] == 0,
         "an old client should not be rejected: {response}"
     );
-    throttle_times.push(("partitions created", throttle_ms));
-    Ok(throttle_times)
+    times.push(("partitions created", throttle_ms));
+    Ok(times)
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn throttle_times_match_kafka() -> Result<()> {
         println!("{label}: {kafka} ms with Kafka, {ottla} ms with Ottla");
     }
     for ((label, kafka), (_, ottla)) in kafka.iter().zip(&ottla) {
-        // Kafka also counts response headers, and quota is replenished while a topic is being created.
+        // Allow more where Kafka also counts response headers, or where quota is replenished during topic creation.
         let tolerance = if *label == "bytes sent" || *label == "requests" { 5.0 } else { 400.0 };
         ensure!(
             (kafka - ottla).abs() <= tolerance,
@@ -147,7 +147,7 @@ fn java_clients_are_throttled_without_losing_records() -> Result<()> {
     let quotas = "producer_byte_rate=100000,consumer_byte_rate=100000";
     let alter = ["--alter", "--add-config", quotas, "--entity-type", "clients", "--entity-default"];
     setup.tool_stdout("kafka-configs", &alter)?;
-    // 1.5 MB: ten seconds' worth of quota passes immediately, and the rest takes five seconds.
+    // Send 1.5 MB at a quota of 100 kB/s. The first 1 MB (a ten-second window) passes at once; the rest takes 5 s.
     let bootstrap = format!("bootstrap.servers={}", setup.node.bootstrap());
     let mut send = vec!["--topic", "slow", "--num-records", "150", "--record-size", "10000"];
     send.extend(["--throughput", "-1", "--print-metrics", "--command-property", &bootstrap]);

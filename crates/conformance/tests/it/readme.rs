@@ -123,10 +123,10 @@ fn check_expected_file(actual: &str, file: &str) -> Result<()> {
 
 /// Returns the commands that use Kafka's tools: those for a running node, and those for a stopped node.
 fn tour_commands() -> Result<[Vec<&'static str>; 2]> {
-    let (_, tour_commands) =
+    let (_, section) =
         PAGE.split_once(TOUR_HEADING).context("the page has no section on Kafka's tools")?;
-    let tour_commands = tour_commands.split("\n## ").next().unwrap_or_default();
-    let blocks: Vec<Vec<&str>> = tour_commands
+    let section = section.split("\n## ").next().unwrap_or_default();
+    let blocks: Vec<Vec<&str>> = section
         .split("```sh\n")
         .skip(1)
         .filter_map(|b| b.split("```").next())
@@ -227,12 +227,12 @@ impl Terminal {
         }
         let mut line = self.to_real_ports(command);
         if command.contains("--config") {
-            // With the documented ports, `OTTLA_BROKERS` would not be set and the address would come from the config
+            // A reader of the page has no `OTTLA_BROKERS` set, so the doctor must take the address from the config
             // file.
             line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
         }
         let result = self.shell.run(&line, COMMAND_TIMEOUT)?;
-        // `wait` returns the status of the killed process.
+        // A `kill -9` command line ends with `wait`, which returns 137, the status of the killed process.
         let is_killed = command.starts_with("kill -9 ");
         ensure!(
             result.code == Some(if is_killed { 137 } else { 0 })
@@ -244,7 +244,7 @@ impl Terminal {
             self.node.as_ref().map(Node::tail).unwrap_or_default()
         );
         self.wait_for_node(command)?;
-        // Kafka's tools log to stderr, and each shell reports a killed job differently.
+        // Ignore stderr where it varies: Kafka's tools log to it, and each shell reports a killed job differently.
         let stderr = if is_kafka_tool(command) || is_killed { "" } else { &result.stderr };
         // Progress notes while waiting appear only on a slow machine.
         let stderr = stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
@@ -258,7 +258,7 @@ impl Terminal {
         Ok(lines.iter().map(|line| format!("{}\n", line.trim_end())).collect())
     }
 
-    /// Waits until a started node responds, which takes less time than a user needs to type.
+    /// If the command started a node in the background, waits until it responds before the next command runs.
     fn wait_for_node(&mut self, command: &str) -> Result<()> {
         if command.ends_with('&') {
             let port = self.ports.first().context("port")?.1;
@@ -297,8 +297,7 @@ impl Terminal {
     }
 }
 
-/// Rewrites the doctor's low-disk-space warning to its OK line, so that the documents do not depend on the test
-/// machine's disk.
+/// Replaces the doctor's low-disk-space warning with its OK line, so that the output does not depend on this machine.
 fn mask_disk_warning(lines: impl Iterator<Item = String>) -> Vec<String> {
     const LOW_SPACE_WARNING: &str = "warning log directories ";
     let mut masked = Vec::new();

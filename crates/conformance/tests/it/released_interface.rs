@@ -1,6 +1,6 @@
 //! The released interface that programs rely on, one item per line in `released/*/surface.txt`: commands, flags and
-//! their values, JSON fields, config keys, HTTP routes, metrics and tools. The probe commands that recorded a release
-//! must find every one of its items in the current binary.
+//! their values, JSON fields, config keys, HTTP routes, metrics and tools. The test collects the same list from the
+//! current binary, and fails if an item of any release is missing from it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

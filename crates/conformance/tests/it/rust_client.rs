@@ -212,7 +212,7 @@ async fn check_pattern_subscription(
     Ok(())
 }
 
-/// Our member leads the group first, then the Java member.
+/// Checks a group with a Rust and a Java member, first with the Rust member as group leader, then with the Java member.
 async fn check_group_with_java_member(cluster: Bootstrap<'_>, driver: &mut Driver) -> Result<()> {
     const STICKY: &str = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     cluster.create_topic("mixed", 4).await?;

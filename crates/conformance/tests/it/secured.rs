@@ -17,8 +17,7 @@ fn store_path(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns options for a node with a SASL_SSL listener `SECURE`, for the users `ada` and `bob`, next to the plaintext
-/// listener.
+/// Returns options for a node with a plaintext listener and a SASL_SSL listener `SECURE` for the users `ada` and `bob`.
 pub(crate) fn options() -> NodeOptions {
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SASL_SSL";
     let mut options = NodeOptions::default()
@@ -36,17 +35,17 @@ pub(crate) fn options() -> NodeOptions {
     options
 }
 
-/// Returns the client properties for authenticating on that listener, each with `prefix`.
+/// Returns the client properties for authenticating on the `SECURE` listener, with `prefix` before each key.
 pub(crate) fn client_settings(prefix: &str, mechanism: &str, jaas_config: &str) -> String {
     let trust = store_path("trust.jks");
-    let client_settings = [
+    let settings = [
         ("security.protocol", "SASL_SSL"),
         ("sasl.mechanism", mechanism),
         ("sasl.jaas.config", jaas_config),
         ("ssl.truststore.location", &trust),
         ("ssl.truststore.password", "secret"),
     ];
-    client_settings.iter().map(|(key, value)| format!("{prefix}{key}={value}\n")).collect()
+    settings.iter().map(|(key, value)| format!("{prefix}{key}={value}\n")).collect()
 }
 
 /// Like [`client_settings`], for the user `bob`.

@@ -1,5 +1,5 @@
-//! Security across restarts, delayed requests and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka`, a real Kafka
-//! serves as the control, except in tests with Ottla in their name, where Ottla is stricter than Kafka.
+//! Security across restarts, delayed requests and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka`, the tests run
+//! against Apache Kafka as a control. Tests of behaviour that only Ottla has, such as those named `ottla_*`, do not.
 
 mod certificates;
 mod listeners;

@@ -1,5 +1,5 @@
-//! Share groups with Java's KafkaShareConsumer: compared with Apache Kafka, alternating with it, and while brokers are
-//! killed.
+//! Share groups with Java's KafkaShareConsumer: the same script against Ottla and Apache Kafka, handover of the group's
+//! state between the two, and broker kills.
 
 mod members;
 mod stuck;
@@ -35,8 +35,8 @@ fn options() -> NodeOptions {
     SETTINGS.iter().fold(NodeOptions::default(), |all, (key, value)| all.with(key, value))
 }
 
-/// Runs the Java driver's share group script. In its transcript, a poll is a list of offsets with delivery counts, and
-/// `null` is a successful admin call.
+/// Runs the Java driver's share group script. In its transcript, a poll is a list such as `0x1 1x2` (offset `x`
+/// delivery count), and `null` is a successful admin call.
 fn run_script(kind: NodeKind) -> Result<()> {
     ensure_java!();
     let node = Node::start(kind, options())?;

@@ -1,6 +1,6 @@
 //! Counts the real binary's system calls per request in steady state.
 //!
-//! `crates/broker/tests/counts.rs` counts its allocations.
+//! Allocations per request are counted in `crates/broker/tests/counts.rs`.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -72,7 +72,7 @@ fn produce() -> Result<Bytes> {
     Ok(encode_to_bytes(&request, 9)?)
 }
 
-/// Encodes a Fetch request for the first of those batches. Offset 0 is a record that was written before them.
+/// Encodes a Fetch request for the first 16 KiB batch. It is at offset 1, after the record that the client setup wrote.
 fn fetch() -> Result<Bytes> {
     let partition = FetchPartition {
         fetch_offset: 1,

@@ -1,5 +1,4 @@
-//! OAUTHBEARER with signed tokens: Kafka's client and ours, each against Kafka and against Ottla, with one config per
-//! side.
+//! OAUTHBEARER with signed tokens: Kafka's client and ours, each against Kafka and Ottla, all with the same configs.
 #![allow(clippy::disallowed_methods, reason = "the test writes the files that the tools read")]
 
 use std::fs;
@@ -83,7 +82,7 @@ fn client(node: &Node, name: &str, url: &str, options: &str) -> Result<String> {
     Ok(path.to_str().context("path")?.to_owned())
 }
 
-/// Creates one topic with Kafka's tool and one with ours. `file` is a file that the config refers to.
+/// Creates one topic with Kafka's tool and one with ours. `file` is a token or key file that the JVM must allow.
 fn create_topics(
     client: &str,
     address: &str,

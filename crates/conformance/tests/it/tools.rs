@@ -289,7 +289,7 @@ fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
 #[test]
 fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     ensure_java!();
-    // Take a snapshot after only this many bytes of metadata records.
+    // Take a snapshot after every 100 bytes of metadata records.
     let options =
         NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "100");
     let mut setup = Setup::with(options)?;

@@ -30,7 +30,7 @@ fn consume_values(
 }
 
 fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Result<Value> {
-    // On a busy machine, a few runs of Kafka's tools take longer than the default timeout of an open transaction.
+    // Use a long timeout: on a busy machine, running Kafka's tools can outlast the default transaction timeout.
     let config = json!({"transactional.id": id, "transaction.timeout.ms": "600000"});
     setup.call(
         json!({"do": "transact", "topic": topic, "config": config, "transactions": transactions}),
@@ -47,10 +47,10 @@ fn end_offset(setup: &mut Setup, topic: &str, isolation: &str) -> Result<u64> {
 fn producer_step(
     setup: &mut Setup,
     name: &str,
-    producer_step: &str,
+    step: &str,
     extra: Value,
 ) -> Result<Option<String>> {
-    let mut command = json!({"do": "producer", "name": name, "step": producer_step});
+    let mut command = json!({"do": "producer", "name": name, "step": step});
     let fields = command.as_object_mut().context("the command is not an object")?;
     fields.extend(extra.as_object().cloned().unwrap_or_default());
     Ok(setup.driver.try_call(&command)?.err().map(|rejected| rejected.error))
@@ -161,7 +161,7 @@ fn kafka_transactions_tool_lists_and_aborts_open_transactions() -> Result<()> {
     Ok(())
 }
 
-/// Begins a hanging transaction, unknown to any coordinator, as clients of Kafka before 3.6 could.
+/// Begins a hanging transaction: one that no coordinator knows. Kafka before 3.6 did not verify this on produce.
 fn begin_hanging_transaction(setup: &Setup, topic: &str) -> Result<()> {
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(ProducerId(777), ProducerEpoch(0), Sequence::ZERO)
@@ -309,7 +309,7 @@ fn transaction_log_records(kind: NodeKind) -> Result<Vec<Value>> {
     Ok(records)
 }
 
-/// Kafka's formatter can read the records of Ottla's transaction coordinator, and they equal those of Kafka's.
+/// Kafka's formatter prints the same records for Ottla's `__transaction_state` as for Kafka's.
 #[test]
 fn transaction_log_records_match_kafka() -> Result<()> {
     ensure_java!();

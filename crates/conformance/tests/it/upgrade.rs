@@ -1,5 +1,4 @@
-//! Upgrades between releases: data directories written by earlier releases, rolling restarts under load, and feature
-//! levels.
+//! Upgrades between releases: data directories of earlier releases, rolling restarts under load, and feature levels.
 
 mod commands;
 mod formats;

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value as Json};
 
-/// Lists that a client receives either completely or not at all.
+/// Lists that the broker does not filter by permission, so the names of their elements are left out of the summary.
 const UNFILTERED_LISTS: [&str; 9] = [
     "acls",
     "apiKeys",

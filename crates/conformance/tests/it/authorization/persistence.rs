@@ -134,7 +134,7 @@ fn take_turn(
     };
     for (before, now) in previous.iter().zip(describe_all()?) {
         let mut changed = differences(before, &now);
-        // Without an error, Kafka sends either a null or an empty message.
+        // Ignore error messages: on success, Kafka sends either null or an empty string.
         changed.retain(|(path, ..)| !path.ends_with("rrorMessage"));
         ensure!(changed.is_empty(), "{changed:?}");
     }
@@ -165,7 +165,7 @@ fn take_turn(
     credentials.push(format!("username=\"{id}\" password=\"{key}\" tokenauth=\"true\""));
     for (at, jaas) in credentials.iter().enumerate() {
         let jaas = format!("sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={SCRAM} {jaas};");
-        // Each user sees the topic in its ACL, and the token's owner sees all topics.
+        // Each turn adds two credentials: a user who may see that turn's topic, and a token of `root`, who sees all.
         let topic = format!("t{}", at / 2);
         let mut last = None;
         let seen = wait_until("a topic that the user may see", TIMEOUT, || {

@@ -1,8 +1,8 @@
 //! The requests sent for each API, and the permissions that they need. An API without a row fails to compile.
 //!
-//! A request is a script line without the API name (see `ottla_conformance::script`). `{who}` is the sending client, so
-//! that a resource deleted by one client still exists for the next. `{t}` is the id of topic `t`. The client has the
-//! permissions in brackets, and none on topic `u`, group `h` or transactional id `y`.
+//! A request is a script line without the API name (see `ottla_conformance::script`). `{who}` is the sending client's
+//! name, which gives each client its own copy of a resource to delete. `{t}` is the id of topic `t`. The permissions in
+//! brackets are granted for that request. None is granted on topic `u`, group `h` or transactional id `y`.
 
 use ottla_protocol::ApiKey;
 

@@ -52,7 +52,7 @@ fn every_topic_config_is_described() -> Result<()> {
     ensure!(configs.len() >= 30, "{}", configs.len());
     for config in &configs {
         let is_overridden = config["name"] == "retention.ms";
-        // DYNAMIC_TOPIC_CONFIG, or a default.
+        // Config source 1 is DYNAMIC_TOPIC_CONFIG, which only the overridden config may have.
         ensure!((config["configSource"] == 1) == is_overridden, "{config}");
         ensure!(config["documentation"].as_str().is_some_and(|text| !text.is_empty()), "{config}");
         ensure!(!is_overridden || config["value"] == "777", "{config}");
@@ -60,8 +60,8 @@ fn every_topic_config_is_described() -> Result<()> {
     Ok(())
 }
 
-/// KIP-464: -1 selects the broker's defaults. `validateOnly` creates nothing, and a created topic is visible
-/// immediately.
+/// KIP-464: a partition count or replication factor of -1 selects the broker's default. `validateOnly` creates nothing,
+/// and a created topic appears in the metadata.
 #[test]
 fn topics_use_the_broker_defaults() -> Result<()> {
     let mut fixture = Fixture::with(NodeOptions::default().with("num.partitions", "4"))?;
@@ -134,7 +134,7 @@ fn topic_names_have_up_to_249_characters() -> Result<()> {
     Ok(())
 }
 
-/// Entire pages of AKHQ, Kpow and other UIs fail if one broker does not respond.
+/// Entire pages of AKHQ, Kpow and other UIs fail if any broker does not respond to DescribeLogDirs.
 #[test]
 fn log_dirs_are_described_in_every_version() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -167,8 +167,7 @@ fn log_dirs_are_described_in_every_version() -> Result<()> {
     Ok(())
 }
 
-/// UIs use this request to detect ACL support. The response must be SECURITY_DISABLED, not an empty list or a closed
-/// connection.
+/// UIs detect ACL support with DescribeAcls: they expect SECURITY_DISABLED, not an empty list or a closed connection.
 #[test]
 fn acl_requests_without_an_authorizer_return_security_disabled() -> Result<()> {
     ensure_java!();
@@ -197,8 +196,8 @@ fn cluster_reports_its_controller_and_metadata_version() -> Result<()> {
     let cluster =
         fixture.send(r#"DescribeCluster 1 {"includeClusterAuthorizedOperations": true}"#)?;
     ensure!(cluster["controllerId"] == 1 && cluster["brokers"][0]["brokerId"] == 1, "{cluster}");
-    // Without an authorizer everything is allowed. -2147483648 would mean that authorized operations were not
-    // requested.
+    // Without an authorizer all operations are allowed, so the bits are positive. `i32::MIN` would mean "not
+    // requested".
     ensure!(
         cluster["clusterAuthorizedOperations"].as_i64().is_some_and(|bits| bits > 0),
         "{cluster}"

@@ -67,8 +67,7 @@ fn produce_is_listed_from_version_0() -> Result<()> {
     Ok(())
 }
 
-/// Clients with a configured Kafka version (sarama, kafka-go) skip ApiVersions and send old request versions straight
-/// away.
+/// Clients with a configured Kafka version (sarama, kafka-go) skip ApiVersions and send old request versions at once.
 #[test]
 fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -88,7 +87,7 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
         send_script(&mut ScriptRunner::connect(&fixture.node)?, request)
             .with_context(|| request.to_string())?;
     }
-    // The client id is encoded as ISO 8859-1, so it is not valid UTF-8.
+    // Replace the `w` in the client id `raw` with an ISO 8859-1 umlaut, which is not valid UTF-8.
     let frame = frame(ApiKey::ListGroups, 1, 1, &[])?;
     let frame: Vec<u8> = frame.into_iter().map(|b| if b == b'w' { 0xfc } else { b }).collect();
     ensure!(frame.contains(&0xfc), "the client id has no `w` to replace");
@@ -97,8 +96,8 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
     Ok(())
 }
 
-/// Clients push metrics to brokers that advertise these APIs (KIP-714). Kafka advertises them only with a plugin, Ottla
-/// always.
+/// Clients push metrics to brokers that advertise the telemetry APIs, keys 71 and 72 (KIP-714). Ottla always advertises
+/// them, Kafka only with a receiver plugin.
 #[test]
 fn telemetry_is_listed_with_a_receiver() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -146,7 +145,7 @@ fn clients_are_sent_to_the_advertised_address() -> Result<()> {
 /// librdkafka first tries ::1 for `localhost`.
 #[test]
 fn localhost_is_served_over_ipv4_and_ipv6() -> Result<()> {
-    // Java binds only the first address that the name resolves to.
+    // Skip Kafka, which binds only the first address that `localhost` resolves to.
     if NodeKind::target() == NodeKind::Ottla { check_ipv4_and_ipv6("localhost") } else { Ok(()) }
 }
 

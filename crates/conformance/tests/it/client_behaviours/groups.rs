@@ -75,7 +75,7 @@ fn member_metadata_and_assignments_are_opaque() -> Result<()> {
         let mut leader = Member::new(&fixture, &group, protocol_type)?;
         let first = leader.join("ffff00fe")?;
         let mut other = Member::new(&fixture, &group, protocol_type)?;
-        // The join blocks until the first member rejoins, which it does once a heartbeat reports the rebalance.
+        // The second member's join blocks until the leader sees the rebalance in a heartbeat and rejoins.
         let waiter = std::thread::spawn(move || (other.join("00"), other));
         let heartbeat =
             json!({"groupId": group, "generationId": first["generationId"], "memberId": leader.id});
@@ -234,7 +234,7 @@ fn kafka_formatter_reads_offset_commit_records() -> Result<()> {
             fixture.node.bootstrap(),
             "--topic",
             "__consumer_offsets",
-            // The group under test maps to partition 3. This consumer's own group maps to a different one.
+            // Group `g` commits to partition 3. The console consumer's own group commits to a different partition.
             "--partition",
             "3",
             "--offset",

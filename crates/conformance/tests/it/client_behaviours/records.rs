@@ -105,8 +105,8 @@ fn fetch_waits_for_min_bytes_up_to_max_wait() -> Result<()> {
     Ok(())
 }
 
-/// More data is available than fits in the response, so the fetch must not wait for `minBytes`, which would take ten
-/// minutes.
+/// If more data is available than fits in the response, the fetch must return at once instead of waiting for
+/// `minBytes`.
 #[test]
 fn lagging_fetch_does_not_wait_for_min_bytes() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -120,16 +120,16 @@ fn lagging_fetch_does_not_wait_for_min_bytes() -> Result<()> {
         ))?;
         Ok(hex_bytes(&response["responses"][0]["partitions"][0]["records"]).len())
     };
-    // Whole batches fill neither the partition limit nor the response limit exactly.
+    // Only one 400 kB batch fits in a 500 kB limit (first the partition's, then the response's): less than `minBytes`.
     ensure!((400_000..500_000).contains(&fetch(500_000, 9_000_000, 500_000)?));
     ensure!((400_000..500_000).contains(&fetch(9_000_000, 500_000, 9_000_000)?));
-    // The third batch is in the next segment, so only the next request would read it.
+    // A fetch reads from one segment only, so it returns two batches. The third is in the next segment.
     ensure!((800_000..900_000).contains(&fetch(9_000_000, 9_000_000, 9_000_000)?));
     Ok(())
 }
 
-/// KIP-227: an incremental fetch returns only partitions that have changed, and none that the client has removed from
-/// the session.
+/// KIP-227: an incremental fetch returns only changed partitions, and none that the client has removed from the
+/// session.
 #[test]
 fn fetch_sessions_add_and_remove_partitions() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -191,8 +191,7 @@ fn fetch_reports_log_start_offset_and_high_watermark() -> Result<()> {
     Ok(())
 }
 
-/// A timestamp lookup finds the exact record, even inside a compressed batch. Without a match, it returns offset -1 and
-/// no error.
+/// A timestamp lookup finds the exact record, even in a compressed batch. Without a match, it returns -1 and no error.
 #[test]
 fn timestamp_lookups_are_exact() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -204,7 +203,7 @@ fn timestamp_lookups_are_exact() -> Result<()> {
         let response = fixture.send(&format!(r#"ListOffsets 7 {{"replicaId": -1, "isolationLevel": {isolation}, "topics": [{{"name": "t", "partitions": [{{"partitionIndex": {partition}, "timestamp": {time}}}, {{"partitionIndex": 77, "timestamp": -1}}]}}]}}"#))?;
         let partitions =
             response["topics"][0]["partitions"].as_array().cloned().unwrap_or_default();
-        let other = partitions.iter().find(|p| p["partitionIndex"] == 77).context("77")?;
+        let other = partitions.iter().find(|p| p["partitionIndex"] == 77).context("no entry")?;
         ensure!(other["errorCode"] == 3, "{response}");
         let entry = partitions.iter().find(|p| p["partitionIndex"] == json!(partition));
         let entry = entry.context("the partition is missing")?;
@@ -307,9 +306,9 @@ fn duplicate_batch_gets_its_original_offset() -> Result<()> {
     let remembered: &[u32] =
         if NodeKind::target() == NodeKind::Ottla { &[6, 2, 4, 3, 5] } else { &[6] };
     for number in remembered {
-        assert_eq!(send(&mut fixture, number * 2)?, json!([0, number * 2]), "again");
+        assert_eq!(send(&mut fixture, number * 2)?, json!([0, number * 2]), "a duplicate batch");
     }
-    // OUT_OF_ORDER_SEQUENCE_NUMBER, after which a producer retries.
+    // Error 45 is OUT_OF_ORDER_SEQUENCE_NUMBER, after which a producer retries.
     assert_eq!(send(&mut fixture, 0)?[0], 45, "a duplicate older than the last five batches");
     assert_eq!(send(&mut fixture, 40)?[0], 45, "a sequence gap");
     assert_eq!(send(&mut fixture, 14)?, json!([0, 14]), "the next sequence number");
@@ -317,8 +316,7 @@ fn duplicate_batch_gets_its_original_offset() -> Result<()> {
     Ok(())
 }
 
-/// A fetch returns each batch exactly as the producer sent it: unknown attributes, nulls, empty values, headers and
-/// timestamps.
+/// A fetch returns each batch as the producer sent it, with every codec and with nulls, empty values and timestamps.
 #[test]
 fn batches_are_fetched_byte_for_byte() -> Result<()> {
     let mut fixture = Fixture::start()?;
@@ -434,7 +432,7 @@ fn high_watermark_covers_acknowledged_records() -> Result<()> {
     Ok(())
 }
 
-/// Offset -1 means the high watermark at the time the request arrives, however long the fsync takes.
+/// In DeleteRecords, offset -1 means the high watermark when the request arrives, however long the fsync takes.
 #[test]
 fn delete_records_keeps_records_pipelined_after_it() -> Result<()> {
     let mut fixture = Fixture::start()?;

@@ -13,8 +13,8 @@ const MAX_TIMESTAMP_AT: usize = 35;
 const INVALID_TIMESTAMP: i64 = 32;
 const HOUR: i64 = 3_600_000;
 
-/// Returns the timestamp and offset of the first record at or after `time`. Negative values have their ListOffsets
-/// meaning.
+/// Returns the timestamp and offset of the first record at or after `time`. As in ListOffsets, -1 selects the latest
+/// offset, -2 the earliest, and -3 the record with the max timestamp.
 fn list_offset(fixture: &mut Fixture, topic: &str, time: i64) -> Result<(i64, i64)> {
     let response = fixture.send(&format!(
         r#"ListOffsets 7 {{"replicaId": -1, "topics": [{{"name": "{topic}", "partitions": [{{"partitionIndex": 0, "timestamp": {time}}}]}}]}}"#
@@ -82,7 +82,7 @@ fn max_timestamp_is_computed_from_the_records() -> Result<()> {
             );
         }
     }
-    // Wait for two deletions in topic `old`, so that a full retention pass has covered topic `t` too.
+    // Wait until retention has deleted from topic `old` twice. By then, it has also checked topic `t` at least once.
     for expected_start in [2, 4] {
         produce(&mut fixture, "old", now - HOUR, now - HOUR + 1, "")?;
         let start = || {

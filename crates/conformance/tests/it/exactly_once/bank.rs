@@ -21,7 +21,7 @@ fn committed_amounts(cluster: &Cluster) -> Result<Vec<i64>> {
 }
 
 /// Several producers transfer money concurrently and abort a quarter of the transfers, while each node is killed once.
-/// The sum is 0 in every snapshot.
+/// Whenever a `read_committed` consumer reads the topic (a snapshot), the amounts must sum to 0.
 #[test]
 fn sums_are_constant_in_every_snapshot() -> Result<()> {
     ensure_java!();

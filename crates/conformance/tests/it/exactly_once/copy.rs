@@ -1,5 +1,5 @@
-//! A consume-transform-produce job that copies one topic to another, with ids chosen so that its coordinators are on
-//! specific nodes.
+//! A consume-transform-produce job that copies one topic to another. Its transactional id and group id are chosen so
+//! that their coordinators are on known nodes.
 
 use std::collections::BTreeSet;
 use std::thread::{Scope, ScopedJoinHandle};
@@ -18,8 +18,7 @@ pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) const ABORT_GRACE: Duration = Duration::from_secs(30);
 const COORDINATOR_PARTITIONS: usize = 3;
 
-/// Starts three nodes and uses each kind of coordinator once, because the first request creates the coordinator's
-/// internal topic.
+/// Starts three nodes and runs one small copy job, which creates `__transaction_state` and `__consumer_offsets`.
 pub(crate) fn start_cluster_with_coordinators() -> Result<Cluster> {
     let cluster = start_cluster()?;
     let mut driver = Driver::start(cluster.bootstrap())?;
@@ -124,8 +123,7 @@ impl CopyJob {
         })
     }
 
-    /// Waits until the job has no open transaction, because it completed or the coordinator aborted it after its
-    /// timeout.
+    /// Waits until the job has no open transaction: it has completed, or the coordinator has aborted it on timeout.
     pub(crate) fn wait_for_transaction_end(&self, cluster: &Cluster) -> Result<()> {
         wait_until("the transaction to complete", TRANSACTION_TIMEOUT + ABORT_GRACE, || {
             let describe = ["--output", "json", "txn", "describe", &self.transactional_id];
@@ -157,7 +155,7 @@ impl CopyJob {
     }
 }
 
-/// Returns an id with the prefix `name` whose coordinator is `node`.
+/// Returns an id with the prefix `name` that hashes to a partition of the internal `topic` whose leader is `node`.
 pub(crate) fn id_with_coordinator(
     cluster: &Cluster,
     topic: &str,

@@ -108,8 +108,8 @@ fn delayed_end_txn_does_not_end_a_later_transaction() -> Result<()> {
     Ok(())
 }
 
-/// J19 (KIP-890): records arrive after their transaction was aborted. They do not open a new transaction, with or
-/// without per-transaction epoch bumps.
+/// J19 (KIP-890): records that arrive after their transaction was aborted do not open a new transaction. This holds for
+/// `transaction.version` 2, which bumps the epoch for each transaction, and for version 1, which does not.
 #[test]
 fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
     ensure_java!();
@@ -123,7 +123,7 @@ fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
         fixture.send("counts")?;
         fixture.step("commit", json!({}))?;
         fixture.step("begin", json!({}))?;
-        // The client sends the records twice and then times out.
+        // Hold both the first attempt and the retry, after which the send times out.
         let held = [(); 2].map(|()| fixture.proxy.hold(ApiKey::Produce));
         ensure!(fixture.send("lost").is_err(), "the send should fail while its requests are held");
         fixture.step("abort", json!({}))?;
@@ -139,8 +139,8 @@ fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
     Ok(())
 }
 
-/// J06: a coordinator's marker for a long-completed transaction arrives while the next one is open. J21 (KAFKA-9600): a
-/// producer can end a transaction only with the current epoch.
+/// J06: a delayed marker from the producer's previous transaction does not end the open one. J21 (KAFKA-9600): EndTxn
+/// ends a transaction only if it has the producer's current epoch.
 #[test]
 fn wrong_epoch_cannot_end_a_transaction() -> Result<()> {
     ensure_java!();
@@ -183,8 +183,7 @@ fn wrong_epoch_cannot_end_a_transaction() -> Result<()> {
     Ok(())
 }
 
-/// J20 (KAFKA-19690): a producer whose transaction timed out gets a stale-epoch error, not an invalid-transaction-state
-/// error.
+/// J20 (KAFKA-19690): a producer whose transaction timed out gets a stale-epoch error, not INVALID_TXN_STATE.
 #[test]
 fn timed_out_producer_gets_an_epoch_error() -> Result<()> {
     ensure_java!();
@@ -193,12 +192,12 @@ fn timed_out_producer_gets_an_epoch_error() -> Result<()> {
     let mut fixture = Fixture::new(2, config)?;
     fixture.step("begin", json!({}))?;
     fixture.send("too slow")?;
-    let rejected = wait_until("the abort", TIMEOUT, || {
+    let aborted = wait_until("the abort", TIMEOUT, || {
         let setup = &mut fixture.setup;
         let found = setup.call(json!({"do": "listOffsets", "topic": "t", "partition": 0, "spec": "latest", "isolation": "read_committed"}));
         found.is_ok_and(|found| found["offset"] == json!(2))
     });
-    rejected?;
+    aborted?;
     let command =
         json!({"do": "producer", "name": "p", "step": "send", "topic": "t", "value": "late"});
     let rejected = fixture.producer.expect_error(&command)?;
@@ -240,8 +239,7 @@ fn lost_responses_cause_no_duplicates() -> Result<()> {
     Ok(())
 }
 
-/// J14: a producer can continue after the partition expired its state for being idle, and after its records were
-/// deleted.
+/// J14: an idle producer can continue after the partition has expired its state and its records have been deleted.
 #[test]
 fn producer_continues_after_its_state_expires() -> Result<()> {
     ensure_java!();

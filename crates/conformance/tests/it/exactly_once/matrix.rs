@@ -35,7 +35,7 @@ enum Victim {
     Coordinator,
     /// The leader of a partition of the output topic.
     Leader,
-    /// The coordinator of the group whose offsets are in the transaction.
+    /// The group coordinator, which stores the offsets that the transactions commit.
     Group,
 }
 

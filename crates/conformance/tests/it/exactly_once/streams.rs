@@ -16,7 +16,7 @@ const WORDS: u64 = 7;
 const LINES: u64 = 700;
 const TIMEOUT: Duration = Duration::from_secs(150);
 
-/// Returns all counts of each word, in the order in which a `read_committed` consumer sees them.
+/// Returns the successive counts emitted for each word, in the order in which a `read_committed` consumer sees them.
 fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
     let consume = [
         "consume",
@@ -149,8 +149,8 @@ fn word_counts_stay_exact_when_instances_and_brokers_are_killed() -> Result<()> 
     fixture.check()
 }
 
-/// The application stops using the classic protocol and resumes in a streams group. It scales to five instances, of
-/// which two are killed and two shut down, while the brokers are killed in turn.
+/// The application is stopped and switched from the classic protocol to a streams group. It scales to five instances.
+/// Then two instances are killed, each broker is killed in turn, and two more instances shut down.
 #[test]
 fn streams_group_counts_stay_exact_during_scaling_and_broker_kills() -> Result<()> {
     ensure_java!();

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{LoadFixture, node};
 
-/// A dry run does not contact any broker.
+/// The bootstrap address for dry runs, which never connect to it.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
 
 #[test]

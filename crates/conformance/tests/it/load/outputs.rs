@@ -49,7 +49,7 @@ fn samples_use_the_k6_format_and_match_the_summary() -> Result<()> {
     let mut gzip = Command::new("gzip");
     let lines =
         run_with_timeout(gzip.arg("-dc").arg(load.dir.path().join("l.json.gz")), "", TIMEOUT)?;
-    let mut points = points_of(&lines.stdout)?;
+    let mut points = parse_points(&lines.stdout)?;
     points.values_mut().for_each(|values| values.sort_by(f64::total_cmp));
     let sum = |metric: &str| points[metric].iter().sum::<f64>();
     for (metric, stat, from_samples) in [
@@ -71,7 +71,7 @@ fn samples_use_the_k6_format_and_match_the_summary() -> Result<()> {
 
 /// Returns the values of each metric. Every line must have exactly the fields of k6's format, and each metric must be
 /// declared once, before its points.
-fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
+fn parse_points(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
     let keys = |object: &Value| {
         let all = object.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
         Vec::from_iter(all.collect::<BTreeSet<_>>()).join(" ")
@@ -140,10 +140,10 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
     let otlp = collector.local_addr()?;
     std::thread::spawn(move || while sender.send(receive_post(&collector)).is_ok() {});
 
-    let choices = format!(
+    let args = format!(
         "run plan.yaml --out prometheus=:{port} --out prometheus-rw=http://{address}/api/v1/write --out otlp=http://{otlp}/v1/metrics"
     );
-    let mut running = Process::start(&mut load.command(&choices)?, &load.dir.path().join("log"))?;
+    let mut running = Process::start(&mut load.command(&args)?, &load.dir.path().join("log"))?;
     let series = r#"k6_vus_max{my_tag="a\"b",scenario="=1+1"} 100000"#;
     wait_until("a scrape", TIMEOUT, || {
         http_request(&format!("127.0.0.1:{port}"), "GET", "/metrics", "")

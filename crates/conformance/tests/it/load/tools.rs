@@ -1,12 +1,11 @@
-//! Compares Kafka's three performance tools with ours: the same flags must print the same lines, apart from the
-//! numbers.
+//! Compares Kafka's three performance tools with ours: the same flags must print the same lines, apart from numbers.
 
 use anyhow::{Result, ensure};
 use ottla_conformance::{ToolRunner, ensure_java};
 
 use super::{LoadFixture, node};
 
-/// Replaces each number with `N` and each decimal place with `d`. Omits periodic progress lines.
+/// Masks numbers but keeps their format, so `12.345` becomes `N.ddd`. Omits periodic progress lines.
 fn masked_output(text: &str) -> String {
     let lines = text.lines().filter(|line| {
         !line.ends_with("max latency.") && !line.contains('\t') && !line.starts_with("In steady")
@@ -14,10 +13,10 @@ fn masked_output(text: &str) -> String {
     let chars: Vec<char> = lines.collect::<Vec<_>>().join("\n").chars().collect();
     chars.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()).fold(
         String::new(),
-        |masked_output, run| match run[0] {
-            '0'..='9' if masked_output.ends_with("N.") => masked_output + &"d".repeat(run.len()),
-            '0'..='9' => masked_output + "N",
-            _ => masked_output + &String::from_iter(run),
+        |masked, run| match run[0] {
+            '0'..='9' if masked.ends_with("N.") => masked + &"d".repeat(run.len()),
+            '0'..='9' => masked + "N",
+            _ => masked + &String::from_iter(run),
         },
     )
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 6;
 
-/// A node and the driver of one library.
+/// The fixture for one row of the compatibility table: a node and the driver of one library.
 pub(crate) struct Row<'a> {
     pub(crate) node: &'a mut Node,
     pub(crate) driver: &'a mut Driver,
@@ -83,7 +83,7 @@ fn records(row: &mut Row<'_>) -> Result<Cell> {
         let offsets = match row.call_if_supported(&produce)? {
             Ok(offsets) => offsets,
             Err(unsupported) => {
-                null_for_empty(&mut sent);
+                replace_empty_with_null(&mut sent);
                 (produce["records"], cell) = (sent.clone(), unsupported);
                 row.driver.call(&produce)?
             }
@@ -110,11 +110,11 @@ fn records(row: &mut Row<'_>) -> Result<Cell> {
 }
 
 /// Replaces empty strings with null, for a library that cannot distinguish them.
-fn null_for_empty(value: &mut Value) {
+fn replace_empty_with_null(value: &mut Value) {
     match value {
         Value::String(text) if text.is_empty() => *value = Value::Null,
-        Value::Array(inner) => inner.iter_mut().for_each(null_for_empty),
-        Value::Object(inner) => inner.values_mut().for_each(null_for_empty),
+        Value::Array(inner) => inner.iter_mut().for_each(replace_empty_with_null),
+        Value::Object(inner) => inner.values_mut().for_each(replace_empty_with_null),
         _ => {}
     }
 }
@@ -294,7 +294,7 @@ impl Row<'_> {
         Ok(names.as_array().context("the result is not an array")?.contains(&json!(name)))
     }
 
-    /// Returns the response, or the cell for a library that lacks the feature.
+    /// Returns the driver's response, or `Err(Cell::Unsupported)` if the library lacks the feature.
     fn call_if_supported(&mut self, command: &Value) -> Result<std::result::Result<Value, Cell>> {
         match self.driver.try_call(command)? {
             Ok(response) => Ok(Ok(response)),
@@ -349,7 +349,7 @@ impl Row<'_> {
         seen["records"].as_u64().with_context(|| seen.to_string())
     }
 
-    /// Stops the load and waits until its acknowledged records have been delivered.
+    /// Stops the producer, waits until the group has consumed every acknowledged record, and stops the members.
     fn finish(&mut self, name: &str, members: &[&str]) -> Result<Cell> {
         let load = self.driver.call(&json!({"do": "load.stop", "load": name}))?;
         ensure!(load["failed"] == json!([]), "{load}");

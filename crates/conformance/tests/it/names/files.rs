@@ -1,6 +1,6 @@
 //! Files that the command lines refer to: client configs, node configs and directories.
 //!
-//! Each side has its own `{dir}/{x}/name.properties`, because formatting modifies the directories.
+//! Kafka's tools and ours each get their own `{dir}/{x}/name.properties`, because formatting modifies the directories.
 
 use std::path::Path;
 
@@ -96,7 +96,7 @@ fn write_corrupt_logs(dir: &Path) -> Result<()> {
     // Entries for offset 9 at position 0, and offset 1 at position 0.
     write(1, "index", &[&[0, 0, 0, 8, 0, 0, 0, 0], &[0; 8]])?;
     let time = &batch[35..43];
-    // A timestamp that is not in the batch, an offset that does not exist, and unused space.
+    // Three entries: a timestamp that is not in the batch, an offset that is not in the log, and relative offset 0.
     let entries: [&[u8]; 6] =
         [&[0, 0, 0, 0, 0, 0, 0, 5], &[0; 4], time, &[0, 0, 0, 3], time, &[0; 4]];
     write(1, "timeindex", &entries)?;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::{SIDES, TIMEOUT, compare, create_tool_links};
 
-/// Creates the streams groups `app-SIDE`, with offsets and internal topics, and `live`, with an idle member that has a
-/// long session timeout.
+/// Creates three streams groups with internal topics. `app-sidej` and `app-sideo` are empty and have committed offsets.
+/// `live` keeps an idle member with a long session timeout.
 fn create_streams_groups(node: &Node) -> Result<()> {
     let mut lines = String::new();
     for group in ["live", "app-sidej", "app-sideo"] {

@@ -78,7 +78,7 @@ fn replica_verification_reports_lag() -> Result<()> {
 
 #[test]
 fn kafka_scripts_start_monitor_and_stop_a_node() -> Result<()> {
-    // No other node on this machine has this id, so the stop script cannot hit another node.
+    // Use a free port as the node id, which makes it unique on this machine: the stop script stops only this node.
     let port = free_port()?.to_string();
     let options = NodeOptions::default()
         .with("node.id", &port)

@@ -115,7 +115,7 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&address).is_err())
 }
 
-/// The dynamic key store has a different DN than the static one, which the listener has never used.
+/// The dynamic key store is accepted despite its different DN, because the listener never served the static one.
 #[test]
 fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listeners() -> Result<()>
 {
@@ -184,7 +184,7 @@ fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Resul
 }
 
 #[test]
-fn ottla_validates_a_controllers_own_stores() -> Result<()> {
+fn ottla_controller_validates_changes_to_its_own_key_store() -> Result<()> {
     let options = NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
         .with("process.roles", "controller")
         .with("controller.listener.names", "CONTROLLER,TLS")

@@ -78,7 +78,7 @@ impl Ca {
         ])
     }
 
-    /// Writes a key store for localhost whose certificate names a CRL distribution point on this CA.
+    /// Writes a key store for localhost. Its CRL distribution point is the path `crl_name` on this CA's server.
     fn issue(&self, serial: u32, crl_name: &str) -> Result<PathBuf> {
         let mut name = X509Name::builder()?;
         name.append_entry_by_text("CN", "localhost")?;
@@ -227,7 +227,7 @@ fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Resul
     Ok(())
 }
 
-/// The node's HTTPS listener stands in for every server, because the handshake fails before the path matters.
+/// The node's HTTPS listener stands in for the JWKS, token, JMX and OTLP servers, since only the TLS handshake matters.
 #[test]
 fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
     let ca = Ca::start()?;

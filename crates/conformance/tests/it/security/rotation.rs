@@ -108,7 +108,7 @@ fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Re
     Ok(())
 }
 
-/// The static key store is for a different host than the dynamic one, and the dynamic one is missing at startup.
+/// At startup, the static key store is for the wrong host and the dynamic one is missing. Only the latter may be used.
 #[test]
 fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<()> {
     let folder = TempDir::new("stores")?;
@@ -135,7 +135,7 @@ fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<
     let error = alter_broker_configs(&mut admin(&node)?, 2, &[(key, &stored)])?;
     ensure!(error.is_none(), "{error:?}");
 
-    // The controller does not validate this key store.
+    // Set an untrusted key store through the controller, which does not validate it, so the broker must reject it.
     std::fs::write(&log, "")?;
     let untrusted = issue(&path("untrusted"), &Authority::new("other", validity()?)?, "localhost")?;
     ensure!(
@@ -149,7 +149,7 @@ fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<
     wait_until("the rejection", TIMEOUT, || is_logged("security settings to outgoing connections"))
 }
 
-/// Any config change reloads the stores, as the periodic check does.
+/// The test triggers the reload with an unrelated config change, which reloads the stores as the periodic check does.
 #[test]
 fn ottla_does_not_reload_an_inter_broker_certificate_that_brokers_would_reject() -> Result<()> {
     let dir = TempDir::new("stores")?;
@@ -188,7 +188,7 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
             "{error:?}"
         );
     }
-    // The reference is stored first, and applies only when its listener is added.
+    // The config provider reference is accepted for now, because its listener does not exist yet. Adding it then fails.
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INNER:SSL,EXTRA:SSL";
     let stored = [
         ("listener.security.protocol.map", map),
@@ -205,7 +205,7 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     Ok(())
 }
 
-/// The static key store for controllers works, and the dynamic one is missing at startup.
+/// The controller listener's dynamic key store is missing at startup. Replication must still use its dynamic stores.
 #[test]
 fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -> Result<()> {
     let dir = TempDir::new("stores")?;
@@ -262,9 +262,9 @@ fn produce(admin: &mut ScriptRunner) -> Result<usize> {
     Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
 }
 
-/// Each step overwrites the key store, sets its path again, and sets a trust store other than the static one. Then one
-/// node restarts, so that the others must connect with the stores they have loaded. The trust stores contain 250
-/// additional CAs, which a server lists in its handshake.
+/// Three steps: trust both CAs, issue from the new CA, and drop the old CA. Each overwrites the store files and sets
+/// their paths as dynamic configs. Then one node restarts, so that the others must reconnect with the stores they have
+/// loaded. The trust stores contain 250 additional CAs, which enlarge the CA list that a server sends in its handshake.
 #[test]
 fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
     let dir = TempDir::new("stores")?;

@@ -105,7 +105,7 @@ pub(super) fn with_file_provider(options: NodeOptions) -> NodeOptions {
     options.with("config.providers", "file").with("config.providers.file.class", class)
 }
 
-/// The static config still contains the user that the dynamic config removed.
+/// The broker must not fall back to its static config, which still contains `eve`, whom the dynamic config removed.
 #[test]
 fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> Result<()> {
     let dir = TempDir::new("secrets")?;

@@ -107,7 +107,7 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
     );
     nodes[1].start_as(NodeKind::target())?;
     wait_until("the ACLs to be loaded", TIMEOUT, || is_served(&nodes[0], "eve").unwrap_or(false))?;
-    // The ACLs on the controller's disk may be stale.
+    // After a restart without a quorum, the controller must not trust the ACLs on its disk, which may be stale.
     nodes.iter_mut().try_for_each(Node::kill9)?;
     nodes[0].restart()?;
     ensure!(

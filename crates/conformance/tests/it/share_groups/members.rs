@@ -34,7 +34,7 @@ pub(super) fn share_consumer(bootstrap: &str, topic: &str, records: u32) -> Resu
     Ok(ShareConsumer::new(client, topic, vec![topic.to_owned()], options))
 }
 
-/// Polls and checks the records against `expected`, a list of offset x delivery count.
+/// Polls and compares the records with `expected`, in which `3x2` means offset 3 with a delivery count of 2.
 pub(super) async fn expect_poll(
     consumer: &mut ShareConsumer,
     expected: &str,
@@ -85,7 +85,7 @@ pub(super) fn check_rust_share_consumer(node: &Node) -> Result<()> {
             .await?
             .iter()
             .for_each(|it| second.acknowledge(it, Accept));
-        // The poll carries the acknowledgements.
+        // The next poll sends the acknowledgements to the broker.
         ensure!(second.poll(Duration::from_millis(200)).await?.is_empty());
         second.close().await?;
         let mut third = share_consumer(node.bootstrap(), "isolation", 100)?;

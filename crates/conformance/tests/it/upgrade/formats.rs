@@ -1,5 +1,5 @@
-//! Versions of Ottla's own file formats. Each has a golden directory and a row in the versions table, and newer
-//! versions are rejected without being modified.
+//! Versions of Ottla's own file formats. Each must occur in a release's recorded (golden) data directory and in
+//! docs/formats/versions.md. A node rejects files of a newer version and leaves them unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -130,7 +130,7 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
         );
         check_refuses_to_start("__cluster_metadata-0/00000000000000000000.log", &message, |log| {
             let last = Batches::new(log.clone().into()).last().context("no batch")??;
-            // A FeatureLevelRecord. A batch's base offset and leader epoch are not covered by its checksum.
+            // Append a FeatureLevelRecord. The checksum does not cover the base offset and leader epoch set below.
             let record =
                 [&[1, 12, 0, u8::try_from(feature.len() + 1)?], feature.as_bytes(), &[0, level, 0]]
                     .concat();

@@ -1,6 +1,5 @@
-//! The data directories of three nodes as each release left them, after a clean shutdown and after a kill, in
-//! `released/`. The current binary must serve the same contents as the release did. `cargo xtask upgrade --record` adds
-//! a release's directories.
+//! `released/` holds the data directories of a three-node cluster from each release, after a clean shutdown and after a
+//! kill. The current binary must serve the same contents from them. `cargo xtask upgrade --record` adds a release.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! The data directory of a node that was killed while its journal held records, as each release left it, in
-//! `released/`. The current binary must restore those records after the segments have lost them, as in a power failure.
+//! `released/` holds, per release, the data directory of a node that was killed while its journal held records. The
+//! test cuts those records from the segments, as a power failure would. The current binary must restore them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,7 +27,7 @@ fn records(round: usize) -> impl Iterator<Item = String> {
 #[test]
 fn journals_of_every_release_are_replayed() -> Result<()> {
     if let Some((binary, dir)) = recording_target() {
-        // Whether the last records go through the journal depends on timing.
+        // Try up to 20 times, because it depends on timing whether the last records go through the journal.
         let archive = dir.join(ARCHIVE);
         let attempt = || record(binary.clone(), &archive).and_then(|()| check(&archive));
         return (1..20).fold(attempt(), |result, _| result.or_else(|_| attempt()));

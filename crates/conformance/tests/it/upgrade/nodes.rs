@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// An Ottla binary or a directory of Kafka's jars. A path of `None` selects the default that other tests use.
+/// The program that a node runs: an Ottla binary or a directory of Kafka's jars. `None` selects the default one.
 #[derive(Clone)]
 pub(super) struct Program(pub(super) NodeKind, pub(super) Option<PathBuf>);
 
@@ -39,8 +39,7 @@ pub(super) fn options() -> NodeOptions {
 }
 
 impl Nodes {
-    /// Prepares three brokers and `dedicated_controllers` dedicated controllers. If that is 0, the brokers are also the
-    /// controllers.
+    /// Prepares three brokers and this many dedicated controllers. With 0, the brokers are also the controllers.
     pub(super) fn prepare(dedicated_controllers: u32, options: &NodeOptions) -> Result<Self> {
         let dir = TempDir::new("roll")?;
         if dedicated_controllers == 0 {
@@ -118,8 +117,8 @@ impl Nodes {
         Ok(serde_json::from_str(&self.ottla(&format!("{args} --json"))?)?)
     }
 
-    /// Restarts each node as `to` when the roll requests it, and returns the node ids in that order. The roll's restart
-    /// command only writes a marker file and exits immediately, like `kubectl delete pod --wait=false`.
+    /// Runs `ottla cluster roll`, restarting each node with the program `to`. Returns the node ids in restart order.
+    /// The roll's restart command only writes a marker file and exits, like `kubectl delete pod --wait=false`.
     pub(super) fn roll(&mut self, to: &Program, flags: &[&str]) -> Result<Vec<usize>> {
         let marker = self.dir.path().join("next");
         let mut command = self.command("cluster roll --wait 100 --command")?;

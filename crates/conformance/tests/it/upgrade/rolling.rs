@@ -1,5 +1,6 @@
-//! Rolling upgrades under load. By default, each test rolls the current binary once. `cargo xtask upgrade` specifies
-//! another program and the number of upgrade and downgrade rounds. Such a run also limits the gaps between writes.
+//! Rolling upgrades under load. By default, each test rolls its cluster once, to the current binary.
+//! `cargo xtask upgrade` sets the starting program and the number of upgrade and downgrade rounds, and checks
+//! [`MAX_GAP_MS`].
 #![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 
 use anyhow::{Context, Result, ensure};

@@ -35,7 +35,7 @@ impl Workload {
         Ok(workload)
     }
 
-    /// Returns the producer's counts and longest gap. Fails if any client has hit an error.
+    /// Returns the producer's counts and its longest gap between writes. Fails if any client has hit an error.
     pub(super) fn state(&mut self) -> Result<Value> {
         let mut state = self.0.call(&json!({"do": "load.state", "load": "numbers"}))?;
         state["others"] = self.0.call(&json!({"do": "steady.state"}))?;
