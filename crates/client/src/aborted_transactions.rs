@@ -10,7 +10,7 @@ use ottla_types::{Offset, ProducerId};
 /// Tracks the aborted transactions in one partition's Fetch response while its batches are read.
 #[derive(Debug)]
 pub(crate) struct AbortedTransactions {
-    /// Transactions that start after the current batch, in descending offset order.
+    /// Transactions that start after the current batch, as first offset and producer id, highest offset first.
     upcoming: Vec<(Offset, ProducerId)>,
     open: BTreeSet<ProducerId>,
 }
@@ -27,7 +27,7 @@ impl AbortedTransactions {
         Self { upcoming, open: BTreeSet::new() }
     }
 
-    /// Whether the records of the next batch must be skipped.
+    /// Whether `batch` belongs to an aborted transaction. Must be called for every batch, in offset order.
     pub(crate) fn should_skip(&mut self, batch: &Batch) -> bool {
         let header = batch.header();
         while let Some((_, producer)) =

@@ -10,8 +10,7 @@ pub trait Request: Message {
     /// Key of the API.
     const API: ApiKey;
 
-    /// How long the client is throttled after this response because it exceeded a quota, in milliseconds. It must not
-    /// send requests during that time.
+    /// The response's `throttle_time_ms`: for how long the client must send no requests, because it exceeded a quota.
     fn throttle_ms(response: &Self::Response) -> i32 {
         let _ = response;
         0

@@ -23,15 +23,15 @@ use crate::waits::{WaitRegistry, Waits};
 pub struct ClientOptions {
     /// Bootstrap addresses; one reachable address is enough.
     pub bootstrap: Vec<HostPort>,
-    /// Whether the bootstrap addresses belong to controllers instead of brokers (KIP-919). Config calls are then sent
-    /// to controllers; other calls that support controllers document it.
+    /// Whether the bootstrap addresses belong to controllers instead of brokers (KIP-919). If set, config and
+    /// reassignment calls are sent to the controllers.
     pub controllers: bool,
     /// Options of each connection.
     pub connection: ConnectionOptions,
     /// How long a call is retried after transient errors.
     pub api_timeout: Duration,
-    /// How long to retry the first connection after "connection refused" from all addresses, in case a node is
-    /// starting. Zero disables these retries.
+    /// How long to keep retrying the first connection while every address refuses it, in case a node is still starting.
+    /// Zero disables these retries.
     pub start_patience: Duration,
     /// Age at which a topic's metadata is refreshed, to discover new partitions (`metadata.max.age.ms`).
     pub metadata_max_age: Duration,
@@ -78,7 +78,7 @@ pub(crate) struct State {
     pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
     pub(crate) addresses: BTreeMap<NodeId, HostPort>,
-    /// Whether any advertised address was reachable.
+    /// Whether the client has ever connected to a broker at its advertised address.
     pub(crate) has_reached_advertised: bool,
     pub(crate) topics: HashMap<String, CachedTopic>,
 }
@@ -159,8 +159,8 @@ impl Client {
         }
     }
 
-    /// Returns a topic's metadata. Refreshes it if it has expired ([`ClientOptions::metadata_max_age`]) or if the topic
-    /// is still being created.
+    /// Returns a topic's metadata, from the cache unless it is older than [`ClientOptions::metadata_max_age`]. With
+    /// `create`, a missing topic is auto-created if the broker allows it, and the call waits for it.
     ///
     /// # Errors
     /// Fails if the topic does not exist or the client is not authorized to describe it.
@@ -186,8 +186,8 @@ impl Client {
         Ok(cached)
     }
 
-    /// Returns a topic's cached metadata, and whether it has expired. Expiry is reported only once, to the caller that
-    /// must then refresh it.
+    /// Returns a topic's cached metadata, and whether it has expired. Reporting expiry resets the entry's age, so only
+    /// one caller sees it; that caller must refresh the metadata.
     pub(crate) fn cached_topic(&self, name: &str) -> Option<(Arc<TopicMetadata>, bool)> {
         let mut state = self.state();
         let cached = state.topics.get_mut(name).filter(|cached| cached.topic.error.is_none())?;
@@ -217,7 +217,7 @@ impl Client {
                 None => Ok(topic),
             }
         };
-        // Wait for a missing topic only if it is being created.
+        // Retry UNKNOWN_TOPIC_OR_PARTITION only if this call asked the broker to create the topic.
         self.retry(&format!("waiting for topic {name}"), create, attempt).await
     }
 
@@ -258,8 +258,8 @@ impl Client {
         Ok(found.leader.ok_or_else(no_leader)?)
     }
 
-    /// Invalidates a topic's cached metadata, after a broker reported it as stale or did not respond. The next refresh
-    /// uses another broker, because an isolated broker does not learn of new leaders.
+    /// Invalidates a topic's cached metadata; call it when a leader rejects a request or does not respond. The next
+    /// refresh uses another broker, because the current one may be cut off from the cluster and have stale metadata.
     pub fn forget_topic(&self, name: &str) {
         let removed = self.state().topics.remove(name);
         if removed.is_some() {
@@ -267,7 +267,7 @@ impl Client {
         }
     }
 
-    /// Selects another broker, if there is one, for the requests that any broker can handle.
+    /// Makes [`Self::bootstrap`] connect to a different broker next time, if more than one address is known.
     pub(crate) fn switch_broker(&self) {
         let mut state = self.state();
         if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {
@@ -284,7 +284,7 @@ impl Client {
         Ok(self.coordinator_node(CoordinatorType::Group, group, ConnectionMode::Shared).await?.1)
     }
 
-    /// Like [`Self::coordinator`], but also returns the node id.
+    /// Finds the group or transaction coordinator for `key`; returns its node id and a connection to it.
     pub(crate) async fn coordinator_node(
         &self,
         coordinator_type: CoordinatorType,

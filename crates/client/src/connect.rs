@@ -12,7 +12,6 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 
-/// Whether a connection is shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionMode {
     /// Shared by all users of the client.
@@ -68,7 +67,7 @@ impl Client {
             Err(errors) => errors,
         };
         let tried: Vec<_> = candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
-        // If the only address accepts the connection but is not a Kafka listener, return that error directly.
+        // If the only address accepted the connection but the exchange failed, return that error instead of `NoBroker`.
         match <[_; 1]>::try_from(tried) {
             Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
             Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
@@ -76,8 +75,7 @@ impl Client {
         }
     }
 
-    /// Addresses of the known brokers, then the bootstrap addresses; rotated by the number of times
-    /// that the client has switched to another broker.
+    /// The addresses to try: known brokers, then bootstrap addresses, rotated by one position per `switch_broker` call.
     fn candidates(&self) -> Vec<HostPort> {
         let state = self.state();
         let mut all: Vec<HostPort> = Vec::new();
@@ -108,9 +106,8 @@ impl Client {
     /// Returns a connection to a broker at its advertised address.
     ///
     /// # Errors
-    /// Returns [`ClientError::Advertised`] if that address is unreachable but a bootstrap address is reachable. Returns
-    /// [`ClientError::Connect`] if another broker's advertised address is reachable, which means that this broker is
-    /// down.
+    /// Returns [`ClientError::Advertised`] if the advertised address looks wrong: a bootstrap address is reachable, but
+    /// no advertised address has been. Returns [`ClientError::Connect`] if only this broker seems to be down.
     pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
         self.node_for(id, ConnectionMode::Shared).await
     }
@@ -220,7 +217,6 @@ where
             running.spawn(async move { (index, attempt.await) });
         }
         let stagger = if is_last { FOREVER } else { stagger };
-        // After `stagger`, the next attempt starts while this one continues.
         match tokio::time::timeout(stagger, running.join_next()).await {
             Err(_) | Ok(Some(Err(_))) => {}
             Ok(Some(Ok((_, Ok(value))))) => return Ok(value),
@@ -245,7 +241,6 @@ mod tests {
 
     type AttemptResult = Result<&'static str, ClientError>;
 
-    /// Returns `outcome` after `millis` milliseconds.
     async fn after(millis: u64, outcome: Result<&'static str, &'static str>) -> AttemptResult {
         tokio::time::sleep_until(Instant::now() + Duration::from_millis(millis)).await;
         outcome.map_err(|error| ClientError::Invalid(error.to_owned()))

@@ -1,4 +1,4 @@
-//! A connection with the API versions that its broker supports.
+//! A connection to one node, which sends each request in an API version that both sides support.
 
 use std::collections::HashMap;
 use std::io;
@@ -56,10 +56,10 @@ pub struct Connection {
     request_timeout: Duration,
     offered: Arc<ApiVersionsResponse>,
     ranges: Arc<HashMap<i16, (i16, i16)>>,
-    /// Where pending operations are registered, if the connection belongs to a client.
+    /// Reports slow requests to [`crate::Waits`]; `None` if the connection was opened without a client.
     wait_registry: Option<WaitRegistry>,
     throttled_until: Arc<Mutex<Option<Instant>>>,
-    /// When the SASL session is about to expire. The connection is then replaced instead of re-authenticated.
+    /// The time, shortly before the SASL session expires, at which to reconnect. This client does not re-authenticate.
     replace_at: Option<Instant>,
 }
 
@@ -72,15 +72,15 @@ impl Connection {
         Self::connect(address, options, None).await
     }
 
-    /// Like [`Self::open`], but registers pending operations in `wait_registry`.
+    /// Like [`Self::open`], but registers the connection attempt and later requests in `wait_registry`.
     pub(crate) async fn open_tracked(
         address: HostPort,
         options: &ConnectionOptions,
         wait_registry: WaitRegistry,
     ) -> Result<Self, ClientError> {
         let _wait = wait_registry.register(format!("connecting to {address}"), Instant::now());
-        // Boxed because any request may have to connect: this keeps the request futures small and their types shallow
-        // for the compiler.
+        // Boxed because nearly every request future embeds this one. Boxing keeps those futures small, and their types
+        // from nesting too deeply for the compiler.
         let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(Self::connect(address, options, Some(wait_registry.clone())));
         connect.await
@@ -169,7 +169,7 @@ impl Connection {
         self.outbound.peer()
     }
 
-    /// The underlying connection, for messages that are not this crate's requests.
+    /// The underlying connection, for sending messages that do not implement [`Request`].
     pub fn outbound(&self) -> &Outbound {
         &self.outbound
     }
@@ -198,7 +198,7 @@ impl Connection {
         self.send_capped(request, i16::MAX, self.request_timeout).await
     }
 
-    /// Like [`Self::send`], with a maximum version and a custom timeout.
+    /// Like [`Self::send`], but uses at most version `version_max`, and `timeout` instead of the request timeout.
     ///
     /// # Errors
     /// See [`Self::send`].
@@ -290,7 +290,7 @@ impl Connection {
     }
 
     fn record_throttle(&self, millis: i32) {
-        // Brokers before 2.0, which do not support Fetch version 8, delay the response instead.
+        // Brokers before Kafka 2.0 (no Fetch version 8) throttle by delaying the response, so there is no need to wait.
         let delays_responses = self.range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
         let throttle_ms = u64::try_from(millis).unwrap_or_default();
         if 0 < throttle_ms && !delays_responses {
@@ -301,7 +301,7 @@ impl Connection {
     }
 
     fn register_wait(&self, api: ApiKey, timeout: Duration) -> Option<WaitGuard> {
-        // For a request such as Fetch, whose timeout exceeds `request_timeout`, the excess does not count as waiting.
+        // The broker may hold a request such as Fetch on purpose, so do not report that extra time as a slow response.
         let overdue_at = Instant::now() + timeout.saturating_sub(self.request_timeout);
         let what = || format!("waiting for {} to respond to {}", self.address, api.name());
         self.wait_registry.as_ref().map(|wait_registry| wait_registry.register(what(), overdue_at))
@@ -371,7 +371,7 @@ const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
 /// After this time without a response, the next address is tried in parallel (RFC 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
-/// Every broker since Kafka 3.9 supports version 4; older brokers trigger the fallback.
+/// Every broker since Kafka 3.9 supports ApiVersions v4; with older ones, `negotiate` retries in a lower version.
 const PREFERRED_API_VERSIONS_VERSION: i16 = 4;
 
 fn encode_request<M: Message>(

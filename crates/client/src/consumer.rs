@@ -36,9 +36,9 @@ pub struct ConsumerOptions {
     pub partition_max_bytes: u32,
     /// How long the broker waits for records (`fetch.max.wait.ms`).
     pub max_wait: Duration,
-    /// Minimum size of a response in bytes, unless `max_wait` expires (`fetch.min.bytes`).
+    /// The broker waits, for at most `max_wait`, until it has this many bytes to return (`fetch.min.bytes`).
     pub min_bytes: u32,
-    /// Where to reset an offset that is out of range; `None` returns an error instead.
+    /// Where to resume if the position is out of range (`auto.offset.reset`); `None` returns an error instead.
     pub reset: Option<OffsetSpec>,
     /// Whether to skip records of open and aborted transactions.
     pub read_committed: bool,
@@ -120,7 +120,7 @@ impl ConsumedRecord {
     }
 }
 
-/// Reads partitions from given offsets.
+/// A consumer that reads manually assigned partitions, without joining a group.
 #[derive(Debug)]
 pub struct Consumer {
     client: Client,
@@ -149,7 +149,7 @@ struct FetchPosition {
     next: Offset,
     high_watermark: Option<Offset>,
     state: FetchState,
-    /// The preferred read replica that the leader named, and when that choice expires.
+    /// The replica that the leader told this consumer to fetch from (KIP-392), and when to return to the leader.
     preferred_replica: Option<(NodeId, Instant)>,
 }
 
@@ -159,7 +159,6 @@ impl FetchPosition {
     }
 }
 
-/// The fetch state of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FetchState {
     /// The partition can be fetched from its next offset.
@@ -240,13 +239,13 @@ impl Consumer {
         self.followed.insert(Arc::from(metadata.name.as_str()), metadata.partitions.len());
     }
 
-    /// Removes a partition.
+    /// Removes a partition from the assignment.
     pub fn unassign(&mut self, topic: &str, partition: PartitionIndex) {
         self.cancel_tasks();
         self.positions.remove(&(Arc::from(topic), partition));
     }
 
-    /// Removes all partitions.
+    /// Removes all partitions from the assignment, and stops following topics.
     pub fn unassign_all(&mut self) {
         self.cancel_tasks();
         self.positions.clear();
@@ -283,17 +282,17 @@ impl Consumer {
             .all(|position| position.high_watermark.is_some_and(|end| end <= position.next))
     }
 
-    /// Why some partitions currently cannot be fetched, and since when: the leader is missing or does not respond.
-    /// [`Self::poll`] keeps retrying.
+    /// If some partitions cannot be fetched, for example because they have no leader, returns the cause and its start
+    /// time. [`Self::poll`] keeps retrying them.
     pub fn hindered(&self) -> Option<Waiting> {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }
 
-    /// Looks up the current end offsets of the partitions. The result covers all acknowledged records, even with
-    /// `ottla.durability=fsync`, where consumers see records only after they are fsynced.
+    /// Looks up the current end offsets of the assigned partitions, for [`Self::is_past`]. They include acknowledged
+    /// records that consumers cannot see yet because they are not fsynced (`ottla.durability=fsync`).
     ///
-    /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction may hide existing
-    /// records.
+    /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction could keep the
+    /// consumer from reaching those offsets.
     ///
     /// # Errors
     /// Fails if a lookup fails.
@@ -306,7 +305,7 @@ impl Consumer {
         Ok(EndOffsets(ends))
     }
 
-    /// Whether everything before `ends` has been read, and no records are left according to the latest responses.
+    /// Whether every partition has been read up to its offset in `ends` and up to its last reported high watermark.
     pub fn is_past(&self, ends: &EndOffsets) -> bool {
         let past = |(key, position): (_, &FetchPosition)| {
             ends.0.get(key).is_none_or(|end| *end <= position.next)
@@ -341,14 +340,14 @@ impl Consumer {
                         return Ok(records);
                     }
                 }
-                // The panic has already been reported; restart the task's work.
+                // A task panicked, and the panic hook has printed it. Restart the tasks so that its work is done again.
                 _ => self.restart_tasks(),
             }
         }
     }
 
-    /// Adds the records that other brokers have returned in the meantime, and starts the next fetches. Errors are
-    /// dropped; they recur in the next poll.
+    /// Appends the records of other fetches that have already completed, and starts the next fetches. Errors are
+    /// ignored here, because the next poll encounters them again.
     fn drain_completed_tasks(&mut self, records: &mut Vec<ConsumedRecord>) {
         while let Some(result) = self.tasks.try_join_next() {
             match result {

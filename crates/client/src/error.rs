@@ -51,7 +51,7 @@ pub enum ClientError {
         api: &'static str,
         /// Lowest and highest version that this client supports.
         ours: (i16, i16),
-        /// The broker's versions, if it supports the API at all.
+        /// Lowest and highest version that the broker supports; `None` if it does not support the API.
         theirs: Option<(i16, i16)>,
     },
     /// The broker's response cannot be decoded.
@@ -104,7 +104,7 @@ pub enum ClientError {
 /// A broker's error for one item of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerError {
-    /// The item: `topic orders`, `group billing`.
+    /// The item that the error is about, such as `topic orders` or `group billing`.
     pub what: String,
     /// The Kafka error code.
     pub code: ErrorCode,
@@ -123,7 +123,7 @@ impl std::fmt::Display for BrokerError {
 impl std::error::Error for BrokerError {}
 
 impl BrokerError {
-    /// Converts an error code in a response; `Ok` for 0.
+    /// Returns `Ok` for error code 0, and otherwise an error about the item that `what` names.
     pub(crate) fn check(
         raw_code: i16,
         message: Option<&str>,
@@ -170,7 +170,7 @@ impl ClientError {
             Self::Call(error) => {
                 !matches!(error, CallError::Encode(_) | CallError::Protocol { .. })
             }
-            // A retry would use the same certificates.
+            // The TLS handshake failed, and a retry would use the same certificates.
             Self::Connect(ConnectError::Insecure { .. }) => false,
             Self::Connect(_) | Self::Advertised { .. } | Self::NoBroker { .. } => true,
             Self::Unsupported { .. }
@@ -183,7 +183,7 @@ impl ClientError {
         }
     }
 
-    /// Whether a broker was unreachable or did not respond in time.
+    /// Whether this is a connection failure or a timeout, including permanent ones such as a failed TLS handshake.
     pub fn is_connection(&self) -> bool {
         match self {
             Self::NoBroker { .. } | Self::Connect(_) | Self::Advertised { .. } => true,
@@ -199,8 +199,8 @@ impl ClientError {
         }
     }
 
-    /// Whether no broker was reachable or responded in time. The same call may succeed once a broker is available
-    /// again.
+    /// Whether this is a connection failure or timeout that may clear once a broker is available again. Unlike
+    /// [`Self::is_connection`], this excludes TLS and protocol errors, and timeouts caused by a broker's rejections.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::TimedOut { last, .. } => last.as_ref().is_none_or(|last| last.is_outage()),
@@ -208,7 +208,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the request may succeed later, at this leader or at a new one.
+    /// Whether to retry at the same or a new leader; false if no broker is reachable or an advertised address is wrong.
     pub(crate) fn is_retriable_at_leader(&self) -> bool {
         match self {
             Self::Advertised { .. } | Self::NoBroker { .. } => false,
@@ -275,7 +275,7 @@ impl ClientError {
             Self::NoBroker { tried } if tried.iter().any(|(_, error)| error.reached_listener()) => {
                 let errors = tried.iter().map(|(_, error)| error);
                 let reached = errors.filter(|error| error.reached_listener());
-                // Prefer a broker's rejection to a closed connection.
+                // Prefer a broker's rejection, such as failed authentication, to a connection that was just closed.
                 reached.min_by_key(|error| error.is_connection())?.hint()
             }
             Self::Connect(ConnectError::Insecure { .. }) => Some(

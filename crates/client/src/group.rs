@@ -1,4 +1,4 @@
-//! A consumer that shares topics with the other members of its group.
+//! A consumer group member: the subscribed topics' partitions are divided among the members of the group.
 //!
 //! [`GroupConsumer::poll`] sends the heartbeats, so a member that does not poll within the session timeout is removed.
 //! Only offsets of records from earlier polls are committed, which gives at-least-once delivery. Coordinator requests
@@ -94,13 +94,13 @@ pub struct GroupConsumer {
     reset: OffsetSpec,
     member: Arc<Member>,
     state: MemberState,
-    /// The generation or member epoch of the current assignment. A task may already have seen a later one.
+    /// The generation or member epoch of the applied assignment; `member` may already hold a later one.
     generation: i32,
     owned: Partitions,
     /// Owned partitions whose committed offsets have not been fetched yet.
     awaiting_offsets: Partitions,
     committed: Offsets,
-    /// Offsets of revoked partitions, to be committed before the revocation is reported to the coordinator.
+    /// Offsets of revoked partitions. They are committed before a heartbeat or join reports the revocation.
     revoked_offsets: Offsets,
     snapshot: MetadataSnapshot,
     topic_ids: TopicIds,
@@ -159,8 +159,8 @@ impl GroupConsumer {
         self.rebalances
     }
 
-    /// The offsets after the records returned so far. A poll may revoke partitions, so a transaction must complete
-    /// before the next poll.
+    /// The uncommitted offsets of the records returned so far, for a transaction to commit. A poll may revoke
+    /// partitions, so the transaction must complete before the next poll.
     pub fn position(&self) -> GroupPosition {
         GroupPosition {
             group: Arc::clone(&self.member.coordinator.key),
@@ -258,7 +258,7 @@ impl GroupConsumer {
         let policy = RetryPolicy { missing_topic: false, outage: true };
         let mut retrier = Retrier::new(&member.coordinator.client, &what, policy);
         loop {
-            // Cancel any in-flight commit, so that its older offsets do not overwrite the ones committed here.
+            // Cancel any in-flight auto-commit, so that its older offsets do not overwrite the ones committed here.
             self.tasks.cancel_commit();
             retrier.run(self.finish_join()).await?;
             let mut offsets = self.uncommitted();
@@ -303,7 +303,7 @@ impl GroupConsumer {
             Some(_) => self.commit().await,
             None => Ok(()),
         };
-        // No task may rejoin the group from here on.
+        // Stop the tasks first, so that none of them rejoins the group after the member has left.
         self.tasks.shutdown().await;
         if committed.is_ok() && !self.member.membership().id.is_empty() {
             let leave = async {
@@ -318,7 +318,7 @@ impl GroupConsumer {
         committed
     }
 
-    /// Whether this client is a member and knows its start offsets.
+    /// Whether this client has joined the group and fetched the committed offsets of its partitions.
     fn is_consuming(&self) -> bool {
         self.state == MemberState::Stable && self.awaiting_offsets.is_empty()
     }

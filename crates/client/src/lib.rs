@@ -59,7 +59,7 @@ pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;
 pub use waits::{Waiting, Waits};
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `BrokerError`")]
 #[doc(hidden)]
 pub use BrokerError as Refusal;

@@ -96,7 +96,7 @@ impl Login {
         Self::parse(mechanism, jaas, None)
     }
 
-    /// `service` is `sasl.kerberos.service.name`.
+    /// Parses the first login module in `jaas`. `service` is the value of `sasl.kerberos.service.name`.
     fn parse(mechanism: &str, jaas: &str, service: Option<&str>) -> Result<Self, LoginError> {
         let module = JaasModule::parse_all(jaas)?.swap_remove(0);
         let option = |name: &'static str| module.option(name).ok_or(LoginError::Missing(name));
@@ -116,8 +116,8 @@ impl Login {
         }
     }
 
-    /// Like [`Self::from_jaas`], but also reads the related settings of Kafka clients: `sasl.oauthbearer.*`,
-    /// `sasl.login.*` and `sasl.kerberos.service.name`. `setting` must return only non-blank values.
+    /// Like [`Self::from_jaas`], but also reads `sasl.oauthbearer.*`, `sasl.login.*` and `sasl.kerberos.service.name`.
+    /// `setting` looks up a client property by name, and must return `None` for a blank value.
     ///
     /// # Errors
     /// See [`Self::from_jaas`]. Also fails if one of these settings is invalid.
@@ -145,8 +145,8 @@ impl Login {
     }
 }
 
-/// Whether tokens come from an identity provider: true if its URL or Kafka's login callback handler class is
-/// configured.
+/// Whether OAUTHBEARER tokens come from an identity provider. `sasl.login.callback.handler.class` decides if it is set;
+/// otherwise this is true if a token endpoint URL is configured.
 fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
     let class_of = |key: &'static str| setting(key).map(|class| (key, class));
     let unsupported =
@@ -195,8 +195,8 @@ pub(crate) async fn authenticate(
     login: &Login,
 ) -> Result<Option<Duration>, ClientError> {
     let failed = |reason: String| ClientError::Login { peer: connection.address().clone(), reason };
-    // Build the first message before the handshake, because an identity provider may take longer than the broker waits
-    // for the next message.
+    // Build the first message before the SASL handshake: fetching a token or ticket can be slow, and the broker might
+    // close the connection if it had to wait for that after the handshake.
     let (mut message, mut state) =
         initial_message(login, &connection.address().host.to_string()).await.map_err(failed)?;
     let what = || format!("authentication with {}", connection.address());
@@ -216,7 +216,7 @@ pub(crate) async fn authenticate(
         let scram_failed = |error: ScramError| failed(error.to_string());
         match state {
             SaslState::AwaitingResult if response.auth_bytes.is_empty() => return Ok(lifetime),
-            // The broker has sent its reason for rejecting the token, and expects an acknowledgement.
+            // A non-empty response is an OAUTHBEARER error, which the client acknowledges with 0x01 (RFC 7628).
             SaslState::AwaitingResult => (message, state) = (vec![1], SaslState::AwaitingResult),
             SaslState::ScramFinal(verifier) => {
                 verifier.verify(&response.auth_bytes).map_err(scram_failed)?;

@@ -14,7 +14,7 @@ pub struct ClusterMetadata {
     pub cluster_id: Option<String>,
     /// The broker that handles controller requests. With KRaft it may be any broker.
     pub controller: Option<NodeId>,
-    /// Live brokers, with their addresses for the listener that was used.
+    /// The live brokers, with their advertised addresses on the listener that received the request.
     pub brokers: Vec<Node>,
     /// The requested topics, in the broker's order.
     pub topics: Vec<TopicMetadata>,

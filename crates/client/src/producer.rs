@@ -67,7 +67,7 @@ struct Shared {
     on_receipt: Box<dyn Fn(&Receipt) + Send + Sync>,
     state: Mutex<State>,
     wake_sender: Notify,
-    /// Wakes the application's task when batches complete.
+    /// Wakes the application's task once the buffer has drained to `State::drain_target`.
     progress: Notify,
 }
 
@@ -91,8 +91,8 @@ impl Producer {
         Self::with_receipts(client, options, |_| {})
     }
 
-    /// Like [`Self::new`], with a callback that receives the result of each batch. No batch is sent while `on_receipt`
-    /// runs.
+    /// Like [`Self::new`], with a callback that receives the result of each batch. The callback runs on the sender
+    /// task, so no batch is sent until it returns.
     pub fn with_receipts(
         client: Client,
         mut options: ProducerOptions,
@@ -155,8 +155,8 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// Like [`Self::send`], without a per-record allocation. `tag` is an arbitrary number that is returned in the
-    /// [`Receipt`] of the record's batch ([`Self::with_receipts`]).
+    /// Like [`Self::send`], but returns no per-record future, which saves an allocation. The result goes to the
+    /// [`Self::with_receipts`] callback, whose [`Receipt`] lists the caller-chosen `tag` of each record.
     ///
     /// # Errors
     /// See [`Self::send`].
@@ -214,17 +214,17 @@ impl Producer {
 
     async fn wait_until_ready(&mut self, topic: &str) -> Result<(), ClientError> {
         if YIELD_BYTES <= self.bytes_since_yield {
-            // Tokio schedules a woken task on the waker's thread, so the sender runs only if this task yields.
+            // Tokio queues the woken sender on this thread, where it cannot run until this task yields.
             tokio::task::yield_now().await;
             self.bytes_since_yield = 0;
         }
         if self.is_full {
-            // Wait until 1/16 of the buffer is free: a wake-up per completed batch costs more than filling a batch.
+            // Wait until 1/16 of the buffer is free, because waking up after every completed batch is expensive.
             self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
             self.is_full = false;
         }
         self.select_route(topic).await?;
-        self.open_transaction().await
+        self.ensure_transaction().await
     }
 
     /// Waits until the buffer holds at most `bytes`. The delivery timeout bounds the wait.
@@ -341,7 +341,7 @@ impl TopicRoute {
         }
     }
 
-    /// Advances the sticky partition to the next partition that has a leader.
+    /// Advances the sticky partition to the next one that has a leader, or simply to the next one if none has.
     fn advance_sticky(&mut self) -> usize {
         let all = &self.metadata.partitions;
         let mut indexes = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
@@ -415,7 +415,7 @@ impl State {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic in the sender is propagated when the application next waits for the sender.
+        // Ignore poisoning: `drain_to` re-raises the sender's panic in the application's task.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -433,7 +433,7 @@ fn now() -> Timestamp {
 
 /// The number of recent batches per producer that a leader keeps for duplicate detection.
 const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
-/// The usual upper bound on the bytes that the offset and timestamp deltas add to a record in a batch.
+/// An estimate of the extra bytes that a record's offset and timestamp deltas take in a batch.
 const RECORD_DELTA_BYTES: usize = 4;
-/// A caller that never has to wait yields to other tasks after this many bytes.
+/// The caller's task yields after appending this many bytes, so that the sender task gets to run.
 const YIELD_BYTES: usize = 128 << 10;

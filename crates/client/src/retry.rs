@@ -23,7 +23,7 @@ pub(crate) struct Retrier {
     last_error: Option<Box<ClientError>>,
 }
 
-/// Errors to retry in addition to those that Kafka calls retriable.
+/// Whether to retry two kinds of error that are transient for some calls and final for others.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RetryPolicy {
     /// Retry if a topic does not exist, because its creation may be in progress.
@@ -50,7 +50,7 @@ impl Retrier {
         &mut self,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        // Pinned here, so that the call's entries in the wait registry outlive the timeout.
+        // Pin the call here so that it outlives the timeout: `timeout_error` reads its entries in the wait registry.
         let mut call = pin!(call);
         match tokio::time::timeout_at(self.deadline, call.as_mut()).await {
             Ok(result) => result,
@@ -70,7 +70,7 @@ impl Retrier {
         self.back_off_if(error, is_transient).await
     }
 
-    /// Like [`Self::back_off`], for a caller that knows whether the error is transient.
+    /// Like [`Self::back_off`], but the caller decides whether the error is transient, instead of the retry policy.
     ///
     /// # Errors
     /// Returns the final error if the call must not be retried.

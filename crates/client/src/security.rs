@@ -83,8 +83,8 @@ pub fn identity_provider(url: &str, module: Option<&JaasModule>) -> Result<Endpo
     identity_provider_with_crls(url, module, false)
 }
 
-/// Like [`identity_provider`]. With `fetches_crls`, the server's certificate is checked against the CRLs that it names,
-/// regardless of the module's options.
+/// Like [`identity_provider`]. If `fetches_crls` is true, the provider's certificate is checked against the CRLs at its
+/// distribution points, even if the login module's options do not enable that.
 ///
 /// # Errors
 /// See [`identity_provider`].
@@ -107,7 +107,7 @@ pub fn identity_provider_with_crls(
     Ok(endpoint)
 }
 
-/// A hint for an untrusted identity provider certificate; empty for other errors.
+/// Returns text to append to the error message if the TLS handshake with an identity provider failed; otherwise empty.
 pub fn certificate_hint(error: &FetchError) -> &'static str {
     match error {
         FetchError::Connect(ConnectError::Insecure { .. }) => {
@@ -121,9 +121,9 @@ pub fn certificate_hint(error: &FetchError) -> &'static str {
 pub(crate) const CRL_FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
 const CRL_FILE_KEY: &str = "ottla.ssl.crl.location";
 
-/// Other unknown keys are ignored, as in Kafka, but ignoring a misspelt CRL key would leave revocation unchecked.
+/// Rejects unknown keys that look like CRL settings, because ignoring one would silently disable revocation checks.
 fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Result<(), TlsError> {
-    // The second prefix is librdkafka's.
+    // `ssl.crl.` is the prefix of librdkafka's CRL setting, which this client does not read.
     let is_for_crls = |key: &str| key.contains("ottla.ssl.") || key.starts_with("ssl.crl.");
     match keys.find(|key| {
         is_for_crls(key) && ![CRL_FILE_KEY, CRL_FETCH_KEY].iter().any(|it| key.ends_with(it))

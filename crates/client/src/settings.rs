@@ -50,7 +50,7 @@ pub enum SettingError {
 /// Applies a value; if it is invalid, returns a description of the valid values.
 type Setter = fn(&mut Settings, &str) -> Result<(), &'static str>;
 
-/// Applied in this order: some keys override, or must agree with, earlier ones.
+/// The supported keys with their setters. They are applied in this order, because some depend on earlier ones.
 #[rustfmt::skip]
 const KEYS: &[(&str, Setter)] = &[
     ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("a list of host:port"))),
@@ -151,7 +151,7 @@ fn parse_value<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().or(Err("a non-negative integer"))
 }
 
-/// Caps the value, because Java's `Long.MAX_VALUE` ("never") would overflow when added to an instant.
+/// Parses milliseconds, capped at `u32::MAX`: Java's `Long.MAX_VALUE` ("never") would overflow an `Instant`.
 fn millis(text: &str) -> Result<Duration, &'static str> {
     parse_value(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
 }

@@ -53,7 +53,7 @@ impl Default for ShareOptions {
     }
 }
 
-/// The acknowledgement type for a record; the values are Kafka's.
+/// The acknowledgement type for a record; the discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Acknowledgement {
@@ -63,7 +63,7 @@ pub enum Acknowledgement {
     Release = 2,
     /// The record cannot be processed, and is never redelivered.
     Reject = 3,
-    /// Extends the acquisition lock by another lock duration; the record is acknowledged again later (since Kafka 4.2).
+    /// Extends the record's acquisition lock (since Kafka 4.2). The record must still be acknowledged later.
     Renew = 4,
 }
 
@@ -106,7 +106,7 @@ pub struct ShareConsumer {
     received: Vec<SharedRecord>,
     /// Set if a request with acknowledgements has failed since the last commit.
     unconfirmed: Option<ClientError>,
-    /// A permanent fetch error.
+    /// A permanent fetch error, which the next poll without records returns.
     failure: Option<ClientError>,
 }
 
@@ -141,7 +141,7 @@ impl ShareConsumer {
             let Ok(leaders) = tokio::time::timeout_at(deadline, self.leaders()).await else {
                 break;
             };
-            let (mut leaders, are_all_known) = leaders?;
+            let (mut leaders, all_have_leaders) = leaders?;
             for node in self.unsent.keys() {
                 leaders.entry(*node).or_default();
             }
@@ -156,7 +156,7 @@ impl ShareConsumer {
                     let already_failed = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
                     return Err(ended.and_then(Result::ok).unwrap_or_else(already_failed));
                 }
-                () = sleep(RETRY_BACKOFF), if !are_all_known => {}
+                () = sleep(RETRY_BACKOFF), if !all_have_leaders => {}
                 () = sleep_until(deadline) => break,
             }
         }
@@ -205,18 +205,18 @@ impl ShareConsumer {
         &mut self,
     ) -> Result<(BTreeMap<NodeId, BTreeMap<TopicIdPartition, Arc<str>>>, bool), ClientError> {
         let assigned = self.assignment.borrow_and_update().clone();
-        let (mut leaders, mut are_all_known) = (BTreeMap::<_, BTreeMap<_, _>>::new(), true);
+        let (mut leaders, mut all_have_leaders) = (BTreeMap::<_, BTreeMap<_, _>>::new(), true);
         for (topic, partition_id) in assigned {
             match self.member.coordinator.client.leader_id(&topic, partition_id.1).await {
                 Ok(leader) => drop(leaders.entry(leader).or_default().insert(partition_id, topic)),
                 Err(error) if error.is_retriable() || error.is_outage() => {
                     self.member.coordinator.client.forget_topic(&topic);
-                    are_all_known = false;
+                    all_have_leaders = false;
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok((leaders, are_all_known))
+        Ok((leaders, all_have_leaders))
     }
 
     /// Starts a request to a leader unless one is in flight. It carries the pending acknowledgements, and also fetches

@@ -1,8 +1,8 @@
 //! OAUTHBEARER tokens from an identity provider: requested with the client's credentials, or read from a file.
 //!
 //! One token is cached for all connections and refreshed before it expires, on the same schedule as in Kafka's clients.
-//! Kafka also requires the provider's URL to be allowlisted in a system property, to guard against untrusted settings
-//! such as connector configs. Here the settings come from the operator's own file, so any URL is allowed.
+//! Any provider URL is accepted, because the settings come from the operator's own file. Kafka's clients require an
+//! allowlist in a system property, since their settings may come from untrusted sources such as connector configs.
 
 mod credentials;
 
@@ -148,7 +148,7 @@ impl AccessTokens {
 
     async fn token(&self) -> Result<Secret, TokenError> {
         let source = &self.0;
-        // Another program writes the file, so it is read for each authentication.
+        // A token file is never cached, because another program may replace it at any time.
         if source.credentials.is_none() {
             return Ok(source.fetch().await?.0);
         }

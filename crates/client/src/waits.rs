@@ -40,8 +40,8 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// Waits for an unreported operation that has taken longer than `threshold`; `None` if the client was dropped. The
-    /// same message is repeated only after a period without slow operations. Cancel safe.
+    /// Waits until an operation has been pending for `threshold`, and returns it; `None` if the client was dropped. A
+    /// message that was already returned is not repeated until no operation is slow any more. Cancel safe.
     pub async fn next(&mut self, threshold: Duration) -> Option<Waiting> {
         loop {
             if let Some(waiting) = self.try_next(threshold)? {
@@ -57,7 +57,7 @@ impl Waits {
         let now = Instant::now();
         let entries = registry.entries();
         let is_slow = |it: &&Waiting| threshold <= now.saturating_duration_since(it.since);
-        // Report the newest slow entry: it is nested in the older ones, so it is the most specific.
+        // Report the newest slow entry: it is usually a step of the older ones, and so the most specific.
         let Some(latest) = entries.open.values().rev().find(is_slow) else {
             self.reported.clear();
             return Some(None);
@@ -111,7 +111,7 @@ impl WaitGuard {
         }
     }
 
-    /// Describes the newest operation that started after this one, which is the step that this one is waiting for.
+    /// Describes the newest operation registered after this one, which is usually the step that it is waiting for.
     pub(crate) fn innermost_operation(&self) -> Option<String> {
         let entries = self.registry.entries();
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())

@@ -1,9 +1,9 @@
 //! Measures how a storm of TLS handshakes affects a connected client: `cargo bench -p ottla-net --bench storm`.
 //!
-//! The client sends 1,000 requests per second, and latency is measured from when a request was due. There are two
-//! phases: an idle listener, and a storm, in which 2,000 other clients connect at once. The storm ends when each has
-//! received the listener's signature. Those clients simulate other machines, so they compute their keys outside the
-//! storm, and their thread runs only on an idle core (`chrt --idle`).
+//! The client sends 1,000 requests per second, and latency is measured from when a request was due: first with an idle
+//! listener, then during a storm in which 2,000 other clients connect at once. The storm ends when the listener has
+//! responded to every ClientHello. Those clients stand in for other machines, so they must not compete for the CPU:
+//! they generate their keys beforehand, and their thread runs only on an idle core (`chrt --idle`).
 
 #![allow(
     clippy::unwrap_used,
@@ -83,7 +83,7 @@ fn measure(key: &str, settings: TlsSettings) {
         let others = std::thread::spawn(move || storm(address, sessions));
         during_storm.extend(measure_latencies(&mut client, |_| !others.is_finished()));
         elapsed += start.elapsed();
-        // Check on a sample that the responses were valid handshakes.
+        // Complete every 50th handshake and send a request, to check that the listener's responses were valid.
         others.join().unwrap().iter_mut().step_by(50).for_each(round_trip);
         while server.stats().snapshot().open > 1 {
             round_trip(&mut client);

@@ -148,7 +148,7 @@ fn bench_half_open() {
                 let mut stream = TcpStream::connect(address).unwrap();
                 stream.write_all(sent).unwrap();
                 streams.push(stream);
-                // The listener's handshake threads respond in the meantime.
+                // Give the listener's handshake threads time to respond.
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
             let cost = resident_bytes().saturating_sub(before) / CLIENTS;

@@ -41,7 +41,7 @@ impl ListenersHandle {
 
     /// Adds a listener, unless the server has stopped. Must be called inside a tokio runtime.
     pub fn add(&self, listener: BoundListener) {
-        let index = self.limits.index_of(&listener);
+        let index = self.limits.register_listener(&listener);
         self.add_at(listener, index);
     }
 
@@ -58,7 +58,7 @@ impl ListenersHandle {
             Vec::from_iter(self.state.lock().running.extract_if(.., |it| *it.name == *name));
         removed.iter().for_each(|it| it.task.abort());
         for RunningListener { index, task, .. } in removed {
-            // Once the acceptor has exited, it cannot add another connection to the table.
+            // Wait for the acceptor to exit first, so that it cannot add a connection after the others are closed.
             let _ = task.await;
             self.limits.close_connections_of(index);
         }
@@ -69,7 +69,7 @@ impl ListenersHandle {
         self.state.lock().running.iter().map(|it| (Arc::clone(&it.name), it.address)).collect()
     }
 
-    /// Permanently aborts all acceptors, and returns their tasks.
+    /// Aborts all acceptor tasks and returns their handles. No listener can be added afterwards.
     pub(crate) fn stop(&self) -> Vec<JoinHandle<()>> {
         let mut state = self.state.lock();
         state.start = None;

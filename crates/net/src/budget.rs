@@ -25,7 +25,7 @@ struct Reserve {
 }
 
 impl MemoryBudget {
-    /// Creates a budget of `total` bytes, clamped to between one byte and 4 GiB, the largest single charge.
+    /// Creates a budget of `total` bytes, clamped to at least one byte and at most 4 GiB.
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, u32::MAX as usize);
         let small = total / 8;
@@ -42,7 +42,7 @@ impl MemoryBudget {
         self.common.used() + self.small.used()
     }
 
-    /// Acquires `bytes` if they are available now. A charge above the total is capped at the total.
+    /// Acquires `bytes` if they are available now. The charge is capped at the common reserve, 7/8 of the budget.
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         let small = (bytes <= SMALL_REQUEST_MAX.min(self.small.total)).then_some(&self.small);
         small
@@ -50,12 +50,12 @@ impl MemoryBudget {
             .or_else(|| self.try_acquire_common(bytes))
     }
 
-    /// Like [`Self::try_acquire`], but never uses the reserve for small requests, so that the permit can be merged.
+    /// Like [`Self::try_acquire`], but never uses the small-request reserve: only permits of one reserve can be merged.
     pub(crate) fn try_acquire_common(&self, bytes: usize) -> Option<MemoryPermit> {
         self.common.try_acquire(bytes)
     }
 
-    /// Acquires `bytes` for an optional buffer, but only if more than half of the budget stays free.
+    /// Acquires `bytes` for an optional buffer, but only if at least half of the common reserve stays free.
     pub(crate) fn try_acquire_spare(&self, bytes: usize) -> Option<MemoryPermit> {
         let free = self.common.permits.available_permits();
         (self.common.total / 2 + bytes <= free).then(|| self.common.try_acquire(bytes))?

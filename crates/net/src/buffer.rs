@@ -1,7 +1,7 @@
 //! A buffer pool for large frames and for the read buffers of connections.
 //!
-//! A large frame's memory returns to the pool when its last slice is dropped; a read buffer returns when its connection
-//! has nothing to read. The pool keeps a few megabytes at most; the allocator serves the rest.
+//! A large frame's buffer returns to the pool when its last slice is dropped; a read buffer returns when its connection
+//! has nothing to read. The pool is bounded: beyond its limits, buffers are allocated and freed as usual.
 
 use std::sync::Arc;
 

@@ -45,7 +45,7 @@ pub(crate) struct Limits {
 
 #[derive(Debug)]
 pub(crate) enum CloseReason {
-    /// The peer closed it between two frames.
+    /// The peer closed the connection.
     Peer,
     /// There was no traffic for too long.
     Idle,
@@ -102,7 +102,7 @@ pub(crate) struct Connection<S: Service> {
     drain: Option<DrainSignal>,
     last_progress: Instant,
     activity: Arc<Activity>,
-    /// When an incomplete frame started to hold memory, and how many bytes have arrived since.
+    /// For an incomplete frame that holds budget: when it began to hold it, and how many bytes have arrived since.
     partial_frame: Option<(Instant, usize)>,
     timer: Pin<Box<Sleep>>,
     /// The connection is muted until this timer fires, because the client is throttled.
@@ -122,7 +122,7 @@ enum SlotState {
 }
 
 enum ReadOutcome {
-    /// Frames were passed to the service, or a limit was reached: continue with the responses.
+    /// Bytes were read, frames were dispatched, or a limit was reached; the poll loop must run again.
     Progress,
     /// Nothing to read now.
     Blocked,
@@ -179,7 +179,7 @@ impl<S: Service> Connection<S> {
         self.close(&close_reason).await;
     }
 
-    /// Releases all memory. If this side closes the connection, lingers so that the peer receives the last response.
+    /// Releases the request memory. After a rejection or a shutdown, lingers so that the peer gets the last response.
     async fn close(&mut self, close_reason: &CloseReason) {
         self.close_session();
         self.waiting_for_budget = None;
@@ -190,7 +190,7 @@ impl<S: Service> Connection<S> {
                 linger::wait_for_peer_close(&mut self.stream, stopping).await;
             }
             (CloseReason::Rejected(_) | CloseReason::Drained, _) => {
-                linger::wait_briefly(&mut self.stream).await
+                linger::linger_on_shutdown(&mut self.stream).await
             }
             (
                 CloseReason::Peer | CloseReason::Idle | CloseReason::Stalled | CloseReason::Io(_),
@@ -342,7 +342,7 @@ impl<S: Service> Connection<S> {
         self.drain.is_none()
     }
 
-    /// Passes complete frames to the service; if there is none, reads once.
+    /// Passes the buffered complete frames to the service; if there are none, reads from the socket once.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         if let Some(wait) = &mut self.waiting_for_budget {
             let Poll::Ready(permit) = wait.as_mut().poll(cx) else {
@@ -429,7 +429,7 @@ impl<S: Service> Connection<S> {
         results.into_iter().zip(permits).any(|(handled, memory)| self.push_slot(handled, memory))
     }
 
-    /// Stores the result of a frame; returns true if it closes the connection.
+    /// Queues the service's result for a request; returns true if that result closes the connection.
     fn push_slot(&mut self, handled: Handled, memory: MemoryPermit) -> bool {
         let is_last = handled.is_last();
         let state = match handled {
@@ -454,7 +454,7 @@ impl<S: Service> Connection<S> {
         close_reason
     }
 
-    /// Checks the idle and stall timeouts. The timer is extended only when it fires, not after each transfer.
+    /// Checks the idle and stall timeouts. To avoid a timer reset per transfer, it is postponed only when it fires.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
             let holds_memory = self.throttle.is_none()
@@ -466,8 +466,8 @@ impl<S: Service> Connection<S> {
             if !holds_memory || self.waiting_for_budget.is_some() {
                 self.partial_frame = None;
             } else {
-                // A trickle of bytes counts as progress, so a frame that holds memory must also arrive at a minimum
-                // rate.
+                // Every byte resets the stall timeout, so also require a minimum average rate. Otherwise a peer could
+                // hold memory indefinitely by trickling bytes.
                 let (since, arrived) = *self.partial_frame.get_or_insert((self.last_progress, 0));
                 let allowance = Duration::from_millis(arrived as u64 * 1000 / MIN_BYTES_PER_SECOND);
                 deadline = deadline.min(since + limits.stall_max + allowance);

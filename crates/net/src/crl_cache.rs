@@ -22,10 +22,10 @@ const FRESH_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum time that a handshake waits. A slower fetch continues, for later handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The download timeout is twice the duration of the last fetch, clamped between [`WAIT_MAX`] and this value. A hanging
-/// request is thus retried soon, and a large CRL has time to download.
+/// The download timeout is twice the duration of the last fetch, clamped between [`WAIT_MAX`] and this value. So a
+/// hanging request is retried soon, while the timeout grows with each attempt until a large CRL can be downloaded.
 const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// How many earlier CRLs are retained in addition to those in the last response.
+/// The maximum number of cached CRLs per URL that are kept because the latest fetch did not supersede them.
 const RETAINED_CRLS_MAX: usize = 4;
 const CRL_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of cached URLs; the least recently fetched is evicted.
@@ -36,7 +36,6 @@ type FetchResult = Result<Arc<[Crl]>, String>;
 static CACHE: Mutex<BTreeMap<String, Entry>> = Mutex::new(BTreeMap::new());
 static FETCH_ENDED: Condvar = Condvar::new();
 
-/// The cache entry for one URL.
 #[derive(Default)]
 struct Entry {
     crls: Option<Arc<[Crl]>>,
@@ -48,7 +47,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether the caller must start a fetch.
+    /// If a fetch is due and none is running, marks one as started and returns true; the caller must then run it.
     fn begin_if_due(&mut self, now: Instant) -> bool {
         let interval = if self.error.is_some() { RETRY_AFTER } else { FRESH_FOR };
         let is_due =
@@ -59,7 +58,7 @@ impl Entry {
         is_due
     }
 
-    /// The deadline until which a handshake waits for the running fetch.
+    /// Until when a handshake waits for the running fetch; `None` if it must not wait.
     fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadline = self.started? + WAIT_MAX;
         (self.error.is_none() && now < deadline).then_some(deadline)
@@ -146,7 +145,7 @@ fn merge_crls(url: &str, cached: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
 
 fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
     let unsupported = "only http: and file: are supported; set ottla.ssl.crl.location instead";
-    // With https the CRL server's own certificate would need a CRL. CRLs are signed, so CAs publish them over http.
+    // No https: checking that server's certificate would need a CRL too. CRLs are signed, so http is safe.
     let endpoint = Endpoint::parse(url).ok().filter(|it| !it.is_encrypted());
     let mut endpoint = endpoint.ok_or(unsupported)?;
     (endpoint.answer_max, endpoint.answer_timeout) = (CRL_BYTES_MAX, timeout);

@@ -71,9 +71,9 @@ pub(crate) struct FrameReader {
     granted: Option<MemoryPermit>,
     /// Size of the largest frame received so far. The buffer for the next large frame starts at this size.
     largest_seen: usize,
-    /// Set if the peer fills the standard buffer. A wider buffer then receives more requests per system call.
+    /// Set if a read filled the buffer. The reader then tries a [`WIDE_CHUNK_LEN`] buffer, to save system calls.
     wants_wide: bool,
-    /// The permit for the wide buffer.
+    /// The budget permit for the [`WIDE_CHUNK_LEN`] read buffer, while one is in use.
     wide_permit: Option<MemoryPermit>,
 }
 
@@ -105,7 +105,6 @@ impl FrameReader {
         self.large.is_some() || self.granted.is_some() || self.wide_permit.is_some()
     }
 
-    /// Whether a frame has been partially received.
     #[cfg(test)]
     fn is_mid_frame(&self) -> bool {
         self.large.is_some() || !self.chunk.is_empty()
@@ -205,7 +204,7 @@ impl FrameReader {
     /// would otherwise pin the whole buffer.
     fn take_small(&mut self, size: usize) -> Bytes {
         self.chunk.advance(SIZE_LEN);
-        if size <= COPIED_MAX {
+        if size <= COPIED_FRAME_LEN_MAX {
             self.copies.extend_from_slice(self.chunk.get(..size).unwrap_or_default());
             self.chunk.advance(size);
             return self.copies.split().freeze();
@@ -237,9 +236,9 @@ impl FrameReader {
         filled
     }
 
-    /// Makes room in the read buffer after an incomplete frame. If none of the buffer's frames is in use, the buffer is
-    /// reused or replaced by a wide one. Otherwise the next buffer has the standard size, so that a few request bytes
-    /// never pin much memory.
+    /// Makes room in the read buffer for the next read. If no dispatched frame still refers to the buffer, it is reused
+    /// or replaced by a wide one. Otherwise a new buffer of the standard size is allocated, so that a few small
+    /// requests cannot keep several wide buffers alive.
     fn make_room(&mut self, budget: &MemoryBudget) {
         if self.wants_wide && self.wide_permit.is_none() {
             self.wide_permit = budget.try_acquire_spare(WIDE_CHUNK_LEN);
@@ -273,7 +272,7 @@ const SIZE_LEN: usize = size_of::<i32>();
 /// most of the budget is free.
 const WIDE_CHUNK_LEN: usize = 256 << 10;
 /// Frames up to this size are copied out of the read buffer.
-const COPIED_MAX: usize = 1 << 10;
+const COPIED_FRAME_LEN_MAX: usize = 1 << 10;
 /// Initial size of a large frame's buffer.
 const LARGE_INITIAL_LEN: usize = 64 << 10;
 /// A large frame's buffer grows by this factor when it is full.

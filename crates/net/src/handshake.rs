@@ -17,7 +17,7 @@ use crate::transport::NonBlockingSocket;
 const CLIENT_HANDSHAKE_BYTES_MAX: usize = 12 << 10;
 /// The maximum bytes that a server may send during the handshake, including up to 64 KiB of trusted CA names.
 const SERVER_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
-/// Large enough for a ClientHello, even with a post-quantum key share.
+/// How many bytes are peeked to select the TLS config: enough for a ClientHello, even with a post-quantum key share.
 const CLIENT_HELLO_LEN: usize = 4 << 10;
 
 /// A connection's TLS parameters and the client's certificate.
@@ -155,7 +155,7 @@ async fn exchange(
     }
 }
 
-/// Returns `None` if the socket was not ready after all.
+/// Maps `WouldBlock` and `Interrupted` to `None`: the caller must wait for the socket and try again.
 fn ignore_not_ready(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(bytes) => Ok(Some(bytes)),

@@ -1,8 +1,8 @@
 //! Threads for the TLS handshakes of one listener.
 //!
-//! A signature takes up to a few milliseconds, and after an outage thousands of clients need one at once. If handshakes
-//! ran on the request threads, connected clients would queue behind all of them. Each listener has its own threads, so
-//! that a storm of clients does not delay inter-broker connections.
+//! Each handshake needs a signature that takes up to a few milliseconds, and after an outage thousands of clients
+//! reconnect at once. On the request threads, that work would delay connected clients. Each listener has its own
+//! threads, so that a storm of client handshakes does not delay inter-broker connections.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct HandshakePool {
     runtime: Option<Runtime>,
 }
 
-/// Each thread handles a few thousand handshakes per second.
+/// The maximum number of threads per listener; each handles a few thousand handshakes per second.
 const THREADS_MAX: usize = 8;
 
 impl HandshakePool {
@@ -66,7 +66,7 @@ impl HandshakePool {
 
 impl Drop for HandshakePool {
     fn drop(&mut self) {
-        // Dropping a runtime would wait for its threads, which a task must not do.
+        // Dropping a runtime blocks until its threads exit, which is not allowed inside an async task.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

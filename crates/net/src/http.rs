@@ -83,7 +83,7 @@ pub enum FetchError {
     #[error("the server responded with status {0}{redirect}", redirect = redirect_hint(*.0))]
     Status(u16),
     /// The response or the file is larger than [`Endpoint::answer_max`].
-    #[error("the content exceeds {0} bytes")]
+    #[error("the response or file exceeds the size limit of {0} bytes")]
     TooLong(usize),
     /// The response timed out.
     #[error("no response within {} ms", .0.as_millis())]
@@ -206,7 +206,7 @@ impl Endpoint {
         self.submit(Some(authorization), form).await
     }
 
-    /// Like [`Self::post`], with an optional `Authorization` header, for forms that contain the credentials.
+    /// Like [`Self::post`], but the `Authorization` header is optional, because the form may contain the credentials.
     ///
     /// # Errors
     /// See [`Self::post`].
@@ -278,8 +278,8 @@ impl Endpoint {
         })
     }
 
-    /// Opens a connection to the endpoint's server, within [`Self::connect_timeout`]. For `https`, the stores and the
-    /// CRL file are reloaded first.
+    /// Opens a connection to the endpoint's server, within [`Self::connect_timeout`]. For `https`, the key store, trust
+    /// store and CRL file are reloaded first.
     ///
     /// # Errors
     /// See [`Self::post`].
@@ -414,7 +414,7 @@ fn with_headers(
     headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))
 }
 
-/// A response whose body has not been read yet. Its connection must be kept until then.
+/// A response whose body has not been read yet. Its [`HttpConnection`] must stay alive until the body is read.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StreamingResponse(Response<Incoming>);
@@ -557,7 +557,7 @@ mod tests {
             (store("trust.jks"), Some("secret".into()));
         endpoint.tls = Some(Arc::new(ClientTls::client(trust).unwrap()));
         assert_eq!(endpoint.get().await.unwrap().len(), 100_000);
-        // The trust store is replaced after it was loaded.
+        // Replace the loaded trust store with one that lacks the server's CA; the next fetch must reload it and fail.
         let path = std::env::temp_dir().join(format!("ottla-https-{}.pem", std::process::id()));
         std::fs::copy(store("ca.pem").unwrap(), &path).unwrap();
         let mut other = TlsSettings::default();

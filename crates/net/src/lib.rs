@@ -51,7 +51,7 @@ pub use service::{ConnectionContext, Handled, ResponseFuture, Service, ServiceRe
 pub use stats::{NetStats, StatsSnapshot};
 pub use stream::TlsStream;
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `ResponseFuture`")]
 #[doc(hidden)]
 pub use ResponseFuture as AnswerFuture;

@@ -19,7 +19,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the peer to close its side during server shutdown, which waits for all connections.
 const SHUTDOWN_LINGER_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Waits until the peer closes, or the server starts to shut down.
+/// Sends FIN and discards input until the peer closes, a linger limit is reached, or `stopping` completes.
 pub(crate) async fn wait_for_peer_close(
     stream: &mut Transport,
     stopping: impl Future<Output = ()>,
@@ -36,13 +36,12 @@ pub(crate) async fn wait_for_peer_close(
     .await;
 }
 
-/// For server shutdown: waits only if there is unread input from the peer.
-pub(crate) async fn wait_briefly(stream: &mut Transport) {
+/// The lingering close during server shutdown: it has a shorter timeout, and is skipped if there is no unread input.
+pub(crate) async fn linger_on_shutdown(stream: &mut Transport) {
     let mut byte = [0];
     if !matches!(stream.tcp().try_read(&mut byte), Ok(1)) || stream.shutdown().await.is_err() {
         return;
     }
-    // After this time the connection is closed anyway.
     let _ = tokio::time::timeout(SHUTDOWN_LINGER_TIMEOUT, discard(stream)).await;
 }
 

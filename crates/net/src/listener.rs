@@ -29,10 +29,10 @@ pub struct ListenerOptions {
     pub receive_buffer: Option<usize>,
     /// `socket.send.buffer.bytes`; `None` uses the OS default (Kafka's -1).
     pub send_buffer: Option<usize>,
-    /// Listeners in the same group share the connection limits.
+    /// An arbitrary group number. Listeners with the same number count together towards the connection limits.
     pub group: u8,
-    /// Whether this listener is exempt from the shared limits. This is for inter-broker connections, which must succeed
-    /// even when clients have reached a limit; an idle client connection is closed instead.
+    /// Whether this listener is exempt from `max.connections` and `max.connection.creation.rate`, as Kafka's
+    /// inter-broker listener is. At the limit, the least recently used client connection is closed to make room.
     pub protected: bool,
     /// Whether `0.0.0.0` and `::` bind only their own address family, because another listener uses the same port in
     /// the other family.
@@ -96,7 +96,7 @@ pub enum BindError {
 pub struct BoundListener {
     pub(crate) name: Arc<str>,
     socket: TcpListener,
-    /// The socket for the same port in the other address family.
+    /// For `localhost`: a second socket, on ::1 with the same port.
     secondary: Option<TcpListener>,
     pub(crate) address: SocketAddr,
     pub(crate) options: ListenerOptions,
@@ -110,7 +110,7 @@ const HEADROOM_MAX: u64 = 128;
 /// Whether listeners should stop accepting, because another connection would use a descriptor that is reserved for
 /// files and outbound connections.
 pub fn is_near_open_files_max() -> bool {
-    // The Rust runtime guarantees that the standard streams are open.
+    // The check needs an open descriptor; the Rust runtime guarantees that stderr is one.
     ottla_sys::is_near_open_files_max(io::stderr(), |limit| (limit / 8).min(HEADROOM_MAX))
 }
 
@@ -218,7 +218,7 @@ fn open(options: &ListenerOptions, address: SocketAddr) -> io::Result<TcpListene
     let socket = if is_dual_stack {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
         match new_socket(options, both, Some(false)) {
-            // A machine without IPv6 can still use all IPv4 interfaces. A port that is in use remains an error.
+            // Fall back to IPv4 on a machine without IPv6, but not if the port is in use.
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
                 let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
                 new_socket(options, any, None)?
@@ -259,7 +259,7 @@ pub(crate) fn configure_socket(stream: &TcpStream, options: &ListenerOptions) ->
     socket.set_keepalive(true)?;
     match options.send_buffer {
         Some(bytes) => socket.set_send_buffer_size(bytes),
-        // The kernel's send buffer grows to megabytes. A client that stops reading must not hold that much.
+        // Limit the unsent bytes, or the kernel would buffer megabytes for a client that stops reading.
         #[cfg(target_os = "linux")]
         None => socket.set_tcp_notsent_lowat(128 << 10),
         #[cfg(not(target_os = "linux"))]

@@ -43,7 +43,7 @@ pub struct OutboundOptions {
     /// The connection is closed if sent data stays unacknowledged for this long (TCP_USER_TIMEOUT); `None` uses the OS
     /// default of many minutes. No effect on systems without that option.
     pub unacknowledged_max: Option<Duration>,
-    /// Enables TLS, and verifies that the peer is the requested host.
+    /// The TLS settings; `None` uses plain TCP.
     pub tls: Option<Arc<ClientTls>>,
 }
 
@@ -156,7 +156,7 @@ struct Inner {
     tasks: [JoinHandle<()>; 2],
 }
 
-/// State that the two tasks and the callers share.
+/// State shared by the reader task, the writer task and the callers.
 #[derive(Debug, Default)]
 struct State {
     pending: Mutex<VecDeque<PendingRequest>>,
@@ -460,7 +460,7 @@ async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, s
             return state.fail(Failure::Io(error.to_string()));
         }
         if state.closed.load(Relaxed) {
-            // The reader task has exited since the request was registered, so no response would be delivered.
+            // The reader task has failed, so the requests that were just registered would never get a response.
             return state.fail(Failure::Closed);
         }
     }
@@ -468,7 +468,7 @@ async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, s
 
 async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, state: Arc<State>) {
     let mut reader = FrameReader::new(Arc::new(BufferPool::default()));
-    // The caller limits the requests, and hence the responses; this budget is never exhausted.
+    // `FrameReader` requires a budget, but responses need none: the caller already limits its requests.
     let budget = MemoryBudget::new(usize::MAX);
     loop {
         match reader.next(size_max, &budget) {
@@ -492,7 +492,7 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
     }
 }
 
-/// Kafka responds in request order, so the response belongs to the oldest request.
+/// Passes a response to the oldest pending request, since Kafka responds in order. Fails if the correlation ids differ.
 fn deliver(state: &State, frame: Bytes) -> Result<(), String> {
     let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
     let Some(correlation_id) = correlation_id else {

@@ -76,8 +76,8 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
-    /// Like [`Self::poll_flush`], with TLS. Each chunk is encrypted only after the previous one is sent, so that a
-    /// client that does not read costs at most one chunk.
+    /// Like [`Self::poll_flush`], with TLS. Each chunk is encrypted only after the previous one is sent, so at most one
+    /// encrypted chunk is buffered for a client that does not read.
     pub(crate) fn poll_flush_tls(
         &mut self,
         cx: &mut Context<'_>,

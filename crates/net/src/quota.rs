@@ -20,7 +20,7 @@ pub struct ConnectionLimits {
     pub per_ip_overrides: HashMap<IpAddr, usize>,
     /// `connection_creation_rate` by IP address: connections above the rate are closed.
     pub ip_rates: HashMap<IpAddr, u32>,
-    /// The default rate for all other IP addresses.
+    /// The `connection_creation_rate` for IP addresses that are not in `ip_rates`; `None` means no limit.
     pub ip_rate_default: Option<u32>,
     /// `max.connection.creation.rate`: new connections per second across all listeners of a group.
     pub rate_max: u32,
@@ -171,7 +171,7 @@ impl ConnectionQuotas {
         }
     }
 
-    /// How long the IP address must wait for a new connection. If that is zero, this connection is counted.
+    /// The throttle time under the per-IP creation rate. The connection counts towards that rate only if this is zero.
     fn ip_throttle_time(&mut self, ip: IpAddr, now: Duration) -> Duration {
         let Some(rate_max) = self.limits.ip_rates.get(&ip).copied().or(self.limits.ip_rate_default)
         else {
@@ -238,7 +238,6 @@ impl ConnectionQuotas {
         CountDecision::Admitted { excess }
     }
 
-    /// Removes a connection from the counts.
     pub(crate) fn release(&mut self, id: u64) {
         let Some(CountedConnection { listener, ip }) = self.connections.remove(&id) else { return };
         if let Some(count) = self.per_listener.get_mut(listener) {
@@ -283,11 +282,11 @@ impl ConnectionQuotas {
     }
 }
 
-/// A rate limiter over a window. A burst may use the allowance of a full window; further connections are admitted at
-/// the rate. Kafka's sampled average has the same effect.
+/// Limits the connection creation rate. It allows a burst of up to `rate_max` times the window, and then throttles to
+/// `rate_max` per second. Kafka's sampled rate has the same effect.
 #[derive(Clone, Copy, Debug, Default)]
 struct RateLimiter {
-    /// The time by which all connections so far would have been admitted at exactly the rate.
+    /// The limiter is a leaky bucket that drains at `rate_max`; this is the time at which it will be empty.
     drained_at: Duration,
 }
 
@@ -297,16 +296,16 @@ impl RateLimiter {
             self.drained_at = Duration::ZERO;
             return Duration::ZERO;
         }
-        // Kafka throttles for at most one sample of one second, so a rate of zero acts like one connection per second.
+        // Treat a rate of zero as one per second, because Kafka never delays a connection by more than a second.
         let interval = Duration::from_secs(1) / rate_max.max(1);
         self.drained_at = self.drained_at.max(now) + interval;
-        // Cap the backlog, so that after a limit is raised, connections do not wait for the excess over the old limit.
+        // Cap the bucket's level, so that throttling ends soon after the limit is raised.
         self.drained_at = self.drained_at.min(now + window + THROTTLE_MAX);
         self.drained_at.saturating_sub(now + window).min(THROTTLE_MAX)
     }
 }
 
-/// Maximum number of IP addresses whose rates are tracked; beyond that, those without recent connections are removed.
+/// Once this many IP addresses have rate limiters, the limiters of addresses without recent connections are removed.
 const TRACKED_IPS_MAX: usize = 10_000;
 
 /// The maximum time for which the rate limits delay one connection.

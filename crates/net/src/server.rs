@@ -89,8 +89,8 @@ impl Server {
         Self::start_within(listeners, service, options, &limits)
     }
 
-    /// Like [`Server::start`], with a limits handle that was created for these listeners and may have been updated
-    /// since.
+    /// Like [`Server::start`], but uses `limits` instead of `options.connections`, so that the caller can change the
+    /// limits before the server starts. The handle must have been created for the same `listeners`.
     pub fn start_within<S: Service>(
         listeners: Vec<BoundListener>,
         service: Arc<S>,
@@ -194,8 +194,8 @@ impl LimitsHandle {
         Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(listener_info).collect())))
     }
 
-    /// The index under which the connections of an added listener are counted.
-    pub(crate) fn index_of(&self, listener: &BoundListener) -> usize {
+    /// Registers a listener with the connection quotas, and returns the index under which its connections are counted.
+    pub(crate) fn register_listener(&self, listener: &BoundListener) -> usize {
         self.0.table.lock().quota.add_listener(listener_info(listener))
     }
 
@@ -205,8 +205,8 @@ impl LimitsHandle {
         open.filter_map(|open| open.task.as_ref()).for_each(JoinHandle::abort);
     }
 
-    /// Applies new limits. If a lower `total_max` is exceeded, the least recently active connections are closed, as in
-    /// Kafka.
+    /// Applies new limits. If more connections are open than the new `total_max` allows, the least recently used ones
+    /// are closed, as in Kafka.
     pub fn set(&self, limits: ConnectionLimits) {
         let mut table = self.0.table.lock();
         table.quota.set_limits(limits);
@@ -228,9 +228,9 @@ fn listener_info(listener: &BoundListener) -> ListenerInfo {
 struct OpenConnections {
     table: Mutex<ConnectionTable>,
     changed: Notify,
-    /// The origin of the times that are passed to the quotas.
+    /// The reference instant: quota times and connection activity are measured from it.
     origin: Instant,
-    /// Permits for rejected connections that are closed after a delay.
+    /// Limits how many rejected connections are held open during their throttle time.
     delayed_closes: Arc<Semaphore>,
 }
 
@@ -252,7 +252,6 @@ struct OpenConnection {
 impl ConnectionTable {
     /// Closes `count` connections of the group, least recently active first.
     fn close_least_recently_used(&mut self, group: u8, count: usize) {
-        // Fast path for the common case: avoid scanning the open connections.
         if count == 0 {
             return;
         }
@@ -289,8 +288,8 @@ impl OpenConnections {
         }
     }
 
-    /// Waits until the limits allow the connection, and counts it. If its IP address has reached a limit, returns the
-    /// delay after which the connection must be closed.
+    /// Waits until the limits allow the connection, and counts it. Fails if its IP address is over a per-IP limit; the
+    /// error is the delay after which the connection must be closed.
     async fn admit(
         self: &Arc<Self>,
         id: u64,
@@ -328,7 +327,7 @@ impl OpenConnections {
     }
 
     fn attach(&self, id: u64, task: JoinHandle<()>) {
-        // A task that has already exited has removed its entry.
+        // The entry is missing if the task has already exited.
         if let Some(open) = self.table.lock().open.get_mut(&id) {
             open.task = Some(task);
         }
@@ -355,7 +354,7 @@ impl OpenConnections {
     }
 }
 
-/// A counted connection; dropping this removes it from the counts.
+/// A guard for an admitted connection. Dropping it removes the connection from the table and releases its quota.
 struct Admission {
     open: Arc<OpenConnections>,
     id: u64,
@@ -426,8 +425,8 @@ impl<S: Service> Acceptor<S> {
             Err(delay) => {
                 NetStats::add(&self.shared.stats.refused, 1);
                 tracing::debug!(listener = %self.listener.name, %peer, "rejected connection: per-IP connection limit or creation rate exceeded");
-                // A client reconnects as soon as its connection is closed, so delay the close. The number of such
-                // connections is limited, because each uses a file descriptor.
+                // Delay the close, because the client would otherwise reconnect immediately. Each delayed close holds a
+                // file descriptor, so their number is limited.
                 if !delay.is_zero()
                     && let Ok(permit) = Arc::clone(&self.open.delayed_closes).try_acquire_owned()
                 {

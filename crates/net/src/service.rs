@@ -41,8 +41,8 @@ pub trait Service: Send + Sync + 'static {
         frame: Bytes,
     ) -> Handled;
 
-    /// Whether frames that arrived together may currently be passed to [`Service::call_run`] in one call. Must be false
-    /// while the response to one frame determines how the next is read.
+    /// Whether the server may pass several buffered frames to [`Service::call_run`] at once. Must be false while
+    /// handling one frame can change how the next is read, as during authentication.
     fn gathers(&self, session: &Self::Session) -> bool {
         let _ = session;
         false
@@ -66,7 +66,7 @@ pub trait Service: Send + Sync + 'static {
         handled
     }
 
-    /// Completes when a listener may accept connections. Until then they wait in its backlog.
+    /// Completes when `listener` may start accepting. Until then, connections wait in its backlog.
     fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let _ = listener;
         Box::pin(async {})
@@ -108,7 +108,7 @@ impl Handled {
         }
     }
 
-    /// Whether this result closes the connection.
+    /// Whether this is an immediate response that closes the connection, so that no further frame may be handled.
     pub fn is_last(&self) -> bool {
         matches!(self, Self::Now(ServiceResponse::Close(_) | ServiceResponse::SendAndClose(_, _)))
     }

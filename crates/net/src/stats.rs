@@ -23,13 +23,13 @@ pub struct NetStats {
 pub struct StatsSnapshot {
     /// Connections accepted since the start.
     pub accepted: u64,
-    /// Connections rejected because of a connection limit.
+    /// Connections rejected because their IP address exceeded its connection limit or creation rate.
     pub refused: u64,
     /// Connections currently open.
     pub open: u64,
     /// Connections closed by the idle timeout.
     pub expired: u64,
-    /// Connections closed because of a malformed frame or request.
+    /// Connections closed because of a malformed frame, or because the service closed them for any reason.
     pub malformed: u64,
     /// Successful TLS handshakes.
     pub handshakes: u64,

@@ -74,7 +74,7 @@ impl AsyncRead for TlsStream {
 }
 
 impl AsyncWrite for TlsStream {
-    /// Encrypts the bytes immediately, and accepts no more until the encrypted data has been sent.
+    /// Sends the encrypted data of the previous write first, then encrypts `bytes` and sends what the socket accepts.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

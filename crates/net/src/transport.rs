@@ -82,7 +82,7 @@ pub(crate) fn split(
     mut session: rustls::Connection,
     pool: &Arc<BufferPool>,
 ) -> (TlsReader, TlsWriter) {
-    // `Output` decides how much is encrypted at a time.
+    // Disable rustls's buffer limit, because `Output` already limits how much is encrypted at a time.
     session.set_buffer_limit(None);
     let session = Arc::new(Mutex::new(session));
     let (read, write) = stream.into_split();
@@ -149,7 +149,7 @@ impl AsyncRead for TlsReader {
             if this.decrypt(into)? || into.filled().len() > before || into.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
-            // The buffer is empty here, so its memory is reused from the start.
+            // `decrypt` consumed all input, so reuse the buffer from its start, or take a new one from the pool.
             if !this.input.try_reclaim(CHUNK_LEN) {
                 this.input = this.pool.take_chunk();
             }
@@ -199,7 +199,7 @@ impl TlsWriter {
         self.session.lock().writer().write_vectored(parts)
     }
 
-    /// Sends the encrypted bytes.
+    /// Writes the session's pending TLS records to the socket; `Ready` once all are written.
     pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket: &TcpStream = self.socket.as_ref();
         loop {

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Responds to each frame with its position among the frames passed in the same call; `x` closes the connection.
+/// Responds to each frame with `position/count` within its call; the frame `x` closes the connection.
 struct PositionService;
 
 impl Service for PositionService {

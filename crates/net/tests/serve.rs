@@ -1,7 +1,7 @@
 //! Tests of the server over real loopback sockets: ordering, back-pressure, limits, draining.
 //!
-//! A frame is a correlation id and a text command. The test releases waiting requests itself, so that the order of
-//! events is deterministic.
+//! Each request frame is a correlation id and a text command for `ScriptedService`. A `wait NAME` request stays pending
+//! until the test releases the gate NAME, which makes the order of events deterministic.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
@@ -113,7 +113,7 @@ fn start_server(gates: &[&'static str], options: ServerOptions) -> TestServer {
     TestServer { server, port, events, gates: open }
 }
 
-/// A file that is deleted as soon as it is open.
+/// Creates an anonymous temporary file.
 fn tempfile() -> File {
     let name = format!("ottla-net-{}-{:?}", std::process::id(), std::thread::current().id());
     let path = std::env::temp_dir().join(name);
@@ -459,7 +459,7 @@ async fn outbound_pipelines_requests_and_matches_responses() {
     fixture.release("a");
     assert_eq!(slow.await.unwrap().unwrap(), "wait a");
     assert_eq!(quick.await.unwrap().unwrap(), "now b");
-    // This also works for a response that is larger than every buffer.
+    // A response that is larger than every buffer also arrives in full.
     assert_eq!(call(peer, &format!("big {}", 5 << 20)).await.unwrap().len(), 5 << 20);
 }
 
@@ -496,7 +496,7 @@ fn request(id: i32, command: &str) -> Parts {
 
 #[tokio::test]
 async fn throttled_client_gets_its_response_and_is_then_muted() {
-    // Shorter than the throttle time: a throttled client is considered neither idle nor stalled.
+    // The idle and stall timeouts are shorter than the throttle time, but must not close a throttled connection.
     let short = Duration::from_millis(100);
     let mut fixture = start_server(
         &[],

@@ -163,7 +163,6 @@ async fn service_sees_the_client_certificate() {
     }
 }
 
-/// Waits until the server has counted `count` failed handshakes.
 async fn wait_for_failed_handshakes(stats: &NetStats, count: u64) {
     let counted = async {
         while stats.snapshot().failed_handshakes < count {
@@ -187,7 +186,7 @@ async fn failed_handshakes_are_explained_and_counted() {
     plain.write_all(b"\0\0\0\x10\0\x12\0\x04 and so on").await.unwrap();
     let _ = tokio::time::timeout(TIMEOUT, plain.read_to_end(&mut Vec::new())).await.unwrap();
     wait_for_failed_handshakes(fixture.server.stats(), 2).await;
-    // A client that only probes the port is not counted.
+    // A client that connects and closes without sending anything does not count as a failed handshake.
     drop(TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap());
     let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
     assert_eq!(round_trip(&peer, b"still here").await, "still here");

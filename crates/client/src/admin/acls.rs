@@ -9,7 +9,7 @@ use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 use super::{Admin, pick_error};
 use crate::error::{BrokerError, ClientError};
 
-/// Filter code that matches any value.
+/// The wire code for "any" in the resource type, operation and permission fields of an ACL filter.
 const ANY: i8 = 1;
 
 impl Admin {

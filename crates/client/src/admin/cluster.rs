@@ -25,9 +25,9 @@ use crate::metadata::Node;
 pub struct ClusterDescription {
     /// The cluster id.
     pub id: String,
-    /// The broker or controller that handles controller requests.
+    /// The node to send controller requests to: a broker that forwards them, or the active controller.
     pub controller: Option<NodeId>,
-    /// The brokers, sorted by id.
+    /// The brokers, sorted by id; the controllers in the result of [`Admin::describe_controllers`].
     pub brokers: Vec<Node>,
 }
 
@@ -272,7 +272,8 @@ impl Admin {
         Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))?)
     }
 
-    /// Returns a connection for quorum requests: to any broker, which forwards them, or to the active controller.
+    /// Connects to any broker, which forwards quorum requests. If the bootstrap node is a controller (it does not
+    /// support Metadata), connects to the active controller instead.
     async fn quorum_connection(&self) -> Result<Connection, ClientError> {
         let bootstrap = self.client.bootstrap().await?;
         if bootstrap.range(ApiKey::Metadata).is_some() {
@@ -284,7 +285,8 @@ impl Admin {
         }
     }
 
-    /// Returns the finalized features and the features that the bootstrap broker supports, sorted by name.
+    /// Returns the finalized and supported feature levels, sorted by name. The levels are those that the bootstrap
+    /// broker reported when its connection was opened.
     ///
     /// # Errors
     /// Fails if no broker responds.
@@ -375,7 +377,7 @@ impl Admin {
     }
 }
 
-/// Endpoint types in DescribeCluster.
+/// The values of `endpoint_type` in a DescribeCluster request.
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 

@@ -141,7 +141,7 @@ impl ConfigSource {
         }
     }
 
-    /// Whether the value was set dynamically, so that it can be removed.
+    /// Whether the value was set dynamically. Only such values can be removed with [`AlterOp::Delete`].
     pub const fn is_dynamic(self) -> bool {
         !matches!(self, Self::StaticBroker | Self::Default | Self::Unknown)
     }
@@ -161,13 +161,13 @@ pub struct ConfigEntry {
     pub read_only: bool,
     /// Whether the value is sensitive.
     pub sensitive: bool,
-    /// Values that would apply if this one were removed, highest precedence first.
+    /// The value from each source that sets this config, highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
     /// The config's documentation, if requested.
     pub documentation: Option<String>,
 }
 
-/// A value with lower precedence.
+/// The value of a config in one source, such as the topic or the static broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigSynonym {
@@ -186,9 +186,9 @@ pub enum AlterOp {
     Set,
     /// Removes the value, so that the default applies.
     Delete,
-    /// Adds to a list.
+    /// Adds items to a list-valued config.
     Append,
-    /// Removes from a list.
+    /// Removes items from a list-valued config.
     Subtract,
 }
 
@@ -300,9 +300,9 @@ impl Admin {
         Ok(resources.collect())
     }
 
-    /// Returns a connection to the node that handles config requests for a resource. Each broker describes its own
-    /// configs and loggers; any broker handles the rest. When bootstrapping from controllers, the active controller
-    /// handles the rest and also alters broker configs, because the broker may be down (KIP-919).
+    /// Connects to the node that handles config requests for `resource`. Requests for one broker's configs or loggers
+    /// go to that broker; all others go to any broker, or to the active controller when bootstrapping from controllers
+    /// (KIP-919). In that mode the active controller also alters broker configs, because the broker may be down.
     async fn connection_for_resource(
         &self,
         resource: &ConfigResource,

@@ -24,11 +24,11 @@ use crate::error::{BrokerError, ClientError};
 pub struct GroupListing {
     /// The group id.
     pub id: String,
-    /// `consumer`, `connect`, `sr` or any other string; empty if the group only has offsets.
+    /// The protocol type, such as `consumer` or `connect`; empty if the group only has committed offsets.
     pub protocol_type: String,
     /// The group state as Kafka names it, such as `Stable`.
     pub state: String,
-    /// `classic`, `consumer`, `share` or `streams`; empty from older brokers.
+    /// The group type: `classic`, `consumer`, `share` or `streams`; empty if the broker is too old to report it.
     pub kind: String,
 }
 
@@ -40,13 +40,13 @@ pub struct GroupDescription {
     pub id: String,
     /// The group state as Kafka names it; `Dead` if the group does not exist.
     pub state: String,
-    /// As in [`GroupListing`].
+    /// The protocol type; see [`GroupListing::protocol_type`].
     pub protocol_type: String,
     /// The partition assignor in use.
     pub assignor: String,
     /// The group coordinator.
     pub coordinator: Node,
-    /// The group epoch and the target assignment epoch, in the consumer protocol.
+    /// The group epoch and the target assignment epoch; `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
     /// The group members.
     pub members: Vec<GroupMember>,
@@ -66,7 +66,7 @@ pub struct GroupMember {
     pub host: String,
     /// The assigned partitions; empty if the member is not a consumer.
     pub assigned: BTreeMap<String, Vec<PartitionIndex>>,
-    /// Details that only the consumer protocol provides.
+    /// The member epoch and target assignment; set only in consumer-protocol groups and share groups.
     pub consumer: Option<ConsumerMember>,
 }
 
@@ -78,7 +78,7 @@ pub struct ConsumerMember {
     pub epoch: i32,
     /// The member's target assignment.
     pub target: BTreeMap<String, Vec<PartitionIndex>>,
-    /// Whether the member uses the consumer protocol rather than the classic one; `None` from older brokers.
+    /// Whether the member uses the consumer protocol rather than the classic one; `None` if not reported.
     pub upgraded: Option<bool>,
 }
 
@@ -129,7 +129,7 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Describes a group with the consumer protocol (KIP-848), falling back to the classic protocol.
+    /// Describes a group with ConsumerGroupDescribe (KIP-848), falling back to DescribeGroups for a classic group.
     ///
     /// # Errors
     /// Fails if the coordinator does not respond or rejects the request, or the group does not exist.
@@ -185,8 +185,8 @@ impl Admin {
         self.fetch_group_offsets(id, None).await
     }
 
-    /// Fetches the committed offsets of all partitions, or only of those in `assigned`. With `assigned`, waits for open
-    /// transactions, which may commit other offsets (KIP-447).
+    /// Fetches the committed offsets of all partitions, or only of those in `assigned`. With `assigned`, the request
+    /// sets `require_stable`, so it is retried while an open transaction has pending offsets for them (KIP-447).
     pub(crate) async fn fetch_group_offsets(
         &self,
         id: &str,
@@ -395,7 +395,7 @@ fn classic_member_from_wire(
     }
 }
 
-/// Decodes a consumer's assignment: a version followed by the message.
+/// Decodes a classic consumer's assignment: a 16-bit version followed by a `ConsumerProtocolAssignment`.
 pub(crate) fn decode_assignment(
     blob: &bytes::Bytes,
 ) -> Option<BTreeMap<String, Vec<PartitionIndex>>> {
@@ -410,7 +410,7 @@ pub(crate) fn decode_assignment(
     Some(topics.collect())
 }
 
-/// Extracts the offsets from a response, which contains one or several groups, depending on the version.
+/// Extracts the offsets from an OffsetFetch response: from `groups` since version 8, from `topics` before that.
 fn committed_offsets(
     response: &OffsetFetchResponse,
     what: impl Fn() -> String + Copy,

@@ -1,7 +1,7 @@
 //! Admin calls, one file per resource type.
 //!
-//! A call returns one result per item. An outer error means that the outcome is unknown; an inner error means that the
-//! item was rejected. A call is retried until its timeout if the response was lost or contains a transient error.
+//! Calls on several items return nested results: an outer error means that the whole call failed and its outcome may be
+//! unknown; an inner error means that one item was rejected. Lost responses and transient errors are retried.
 
 mod acls;
 mod cluster;
@@ -64,8 +64,8 @@ impl Admin {
     }
 
     /// Retries an idempotent call until the error code that `code` extracts from the response is not transient, or
-    /// until the timeout. Also returns whether an earlier attempt may have been applied although its response was lost;
-    /// in that case an error such as "already exists" means success.
+    /// until the timeout. Returns the last response and `maybe_applied`, which is true if an earlier attempt timed out
+    /// or lost its response. The caller can then treat an error such as "already exists" as success.
     async fn retry_idempotent<R, F, W>(
         &self,
         what: &str,
@@ -111,7 +111,7 @@ impl Admin {
         self.retry_idempotent(what, || self.client.any(request), code).await
     }
 
-    /// The broker-side timeout for an operation, in milliseconds.
+    /// The value for a request's `timeout_ms` field: how long the broker may work on the operation.
     fn timeout_ms(&self) -> i32 {
         millis(self.client.options().connection.request_timeout)
     }

@@ -91,7 +91,7 @@ impl Admin {
         self.send_to_leaders("looking up offsets", topic, partitions, send).await
     }
 
-    /// Deletes the records before an offset in each partition; `None` deletes all. Returns the new log start offsets.
+    /// Deletes the records before the given offset (`None`: the high watermark). Returns the new log start offsets.
     ///
     /// # Errors
     /// See [`Self::list_offsets`].
@@ -132,7 +132,7 @@ impl Admin {
         self.send_to_leaders("deleting records", topic, &indexes, send).await
     }
 
-    /// Sends requests to the partition leaders, and retries after transient errors.
+    /// Calls `send` once per leader with that leader's partitions, and retries those that got a transient error.
     async fn send_to_leaders<T, F, W>(
         &self,
         what: &str,

@@ -63,7 +63,7 @@ pub enum Election {
     Unclean,
 }
 
-/// A partition with its result.
+/// A partition, and whether the requested operation succeeded for it.
 pub type PartitionOutcome = (TopicPartition, Result<(), BrokerError>);
 
 impl Admin {
@@ -261,8 +261,8 @@ impl Admin {
 }
 
 impl Admin {
-    /// Returns a connection for controller requests: to any broker, which forwards them, or to the active controller
-    /// when bootstrapping from controllers.
+    /// Connects to any broker, which forwards controller requests. When bootstrapping from controllers, connects to the
+    /// active controller instead.
     async fn controller_connection(&self) -> Result<Connection, ClientError> {
         let uses_controllers = self.client.options().controllers;
         let active =
@@ -286,7 +286,6 @@ fn partition_outcome(partition: &TopicPartition, errors: &PartitionErrors<'_>) -
     (partition.clone(), result)
 }
 
-/// Groups items by topic, sorted by topic name.
 fn by_topic<'a, T>(
     items: impl Iterator<Item = (&'a TopicPartition, T)>,
 ) -> BTreeMap<&'a str, Vec<T>> {

@@ -54,7 +54,8 @@ pub struct ClientQuotas {
 }
 
 impl Admin {
-    /// Describes the quotas of matching entities; `strict` excludes entities with types that are not in the filter.
+    /// Describes the quotas of the entities that match `filter`. With `strict`, an entity matches only if it has no
+    /// component of another type: a filter on `user` then excludes quotas for a user and client id together.
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
@@ -91,8 +92,8 @@ impl Admin {
         Ok(found.collect())
     }
 
-    /// Alters the quotas of one entity, given as types and names (`None` means the default entity). A value of `None`
-    /// removes a quota.
+    /// Alters the quotas of one entity. `entity` lists its components as type and name (`None` for the default);
+    /// `changes` lists quota keys with their new values (`None` removes the quota).
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.

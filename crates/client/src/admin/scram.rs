@@ -30,7 +30,7 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// The mechanisms for new credentials.
+    /// Every mechanism except [`Self::Unknown`].
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
     const fn to_auth_mechanism(self) -> Option<ottla_auth::ScramMechanism> {
@@ -86,7 +86,7 @@ pub enum ScramAlteration<'a> {
         mechanism: ScramMechanism,
         /// Number of iterations.
         iterations: u32,
-        /// Unpredictable random bytes.
+        /// The salt, which must come from a cryptographically secure random source.
         salt: &'a [u8],
         /// The password.
         password: &'a [u8],
@@ -172,8 +172,9 @@ impl Admin {
                     request.upsertions.push(ScramCredentialUpsertion {
                         name,
                         mechanism: mechanism.code(),
-                        iterations: wire
-                            .map_err(|_| ClientError::Invalid("too many iterations".to_owned()))?,
+                        iterations: wire.map_err(|_| {
+                            ClientError::Invalid("iteration count too large".to_owned())
+                        })?,
                         salt: Bytes::copy_from_slice(salt),
                         salted_password: mechanism.salted_password(password, salt, iterations)?,
                     });
@@ -193,7 +194,7 @@ impl Admin {
     }
 }
 
-/// The broker receives only the hash, so it cannot detect an empty password.
+/// The client rejects an empty password itself, because the broker receives only the hash and cannot detect one.
 fn empty_password_error(user: &str) -> BrokerError {
     BrokerError {
         what: format!("SCRAM credentials of {user}"),

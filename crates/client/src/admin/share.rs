@@ -53,7 +53,7 @@ pub struct InFlight {
     pub holder: Option<String>,
 }
 
-/// The share session epoch that marks Ottla's admin requests for in-flight records.
+/// An Ottla extension: ShareFetch and ShareAcknowledge with this session epoch are admin requests, outside any session.
 const ADMIN_SESSION_EPOCH: i32 = -2;
 
 impl Admin {
@@ -221,7 +221,7 @@ impl Admin {
         })?)
     }
 
-    /// Resets an empty share group to these start offsets, and discards its delivery state after them.
+    /// Sets the start offsets of an empty share group, and discards its delivery state for those partitions.
     ///
     /// # Errors
     /// Fails if the coordinator does not respond or rejects any offset.

@@ -38,7 +38,7 @@ pub struct Subtopology {
     pub changelogs: Vec<String>,
 }
 
-/// A thread of a streams application.
+/// A member of a streams group, which is one stream thread of the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsMember {
@@ -54,7 +54,7 @@ pub struct StreamsMember {
     pub target: StreamsTasks,
 }
 
-/// A member's tasks, as partitions by subtopology.
+/// A member's tasks. Each map has the subtopology id as key and the tasks' partitions as value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsTasks {

@@ -44,8 +44,8 @@ pub struct CreatedTopic {
 impl Admin {
     /// Creates topics, or only validates the request.
     ///
-    /// If a response is lost, the request is retried. An "already exists" error may then stem from the first attempt,
-    /// so the topic is reported as created if it did not exist before.
+    /// If a response is lost, the request is retried, and the retry may get TOPIC_ALREADY_EXISTS. That counts as
+    /// success if the topic was missing before this call and has the requested partition count and replication factor.
     ///
     /// # Errors
     /// Fails if no broker responds. The inner results are per topic, in request order.
@@ -109,8 +109,8 @@ impl Admin {
         Ok(topics.iter().map(result_for).collect())
     }
 
-    /// Returns the topics that do not exist yet. Returns none when bootstrapping from controllers, which do not serve
-    /// topic metadata.
+    /// Returns the names of the topics that do not exist yet. The set is empty when bootstrapping from controllers,
+    /// because they do not serve topic metadata.
     async fn find_missing_topics<'a>(
         &self,
         topics: &'a [NewTopic],
@@ -130,7 +130,7 @@ impl Admin {
         Ok(names.into_iter().filter(is_missing).collect())
     }
 
-    /// Returns the topic if an earlier attempt created it with the requested partition count and replication factor.
+    /// Looks up an existing topic; returns it only if it has the requested partition count and replication factor.
     async fn find_created_topic(&self, topic: &NewTopic) -> Option<CreatedTopic> {
         let metadata = self.client.refreshed_topic(&topic.name, false).await.ok()?;
         let partitions = u32::try_from(metadata.partitions.len()).ok();

@@ -53,7 +53,7 @@ pub struct TransactionDescription {
     pub coordinator: NodeId,
 }
 
-/// State of a producer in a partition.
+/// The state that a partition replica keeps for one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionProducer {

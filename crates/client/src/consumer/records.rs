@@ -11,7 +11,7 @@ use super::{ConsumedRecord, PartitionKey};
 use crate::aborted_transactions::AbortedTransactions;
 use crate::error::ClientError;
 
-/// Appends the records from offset `next` on, and advances `next` past the last valid batch.
+/// Decodes the records at or after offset `next` into `records`, and advances `next` past the last valid batch.
 pub(super) fn read_partition(
     key: &PartitionKey,
     partition: PartitionData,
@@ -38,7 +38,7 @@ pub(super) fn read_partition(
     Ok(())
 }
 
-/// Appends the records of one batch from offset `next` on.
+/// Decodes one batch's records at or after offset `next` into `records`, skipping aborted and control batches.
 pub(crate) fn read_batch(
     (topic, index): &PartitionKey,
     batch: &Batch,

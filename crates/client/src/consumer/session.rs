@@ -38,7 +38,7 @@ impl FetchSession {
     ) -> FetchRequest {
         let is_full = std::mem::take(&mut self.is_stale) || self.id == 0;
         let previous = std::mem::replace(&mut self.requested, offsets);
-        // Epoch 0 also closes the previous session.
+        // A full fetch has epoch 0, which makes the broker replace the previous session with a new one.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
         let mut request = FetchRequest {
             max_wait_ms: millis(options.max_wait),

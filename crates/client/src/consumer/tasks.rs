@@ -64,7 +64,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Groups a topic's partitions by the broker to fetch from. Returns true if the topic's metadata must be refreshed.
+    /// Adds a topic's fetchable partitions to `by_leader` and starts offset lookups; true if its metadata is stale.
     fn group_by_broker(
         &mut self,
         topic: &Arc<str>,
@@ -91,7 +91,7 @@ impl Consumer {
                     let node = preferred.map_or(leader, |(node, _)| node);
                     let session = self.sessions.entry(node).or_default();
                     if !session.is_busy {
-                        // In an incremental fetch, the broker does not repeat an unchanged high watermark.
+                        // Force a full fetch to learn the high watermark: an incremental one omits it if unchanged.
                         session.is_stale |= position.high_watermark.is_none()
                             && session.requested.contains_key(&key);
                         by_leader.entry(node).or_default().insert(key, position.next);
@@ -212,7 +212,7 @@ impl Consumer {
                     Err(error) => {
                         let requested: Vec<_> = session.requested.keys().cloned().collect();
                         self.block_partitions(&requested, &error);
-                        // Blocking the partitions triggers a metadata refresh, which fails if no broker is reachable.
+                        // The blocked partitions trigger a metadata refresh, which reports a full outage to the caller.
                         if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
                     }
                 }
@@ -243,7 +243,7 @@ impl Consumer {
         }
     }
 
-    /// Handles a metadata refresh, so that the topic's partitions can be fetched again.
+    /// Makes a topic's waiting partitions fetchable again after a metadata refresh, or blocks them if it failed.
     fn handle_metadata_result(
         &mut self,
         name: &Arc<str>,
@@ -317,7 +317,7 @@ impl Consumer {
         partition: fetch_response::PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
-        // The partition may have been fetched from another broker in the meantime.
+        // Ignore stale data: the partition's position or state may have changed since this request was sent.
         let requested = self.sessions.get(&node).and_then(|session| session.requested.get(key));
         let is_current =
             |at: &FetchPosition| at.state == FetchState::Ready && Some(&at.next) == requested;
@@ -356,13 +356,13 @@ impl Consumer {
         let is_from_follower =
             self.positions.get_mut(key).and_then(|it| it.preferred_replica.take()).is_some();
         match (rejection.code, self.options.reset) {
-            // Only the leader's offset range is authoritative.
+            // A follower may lag, so fetch from the leader again before resetting the offset.
             (ErrorCode::OffsetOutOfRange, _) if is_from_follower => Ok(false),
             (ErrorCode::OffsetOutOfRange, Some(spec)) => {
                 if let Some(position) = self.positions.get_mut(key) {
                     position.state = FetchState::AwaitingReset(spec);
                 }
-                // The topic may have been recreated, in which case it is read from the earliest offset.
+                // Refresh the metadata: if the topic was recreated, it is read from the earliest offset instead.
                 self.client.forget_topic(&key.0);
                 Ok(false)
             }
@@ -374,8 +374,8 @@ impl Consumer {
         }
     }
 
-    /// Blocks partitions until their topics' metadata is refreshed. The refresh uses another broker, because an
-    /// isolated broker does not learn of new leaders.
+    /// Stops fetching these partitions until their topics' metadata is refreshed. The refresh uses another broker,
+    /// because the current one may be cut off from the cluster and have stale metadata.
     fn block_partitions(&mut self, partitions: &[PartitionKey], error: &ClientError) {
         for key in partitions {
             if let Some(position) = self.positions.get_mut(key)
@@ -410,7 +410,7 @@ impl Consumer {
 
     /// Cancels all tasks; their work is restarted later.
     pub(super) fn cancel_tasks(&mut self) {
-        // Restart only if needed: a restart visits every partition, so assigning many would take quadratic time.
+        // `restart_tasks` visits every partition, so calling it on each `assign` would take quadratic time.
         if !self.tasks.is_empty() || self.hindered.is_some() {
             self.restart_tasks();
         }

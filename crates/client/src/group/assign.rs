@@ -118,7 +118,7 @@ pub(super) fn flatten_assignment(assignment: MemberAssignment) -> Partitions {
         .collect()
 }
 
-/// Encodes a consumer protocol message: a version followed by the message.
+/// Encodes a subscription or an assignment, prefixed with its 16-bit version.
 fn encode_versioned<M: Message>(message: &M, version: i16) -> Bytes {
     let mut writer = Writer::default();
     writer.put_i16(version);

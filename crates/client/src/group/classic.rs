@@ -30,8 +30,8 @@ pub(super) struct MetadataSnapshot {
 }
 
 impl MetadataSnapshot {
-    /// The time until the next check for changes. It is shorter if a topic does not exist, because the topic will
-    /// probably be created soon.
+    /// The time until the next metadata check. It is shorter while a subscribed topic is missing, so that the member
+    /// notices soon when the topic is created.
     pub(super) fn check_interval(&self, metadata_max_age: Duration) -> Duration {
         let is_topic_missing =
             self.subscribed.is_empty() || self.partition_counts.values().any(|count| *count == 0);
@@ -66,8 +66,8 @@ impl MetadataSnapshot {
     }
 }
 
-/// Retries the join until it yields an assignment. The coordinator must be found before the deadline; time spent
-/// waiting for other members is not limited.
+/// Commits `revoked_offsets`, then joins the group, retrying until it gets an assignment. The API timeout limits
+/// finding the coordinator and the retries, but not the time that JoinGroup waits for other members.
 pub(super) async fn join(
     member: &Member,
     owned: Partitions,
@@ -79,7 +79,7 @@ pub(super) async fn join(
     loop {
         let error = match join_once(member, &owned, &mut retrier).await {
             Ok(assigned) => return Ok(assigned),
-            // The member must stop consuming before it rejoins as a new member.
+            // A fenced member must drop its partitions before it rejoins; the caller does that on this error.
             Err(error) if is_fenced(&error) && !owned.is_empty() => return Err(error),
             Err(error) => error,
         };
@@ -191,7 +191,7 @@ pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
     Ok(member.coordinator.check(response.error_code, None)?)
 }
 
-/// Uses a separate connection, because a JoinGroup request may be blocking the member's connection.
+/// Sends LeaveGroup on the shared connection, because a pending JoinGroup may be blocking the member's own.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let connection = member.coordinator.client.coordinator(&member.coordinator.key).await?;
     let member_id = member.membership().id.clone();

@@ -1,8 +1,8 @@
 //! The consumer group protocol (KIP-848): the coordinator computes the assignment, and a single request type handles
 //! membership.
 //!
-//! Every heartbeat is a full one, and the coordinator responds with the assignment, so a lost response needs no special
-//! handling.
+//! Every heartbeat sends all fields, not only the changed ones. The coordinator then responds with the assignment, so a
+//! lost response needs no special handling.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct HeartbeatOutcome {
     pub(super) assigned: Option<(Partitions, TopicIds)>,
 }
 
-/// Reports the partitions that the member owns, which acknowledges the revocation of all others.
+/// Sends a heartbeat that lists the `owned` partitions. Omitting a partition acknowledges its revocation.
 pub(super) async fn send_heartbeat(
     member: &Member,
     owned: Partitions,
@@ -61,7 +61,7 @@ pub(super) async fn send_heartbeat(
     if ids.len() < target.len() {
         let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
         let names = member.options.pattern.is_none().then_some(&names[..]);
-        // A topic that is still unknown is looked up again after the next heartbeat.
+        // Resolve the new topic ids to names. An id that stays unresolved is looked up again after the next heartbeat.
         let metadata = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
         ids.extend(
             metadata

@@ -19,7 +19,7 @@ use crate::error::ClientError;
 pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 pub(super) type Partitions = BTreeSet<(String, PartitionIndex)>;
 
-/// Shared by a group consumer and its tasks.
+/// The member's configuration and group membership, shared between a group consumer and its tasks.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) coordinator: Coordinator,
@@ -104,7 +104,7 @@ impl Member {
             .send(&request, crate::admin::MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)
             .await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        // A topic that was deleted in the meantime has no offsets.
+        // Ignore errors for topics that were deleted in the meantime: their offsets no longer matter.
         let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
         for partition in partitions.filter(|it| it.error_code != unknown_topic) {
             self.coordinator.check(partition.error_code, None)?;
@@ -112,7 +112,7 @@ impl Member {
         Ok(())
     }
 
-    /// Commits the offsets of revoked partitions. If that fails, the next owners consume some records again.
+    /// Commits the offsets of revoked partitions. Transient errors are ignored: the next owner re-reads some records.
     pub(super) async fn commit_revoked(&self, offsets: &Offsets) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
@@ -123,7 +123,7 @@ impl Member {
     }
 }
 
-/// Groups offsets by topic, as requests require.
+/// Groups offsets by topic for a commit request; `partition` builds each entry from a partition index and an offset.
 pub(crate) fn by_topic<P>(
     offsets: &Offsets,
     partition: impl Fn(i32, i64) -> P,
@@ -147,7 +147,7 @@ pub(super) fn is_fenced(error: &ClientError) -> bool {
     )
 }
 
-/// Whether an error only means that the group is rebalancing or the coordinator is temporarily unavailable.
+/// Whether the member can recover: the group is rebalancing, the member was fenced, or the coordinator is unavailable.
 pub(super) fn is_transient(error: &ClientError) -> bool {
     let is_rebalancing =
         matches!(error.code(), Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch));

@@ -1,5 +1,5 @@
-//! The `cooperative-sticky` assignor (KIP-429): balances while moving few partitions, and never assigns a partition
-//! that another member still owns. The owner revokes the partition and rejoins.
+//! The `cooperative-sticky` assignor (KIP-429), which balances the group while moving few partitions. A partition that
+//! must move is first left unassigned; its owner revokes it and rejoins, and the next rebalance assigns it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

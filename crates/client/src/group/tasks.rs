@@ -18,7 +18,7 @@ use crate::error::ClientError;
 #[derive(Debug)]
 pub(super) struct Tasks {
     running: JoinSet<TaskResult>,
-    /// Each deadline is `None` while its task runs.
+    /// When the next heartbeat and the next metadata check are due; each is `None` while its task runs.
     next_heartbeat: Option<Instant>,
     next_metadata_check: Option<Instant>,
     last_commit: Instant,
@@ -159,7 +159,7 @@ impl GroupConsumer {
                 return Ok(());
             }
         };
-        // A task may have finished just before it was cancelled.
+        // A cancelled task may still deliver a result, so accept one only from the task that is currently registered.
         let is_current =
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
         match outcome {
@@ -180,7 +180,7 @@ impl GroupConsumer {
             }
             TaskResult::OffsetsFetched(found) if is_current(&mut self.tasks.lookup) => {
                 match found {
-                    // Retry later: the open transaction ends at the latest when it times out.
+                    // An open transaction has pending offsets. Retry until it completes or times out.
                     Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
                     found => self.init_positions(&found?),
                 }
@@ -197,7 +197,7 @@ impl GroupConsumer {
     }
 
     fn on_joined(&mut self, assigned: Partitions, snapshot: MetadataSnapshot) {
-        // The partitions that this member revokes are assigned to other members in a second rebalance.
+        // If partitions were revoked, rejoin: that second rebalance assigns them to other members (KIP-429).
         self.state = if self.owned.is_subset(&assigned) {
             MemberState::Stable
         } else {
@@ -266,7 +266,7 @@ impl GroupConsumer {
     /// Handles an error from the coordinator, which may mean that the member was removed from the group.
     ///
     /// # Errors
-    /// Returns the error unless it is transient or concerns the membership.
+    /// Returns the error unless it is transient or was handled by rejoining the group.
     pub(super) fn handle_coordinator_error(
         &mut self,
         error: ClientError,

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Acknowledged;
 use crate::error::ClientError;
 
-/// Receives the result of one record.
+/// The sending half of a record's [`Delivery`](super::Delivery) channel.
 pub(super) type ResultSender = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct SequenceInfo {
 
 #[derive(Debug)]
 pub(super) struct ProducerBatch {
-    /// Present until the batch is first sent.
+    /// The records that are not encoded yet; `None` once the batch is sealed for sending.
     builder: Option<BatchBuilder>,
     /// The encoded batch, once it has been sent.
     pub(super) bytes: Bytes,
@@ -71,7 +71,7 @@ impl ProducerBatch {
         }
     }
 
-    /// Appends a record to an open batch; returns the growth of `buffered_bytes`.
+    /// Appends a record to an open batch; returns the number of bytes by which `buffered_bytes` grew.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
@@ -106,7 +106,7 @@ impl ProducerBatch {
         Ok(())
     }
 
-    /// Clears the sequence info of a batch that no broker has written.
+    /// Unseals the batch, so that it gets a new sequence number when it is resent. No broker may have written it.
     pub(super) fn clear_sequence(&mut self) {
         self.sequence_info = None;
         if self.builder.is_none() {

@@ -24,10 +24,10 @@ type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
 pub(super) struct BrokerChannel {
     pub(super) connection: Option<Connection>,
     pub(super) is_connecting: bool,
-    /// The queues that can send now; `is_due` is set if any of their batches is due.
+    /// Indexes of the partition queues that can send now. `is_due` is set if one of their batches must be sent now.
     pub(super) candidates: Vec<usize>,
     pub(super) is_due: bool,
-    /// The last queue in the previous request; the next request starts with the queues after it.
+    /// The last queue in the previous request. The next request starts after it, so that no partition starves.
     pub(super) last_queue: usize,
     requests: VecDeque<InFlightRequest>,
 }
@@ -44,7 +44,7 @@ impl BrokerChannel {
         self.requests.len()
     }
 
-    /// Queues a request with batches from these queues; it is sent when the channel is next polled.
+    /// Adds a request to the channel; it is sent on the next poll. `queues` lists the queues whose batches it carries.
     pub(super) fn send(
         &mut self,
         id: u64,

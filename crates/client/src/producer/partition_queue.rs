@@ -28,9 +28,9 @@ pub(super) struct SendState {
     pub(super) stats: ProducerStats,
     /// Results not yet delivered to the application.
     pub(super) results: Vec<CompletedBatch>,
-    /// Assigned by a broker; `None` while a new identity is needed.
+    /// The producer id and epoch from InitProducerId; `None` while a new one must be requested.
     pub(super) identity: Option<ProducerIdentity>,
-    /// The first failure since the last transaction ended.
+    /// The first error in the current transaction, which must then be aborted. Unused without transactions.
     pub(super) failure: Option<Arc<ClientError>>,
 }
 
@@ -53,10 +53,10 @@ pub(super) struct PartitionQueue {
     pub(super) last_error: Option<Arc<ClientError>>,
     options: Arc<ProducerOptions>,
     batches: VecDeque<ProducerBatch>,
-    /// Outstanding responses, including those for expired batches.
+    /// The number of outstanding responses, including those for batches that have already expired.
     in_flight: usize,
-    /// Whether the leader accepted the last batch. Before that, the leader may have no state for this producer, and
-    /// could reject one batch but accept the next, out of order.
+    /// Whether several batches may be in flight; true once the leader has accepted a batch. Until then the leader may
+    /// have no state for this producer, so it could reject one batch and accept the next, which would reorder them.
     may_pipeline: bool,
     sequences: Option<SequenceState>,
     backoff: Duration,
@@ -70,11 +70,11 @@ pub(super) struct PartitionQueue {
 /// The identity and sequence number for the next new batch.
 #[derive(Clone, Copy, Debug)]
 struct SequenceState {
-    /// The identity that the broker assigned; `identity` may have a higher epoch.
+    /// The producer id and epoch from InitProducerId. `identity` is the one in use, whose epoch may have been bumped.
     assigned: ProducerIdentity,
     identity: ProducerIdentity,
     next: Sequence,
-    /// The leader may be missing a sequence number, so new batches need an epoch bump (KIP-360).
+    /// A failed batch may have left a gap in the sequence numbers, so new batches need an epoch bump (KIP-360).
     has_gap: bool,
 }
 
@@ -196,7 +196,7 @@ impl PartitionQueue {
             |identity| SequenceState { assigned, identity, next: Sequence::ZERO, has_gap: false };
         let sequences = match self.sequences.filter(|sequences| sequences.assigned == assigned) {
             Some(sequences) if !sequences.has_gap => sequences,
-            // Batches with different identities must not overtake each other.
+            // Change the producer id or epoch only with no batch in flight, so that batches cannot be reordered.
             _ if 0 < self.in_flight => return None,
             None => fresh(assigned),
             Some(SequenceState { identity, .. }) if identity.epoch.0 < EPOCH_MAX => {
@@ -286,7 +286,7 @@ impl PartitionQueue {
 
     fn split(&mut self, send_state: &mut SendState) {
         let Some(mut first) = self.batches.pop_front() else { return };
-        // Other batches of this size would be rejected too.
+        // Lower the size limit for later batches, which would otherwise be rejected too.
         self.batch_bytes = self.batch_bytes.min(first.buffered_bytes.div_ceil(2));
         if self.reclaim_sequences(&first) {
             first.sequence_info = None;
@@ -296,8 +296,8 @@ impl PartitionQueue {
         send_state.stats.splits += 1;
     }
 
-    /// Reuses this batch's sequence numbers for the next batch, if they were the last to be assigned and the batch is
-    /// known not to have been written.
+    /// Makes a failed batch's sequence numbers available to the next batch, if they were the last assigned and the
+    /// batch was certainly not written. Returns false if they cannot be reused.
     fn reclaim_sequences(&mut self, batch: &ProducerBatch) -> bool {
         let (Some(sequence_info), Some(sequences)) = (batch.sequence_info, &mut self.sequences)
         else {
@@ -323,7 +323,7 @@ impl PartitionQueue {
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Whether the last error was the first since the last success.
+    /// Whether the queue is backing off for the first time since its last successful batch.
     pub(super) fn has_failed_once(&self) -> bool {
         self.leader.is_none() && self.backoff == BACKOFF_MIN * 2
     }

@@ -1,6 +1,6 @@
 //! The producer's sender task: combines the due batches into one request per leader, and delivers the results.
 //!
-//! Every other slow operation runs in a separate task, so that an unavailable broker delays only its own partitions.
+//! Connects, metadata refreshes and coordinator requests run in separate tasks, so they block no other partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -57,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (next_wake, results) =
             sender.step(&mut shared.state(), finished.take(), Instant::now());
         deliver_results(&shared, results);
-        // Never postpone a running timer: firing early costs one loop iteration, but a reset may cost a system call.
+        // Move the timer only to an earlier time: an early wake-up costs one loop iteration, a reset a system call.
         if let Some(next_wake) =
             next_wake.filter(|next_wake| timer.is_elapsed() || *next_wake < timer.deadline())
         {
@@ -80,7 +80,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Releases the buffer space only after delivering the results, so that a flush does not return before then.
+/// Delivers batch results to the application, then frees their buffer space, so that `flush` returns after delivery.
 fn deliver_results(shared: &Shared, results: Vec<CompletedBatch>) {
     if results.is_empty() {
         return;
@@ -155,7 +155,8 @@ impl Sender {
             state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
         }
         let (skip_linger, adds_partitions) = (state.drain_target.is_some(), state.adds_partitions);
-        let lacks_id = self.shared.options.idempotent && state.send_state.identity.is_none();
+        let needs_producer_id =
+            self.shared.options.idempotent && state.send_state.identity.is_none();
         let (mut unregistered, mut failing) = (Vec::new(), None);
         state.for_each_active(|queue_index, queue, _| {
             failing = failing.or_else(|| queue.last_error.as_ref().map(|_| queue_index));
@@ -163,7 +164,7 @@ impl Sender {
             match queue.leader {
                 _ if now < queue.retry_at => wake_at(queue.retry_at),
                 None => self.spawn_metadata_refresh(&queue.topic, true),
-                Some(_) if lacks_id || (adds_partitions && !queue.is_in_transaction) => {
+                Some(_) if needs_producer_id || (adds_partitions && !queue.is_in_transaction) => {
                     unregistered.push(queue_index)
                 }
                 Some(leader) => {
@@ -212,7 +213,7 @@ impl Sender {
         let shared = Arc::clone(&self.shared);
         let Some(identity) = state.send_state.identity else {
             self.tasks.spawn(async move {
-                TaskResult::ProducerIdReceived(shared.request_identity(None).await)
+                TaskResult::ProducerIdReceived(shared.request_producer_id(None).await)
             });
             return;
         };
@@ -229,7 +230,7 @@ impl Sender {
         });
     }
 
-    /// Sends at most one request to each leader. Batches that are still lingering are sent along with a due batch.
+    /// Sends at most one request to each leader that has a due batch. The request also takes lingering batches along.
     fn send_requests(&mut self, state: &mut State) {
         let Shared { client, options, .. } = &*self.shared;
         for (node, channel) in &mut self.channels {
@@ -381,5 +382,5 @@ fn back_off_or_fail(
 
 /// Highest version of Produce that uses topic names instead of ids.
 const MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES: i16 = 12;
-/// Highest Produce version for transaction version 1; later ones make the leader add the partition to the transaction.
+/// The highest Produce version for `transaction.version` 1. With v12 the leader adds the partition to the transaction.
 const MAX_PRODUCE_VERSION_TV1: i16 = 11;

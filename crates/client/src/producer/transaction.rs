@@ -29,7 +29,7 @@ use crate::group::{GroupPosition, by_topic};
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     phase: Phase,
-    /// The coordinator of the group whose offsets were sent last.
+    /// The cached coordinator of the group in the last `send_offsets` call.
     group: Option<Coordinator>,
 }
 
@@ -65,7 +65,7 @@ impl Producer {
     /// be aborted.
     pub async fn send_offsets(&mut self, position: &GroupPosition) -> Result<(), ClientError> {
         self.shared.coordinator()?;
-        self.open_transaction().await?;
+        self.ensure_transaction().await?;
         if position.offsets.is_empty() {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl Producer {
         self.shared
             .commit_offsets(group, position)
             .await
-            .map_err(|error| self.shared.must_abort(error))
+            .map_err(|error| self.shared.record_abortable_error(error))
     }
 
     /// Commits everything sent since the last transaction ended. The next record begins a new transaction.
@@ -117,7 +117,7 @@ impl Producer {
         let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
             Err(error) if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) => {
                 self.transaction.phase = Phase::Ongoing;
-                return Err(shared.must_abort(error));
+                return Err(shared.record_abortable_error(error));
             }
             ended => ended?,
         };
@@ -128,7 +128,7 @@ impl Producer {
         Ok(())
     }
 
-    pub(super) async fn open_transaction(&mut self) -> Result<(), ClientError> {
+    pub(super) async fn ensure_transaction(&mut self) -> Result<(), ClientError> {
         match self.transaction.phase {
             Phase::Ending { is_commit } => Err(unknown_outcome_error(is_commit)),
             Phase::Uninitialized if self.shared.coordinator.is_some() => {
@@ -143,7 +143,7 @@ impl Producer {
         if !self.shared.options.idempotent || self.transaction.phase != Phase::Uninitialized {
             return Ok(());
         }
-        let identity = self.shared.request_identity(None).await?;
+        let identity = self.shared.request_producer_id(None).await?;
         if let Some(coordinator) = &self.shared.coordinator {
             let connection = coordinator.connection().await?;
             let mut features = connection.offered().finalized_features.iter();
@@ -166,14 +166,14 @@ impl Shared {
         self.coordinator.as_ref().ok_or_else(missing)
     }
 
-    fn must_abort(&self, cause: ClientError) -> ClientError {
+    fn record_abortable_error(&self, cause: ClientError) -> ClientError {
         ClientError::MustAbort(Arc::clone(
             self.state().send_state.failure.get_or_insert_with(|| Arc::new(cause)),
         ))
     }
 
-    /// The producer identity of the open transaction, and the highest EndTxn and TxnOffsetCommit version for its
-    /// protocol.
+    /// Returns the producer id and epoch of the open transaction, and the highest EndTxn and TxnOffsetCommit version
+    /// that the cluster's `transaction.version` allows.
     fn identity_and_version(&self) -> (ProducerIdentity, i16) {
         let state = self.state();
         (
@@ -182,7 +182,7 @@ impl Shared {
         )
     }
 
-    pub(super) async fn request_identity(
+    pub(super) async fn request_producer_id(
         &self,
         old: Option<ProducerIdentity>,
     ) -> Result<ProducerIdentity, ClientError> {
@@ -291,7 +291,7 @@ impl Shared {
         committed.await.map(drop)
     }
 
-    /// Returns the producer identity for the next transaction.
+    /// Sends EndTxn, and returns the producer id and epoch for the next transaction.
     async fn end_transaction(
         &self,
         committed: bool,
@@ -310,9 +310,9 @@ impl Shared {
                 .map(|it| identity_from_wire(it.producer_id, it.producer_epoch).unwrap_or(old));
         }
         match ended {
-            // The coordinator has no ongoing transaction if adding the first partition failed.
+            // INVALID_TXN_STATE is harmless here: if adding the first partition failed, the transaction never began.
             Err(error) if error.code() != Some(ErrorCode::InvalidTxnState) => Err(error),
-            _ => self.request_identity(Some(old)).await,
+            _ => self.request_producer_id(Some(old)).await,
         }
     }
 }
@@ -324,7 +324,7 @@ fn identity_from_wire(id: i64, epoch: i16) -> Option<ProducerIdentity> {
     })
 }
 
-/// The error of the partition that caused the others to fail; 0 if none failed.
+/// Picks an error code, preferring any other to OPERATION_NOT_ATTEMPTED, which is only a consequence; 0 if none.
 fn root_cause(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != 0);
     failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or_default()
@@ -335,7 +335,7 @@ fn unknown_outcome_error(is_commit: bool) -> ClientError {
     ClientError::Invalid(format!("the outcome of the last {call} is unknown; call {call} again"))
 }
 
-/// Version 6 is for two-phase commit and not final (KIP-939).
+/// InitProducerId v6 adds two-phase commit (KIP-939) and is not stable yet.
 const MAX_INIT_PRODUCER_ID_VERSION: i16 = 5;
 const TV1_REQUEST_VERSION: i16 = 4;
 const TV2_REQUEST_VERSION: i16 = 5;

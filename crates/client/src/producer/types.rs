@@ -45,11 +45,11 @@ pub struct ProducerOptions {
     pub batch_bytes: usize,
     /// How long a batch waits for more records.
     pub linger: Duration,
-    /// A queued record fails once its partition has accepted no batch for this long.
+    /// How long a batch may stay unacknowledged before it fails. Each success in its partition restarts the timeout.
     pub delivery_timeout: Duration,
     /// Whether missing topics are created, if the broker allows it.
     pub create_topics: bool,
-    /// Total size of unacknowledged records at which sending waits, in bytes.
+    /// The buffer size (`buffer.memory`): sending waits while unacknowledged records take this many bytes.
     pub buffer_bytes: usize,
     /// Size at which no more batches are added to a request, in bytes.
     pub request_bytes: usize,
@@ -88,7 +88,7 @@ impl Default for ProducerOptions {
 /// A record to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutgoingRecord {
-    /// Key; determines the partition unless that is set.
+    /// The key. Its hash selects the partition if `partition` is `None`.
     pub key: Option<Bytes>,
     /// Value; `None` is a tombstone.
     pub value: Option<Bytes>,
@@ -110,7 +110,7 @@ pub struct Acknowledged {
     pub offset: Option<Offset>,
 }
 
-/// The result for one record.
+/// A future that resolves to the result of sending one record.
 pub type Delivery = oneshot::Receiver<Result<Acknowledged, Arc<ClientError>>>;
 
 /// The result for one batch.

@@ -1,4 +1,4 @@
-//! The heartbeats of a share group member. Every heartbeat is a full one, so a lost response needs no special handling.
+//! A share group member's heartbeats. Each one sends all fields, so a lost response needs no special handling.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) async fn run(member: Arc<Member>, assignment: watch::Sender<Assignmen
     }
 }
 
-/// Returns the time until the next heartbeat.
+/// Sends one heartbeat and publishes any new assignment. Returns the time until the next heartbeat.
 async fn send_heartbeat(
     member: &Member,
     epoch: &mut i32,

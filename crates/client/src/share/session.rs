@@ -83,7 +83,8 @@ impl ShareSession {
             *self = Self::new(self.member.clone(), self.node);
             // Drop the fetched records: the leader releases their locks when the session closes.
             outcome.records.clear();
-            // With acknowledgements, report the error to the next commit; a permanent error recurs in the next fetch.
+            // If the request carried acknowledgements, the next commit reports the error; otherwise the next poll does,
+            // unless the error is transient.
             match has_acks {
                 true => outcome.unconfirmed = Some(error),
                 false => outcome.failure = Some(error).filter(|error| !is_transient(error)),
@@ -93,7 +94,7 @@ impl ShareSession {
         outcome
     }
 
-    /// Returns the connection and the session epoch for the next request.
+    /// Returns the connection, opening it if needed, and the epoch for this request. Advances the session epoch.
     async fn next_epoch(&mut self) -> Result<(Connection, i32), ClientError> {
         let (connection, epoch) = match self.open.take() {
             Some(open) => open,
@@ -293,8 +294,8 @@ impl ShareSession {
     }
 }
 
-/// Returns the first offset, last offset and type of each range. If a record was acknowledged twice, the later
-/// acknowledgement wins.
+/// Merges acknowledgements into ranges of consecutive offsets with the same type, as (first, last, type). If an offset
+/// was acknowledged twice, the later acknowledgement wins.
 fn ack_ranges(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
     all.reverse();
     all.sort_by_key(|(offset, _)| *offset);

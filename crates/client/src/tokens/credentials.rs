@@ -33,8 +33,8 @@ const ASSERTION_FILE_KEY: &str = "sasl.oauthbearer.assertion.file";
 const ISSUER_KEY: &str = "sasl.oauthbearer.assertion.claim.iss";
 
 impl ProviderCredentials {
-    /// Selects credentials as Kafka's clients do: an assertion file, then a self-signed assertion, then the client
-    /// secret. The keys added in Kafka 4.1 take precedence over the login module options that they replace.
+    /// Selects the credentials in Kafka's order of preference: an assertion file, a self-signed assertion, the client
+    /// secret. The `sasl.oauthbearer.*` keys (Kafka 4.1) take precedence over the equivalent login module options.
     pub(super) fn from_settings(
         module: &JaasModule,
         setting: SettingLookup<'_, '_>,
@@ -65,7 +65,7 @@ impl ProviderCredentials {
         Ok(Self::Assertion { assertion: Box::new(Assertion::from_settings(setting)?), role, scope })
     }
 
-    /// Returns the `Authorization` header and the form body for one request, or a file error.
+    /// Returns the `Authorization` header and form body of a token request. Fails if the assertion cannot be built.
     pub(super) async fn request(&self) -> Result<(Option<Secret>, Secret), String> {
         Ok(match self {
             Self::Secret(client) => (Some(client.authorization()), client.body().into()),

@@ -37,7 +37,7 @@ impl MockTopics {
         encode(&MetadataResponse { topics, ..Default::default() }, version)
     }
 
-    /// The first response is NOT_CONTROLLER; the second response is lost.
+    /// Handles CreateTopics. The first request gets NOT_CONTROLLER; the second is applied, but its response is lost.
     fn create(&mut self, version: i16, request: &CreateTopicsRequest) -> Option<Bytes> {
         self.creations += 1;
         let code = |name: &Str| match self.creations {
@@ -59,7 +59,7 @@ impl MockTopics {
         if self.creations == 2 { None } else { encode(&response, version) }
     }
 
-    /// The first response is lost.
+    /// Handles DeleteTopics. The first request is applied, but its response is lost.
     fn delete(&mut self, version: i16, request: &DeleteTopicsRequest) -> Option<Bytes> {
         self.deletions += 1;
         let unknown = ErrorCode::UnknownTopicOrPartition.code();

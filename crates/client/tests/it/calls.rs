@@ -29,7 +29,7 @@ async fn api_versions_falls_back_to_the_version_of_an_older_broker() {
             let error_code = ErrorCode::UnsupportedVersion.code();
             let rejection =
                 ApiVersionsResponse { error_code, api_keys: vec![supported], ..Default::default() };
-            // This response is always in version 0.
+            // A broker always encodes UNSUPPORTED_VERSION for ApiVersions in version 0 (KIP-511).
             encode(&rejection, 0)
         }
         (ApiKey::ApiVersions, _) => {

@@ -92,7 +92,7 @@ async fn leaderless_partition_blocks_no_other_and_new_partitions_are_consumed() 
     assert_eq!(consumer.hindered(), None);
 }
 
-/// Modifies the topic in a default Metadata response.
+/// Applies `change` to the first topic of an encoded Metadata response.
 fn modify_metadata(
     body: Option<Bytes>,
     version: i16,

@@ -58,7 +58,7 @@ async fn poll_without_a_coordinator_returns_on_time_then_reports_the_error() {
     member.leave().await.unwrap();
 }
 
-/// The coordinator goes down between two responses, so the client looks for a new one.
+/// The first FindCoordinator response names a broker that is not in the metadata, so the client must ask again.
 #[tokio::test]
 async fn coordinator_is_rediscovered_if_its_broker_is_gone() {
     let mut requests = 0;
@@ -75,7 +75,7 @@ async fn coordinator_is_rediscovered_if_its_broker_is_gone() {
     assert_eq!(broker.count(ApiKey::FindCoordinator), 2);
 }
 
-/// One record in partition 0 of `t`, at offset 0.
+/// An encoded batch with one record, at offset 0.
 fn record() -> Bytes {
     let mut data = BatchBuilder::new(Compression::None);
     data.push_pair(Timestamp(1), None, Some(b"a"));

@@ -22,7 +22,7 @@ use ottla_net::{
 };
 use ottla_protocol::*;
 
-/// The broker's request handler; it receives the API, the version and the request body.
+/// Maps a request's API, version and body to the response body; `None` closes the connection without a response.
 type Handler = Box<dyn FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send>;
 
 struct MockService {
@@ -65,7 +65,7 @@ fn mock_broker(
     mock_broker_with_port(|_| handler)
 }
 
-/// Like [`mock_broker`], with a script that receives the broker's port.
+/// Like [`mock_broker`], but `script` builds the handler from the broker's port, which responses can then advertise.
 fn mock_broker_with_port<R>(script: impl FnOnce(u16) -> R) -> MockBroker
 where
     R: FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
@@ -100,7 +100,6 @@ impl MockBroker {
         options
     }
 
-    /// The number of requests received for an API.
     fn count(&self, api: ApiKey) -> usize {
         self.requests()
             .iter()
@@ -117,7 +116,6 @@ fn encode<M: Message>(message: &M, version: i16) -> Option<Bytes> {
     Some(ottla_codec::encode_to_bytes(message, version).unwrap())
 }
 
-/// An ApiVersions response with these APIs and versions.
 fn api_versions_body(version: i16, apis: &[(ApiKey, i16, i16)]) -> Option<Bytes> {
     let api = |(api, min, max): &(ApiKey, i16, i16)| api_versions_response::ApiVersion {
         api_key: api.key(),

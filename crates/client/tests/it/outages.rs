@@ -19,7 +19,7 @@ fn free_port() -> u16 {
     BoundListener::bind(ListenerOptions::new("X", "127.0.0.1", 0)).unwrap().address().port()
 }
 
-/// A broker in a cluster without topics whose other brokers have these ports.
+/// Starts a mock broker whose Metadata response lists itself and brokers on the ports in `others`, and no topics.
 fn broker_with_peers(others: Vec<u16>) -> MockBroker {
     mock_broker_with_port(|own_port| {
         move |api, version, body: Bytes| match api {
