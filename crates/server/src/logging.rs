@@ -16,7 +16,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::escape::EscapedFields;
 
-/// Loggers other than the root logger: the audit logger, and the crates that log.
+/// The loggers that are always listed besides the root logger: the audit logger, and the crates that log.
 const LOGGERS: &[&str] = &[
     AUDIT_LOGGER,
     "ottla_broker",
@@ -33,7 +33,7 @@ const LOGGERS: &[&str] = &[
     "raft",
 ];
 
-/// Initializes logging; a second call has no effect.
+/// Initializes logging; a second call has no effect. `default` gives the levels if the environment sets none.
 pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let mut errors = Vec::new();
     let initial = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {

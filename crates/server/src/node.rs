@@ -33,8 +33,8 @@ pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
         tracing::warn!("{notice}");
     }
     let mut options = StartOptions::new(loaded);
-    // Without a config file the user is trying Ottla out, so empty directories are formatted. A configured node must be
-    // formatted explicitly.
+    // Without a config file the user is only trying Ottla out, so empty directories are formatted automatically. With a
+    // config file, formatting must be requested explicitly.
     options.format = args.file.is_none();
     options.cluster_id = ottla_cli::cluster_id_from_env();
     options.formatting = crate::storage::format_options_from_env(&options.loaded.config)?;
@@ -60,8 +60,8 @@ pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
 
 fn announce_ready(node: &Node) {
     tracing::info!(cluster_id = node.cluster_id(), "ready");
-    // For programs that wait for a line in Kafka's log, such as Testcontainers. It is printed regardless of the log
-    // level.
+    // Tools such as Testcontainers wait for a specific line in Kafka's log. `OTTLA_READY_LINE` sets that line, which is
+    // printed regardless of the log level.
     if let Some(line) = std::env::var("OTTLA_READY_LINE").ok().filter(|line| !line.is_empty()) {
         let _ = writeln!(std::io::stdout(), "{line}");
     }
@@ -147,7 +147,7 @@ async fn start_node(
         Err(error) => tracing::warn!(%error, "failed to raise the open-file limit"),
     }
     options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
-    // A separate task, because log recovery does not yield.
+    // Start in a separate task: log recovery blocks without yielding, and signals must be handled meanwhile.
     let mut starting = tokio::spawn(Node::start(options));
     let started = tokio::select! {
         biased;

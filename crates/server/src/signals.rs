@@ -61,7 +61,7 @@ impl ShutdownSignals {
     }
 
     /// Waits for a second shutdown signal. Signals that closely follow the first are ignored, because the `timeout`
-    /// command and shells that run a wrapper signal both a process and its process group.
+    /// command and wrapper scripts can deliver one signal twice: to the process and to its process group.
     pub(crate) async fn wait_second(&mut self) {
         let first_at = tokio::time::Instant::now();
         loop {

@@ -75,8 +75,8 @@ fn port_hint(error: &io::Error, port: u16, change_port_hint: &str) -> String {
     }
 }
 
-/// The failure to report for a directory that cannot be used or formatted. Following a hint must never lose data, so a
-/// hint to start from scratch suggests a new directory.
+/// The failure to report for a directory that cannot be used or formatted. Following a hint must never lose data, so
+/// hints suggest using a new directory, never emptying the old one.
 pub(crate) fn storage_failure(error: &StorageError) -> Failure {
     let text = with_causes(error);
     let (exit, hint) = match error {
@@ -128,8 +128,8 @@ pub(crate) fn storage_failure(error: &StorageError) -> Failure {
     Failure::new(exit, text).with_hint(hint)
 }
 
-/// The hint for a directory without `meta.properties`. It depends on the directory's contents, and on the cluster id in
-/// the node's other directories.
+/// The hint for a directory without `meta.properties`. `entries` are the names in that directory, and `cluster` is the
+/// cluster id found in the node's other directories.
 fn format_hint(entries: &[String], cluster: Option<&str>) -> String {
     let is_partition = |name: &String| TopicPartition::parse(name).is_some();
     let id = cluster.unwrap_or("ID");

@@ -17,7 +17,6 @@ use serde::Serialize;
 
 use crate::startup_error::storage_failure;
 
-/// Runs `ottla storage format`.
 pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let config = read_config(&args.config)?;
     if args.cluster_id.parse::<Uuid>().is_err() {
@@ -60,8 +59,8 @@ fn format_options(
     Ok(options)
 }
 
-/// The SCRAM credentials in the arguments. `@FILE` reads them from a file, because arguments are visible in the process
-/// list.
+/// Expands the `--add-scram` arguments. `@FILE` stands for the credentials in that file, one per line, which keeps
+/// passwords out of the process list.
 fn read_credentials(arguments: &[String]) -> Result<Vec<String>, Failure> {
     let mut all = Vec::new();
     for argument in arguments {
@@ -79,7 +78,7 @@ fn read_credentials(arguments: &[String]) -> Result<Vec<String>, Failure> {
 /// The environment variable in which Apache's container image takes arguments for `kafka-storage format`.
 const FORMAT_ARGS_VARIABLE: &str = "STORAGE_FORMAT_ARGS";
 
-/// The options for formatting directories on a container's first startup, if the variable is set.
+/// The options for formatting directories on a container's first startup, if `STORAGE_FORMAT_ARGS` is set.
 pub(crate) fn format_options_from_env(
     config: &BrokerConfig,
 ) -> Result<Option<FormatOptions>, Failure> {
@@ -95,7 +94,7 @@ pub(crate) fn format_options_from_env(
 }
 
 fn parse_format_args(text: &str, config: &BrokerConfig) -> Result<FormatOptions, Failure> {
-    // Compose files keep quotes that a shell would remove.
+    // Strip quotes: Docker Compose passes them through, whereas a shell would remove them.
     let tokens: Vec<&str> =
         text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
     let base_args = ["ottla", "storage", "format", "--config", "-", "--cluster-id", "-"];
@@ -188,7 +187,7 @@ fn initial_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<Fir
         ))
 }
 
-/// Log directory access for `kafka-storage`.
+/// Formats local log directories when this binary is invoked as `kafka-storage`.
 pub(crate) struct LocalDisk;
 
 impl StorageFormatter for LocalDisk {
@@ -290,7 +289,7 @@ struct InfoOutput {
 impl Render for InfoOutput {
     fn text(&self, text: &mut Text) {
         for directory in &self.directories {
-            // In the JSON output, a locked directory has the state `unusable`.
+            // Show a locked directory as "in use". Only the JSON output reports it as `unusable`.
             let locked = DirectoryError::Locked(directory.path.clone().into()).to_string();
             if directory.problem.as_ref() == Some(&locked) {
                 text.line(format!("{}: in use", directory.path));

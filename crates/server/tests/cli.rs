@@ -1,6 +1,6 @@
 //! Runs every `ottla` command once against a real node, and checks its text output, JSON output and exit code.
 //!
-//! The tests in the `cli` crate cover all effects of a command on a broker.
+//! The `cli` crate has the detailed tests of what each command does to a broker.
 
 #![allow(
     clippy::unwrap_used,

@@ -26,7 +26,7 @@ const MAX_CLIENTS: usize = 16_384;
 /// Maximum decoded size of one push, in bytes.
 const MAX_PUSH_BYTES: usize = 8 << 20;
 
-/// Maximum total size of all clients' metrics in bytes, excluding the latest push.
+/// Maximum total size of all clients' metrics, in bytes. A push may exceed it until the next eviction.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The prefix that matches every metric.
@@ -44,7 +44,7 @@ pub struct ClientMetrics {
 struct State {
     subscriptions: Subscriptions,
     clients: HashMap<Uuid, ClientInstance>,
-    /// Memory used by the clients' metrics.
+    /// Approximate memory used by `clients`, in bytes.
     bytes: usize,
     counts: TelemetryCounts,
 }
@@ -58,13 +58,12 @@ pub(crate) struct TelemetryCounts {
     pub(crate) throttled: u64,
     /// Pushes that were rejected because the subscription had changed.
     pub(crate) unknown_subscriptions: u64,
-    /// Pushes that were accepted.
     pub(crate) pushes: u64,
     /// Pushes whose metrics could not be decoded, or were too large.
     pub(crate) rejected: u64,
 }
 
-/// A client's attributes, named as in `match` patterns and in labels.
+/// A client's attributes, such as `client_id`. A subscription's `match` patterns and metric labels use the same names.
 pub type ClientAttributes = Vec<(&'static str, String)>;
 
 #[derive(Debug)]
@@ -75,7 +74,7 @@ pub(crate) struct ClientInstance {
     last_push: Option<MonoTime>,
     /// The subscription last sent to the client.
     last_subscription: Option<ClientSubscription>,
-    /// Whether its last push was rejected with an error that makes clients re-request the subscription immediately.
+    /// Whether the client's next subscription request is exempt from throttling, because a rejected push calls for one.
     may_resubscribe: bool,
     terminated: bool,
     points: Vec<Point>,
@@ -151,7 +150,7 @@ impl ClientMetrics {
         Ok(())
     }
 
-    /// Returns the error for an unsupported codec, and lets the client request the supported codecs immediately.
+    /// Rejects a push with an unsupported compression type; the client's next subscription request is not throttled.
     pub fn reject_codec(&self, id: Uuid) -> ErrorCode {
         if let Some(client) = self.state.lock().clients.get_mut(&id) {
             client.may_resubscribe = true;
@@ -202,7 +201,7 @@ impl ClientMetrics {
 }
 
 impl State {
-    /// Finds or adds a client, and returns its subscription.
+    /// Finds or adds a client. Returns it with the counters and its effective subscription.
     fn get_or_create(
         &mut self,
         image: &ClusterImage,
@@ -272,7 +271,7 @@ impl ClientInstance {
     }
 }
 
-/// The cluster's subscriptions, recompiled after each change.
+/// The cluster's subscriptions, parsed from their configs (`source`) whenever those change.
 #[derive(Debug, Default)]
 struct Subscriptions {
     source: Vec<Arc<RawConfigs>>,
@@ -305,7 +304,7 @@ impl Subscriptions {
             true => vec![ALL_METRICS.to_owned()],
             false => metrics.into_iter().collect(),
         };
-        // The id is the same on every broker, because clients send their requests to any of them.
+        // Use a deterministic hash, so that every broker computes the same subscription id for this client.
         let text = format!("{id} {interval:?} {}", metrics.join(","));
         ClientSubscription { subscription: java_string_hash(&text), metrics, interval }
     }
@@ -371,7 +370,7 @@ mod tests {
 
     use super::*;
 
-    /// Subscriptions by name, each as `key=value; key=value`.
+    /// A metadata image with these subscriptions, each a name and its configs as `key=value; key=value`.
     fn image(subscriptions: &[(&str, &str)]) -> ClusterImage {
         let mut image = ClusterImage::new();
         for (name, configs) in subscriptions {

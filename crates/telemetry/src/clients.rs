@@ -1,7 +1,7 @@
 //! Tracks open connections: client software, address, traffic, and the API versions each has used.
 //!
-//! This is informational only; no decision depends on it. Recording a request usually costs one atomic load, because
-//! its version is already marked as used.
+//! The data is only reported, and never affects request handling. Recording a request costs one atomic load, unless the
+//! connection has not used that API version before.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub struct ClientConnection {
     id: OnceLock<Str>,
     /// Client software name and version, if reported (KIP-511).
     software: OnceLock<(Str, Str)>,
-    /// A bitmask of the versions used, indexed by API key.
+    /// For each API key, a bitmask of the versions that this connection has used.
     used_versions: [AtomicU32; API_KEYS],
 }
 

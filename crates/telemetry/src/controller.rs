@@ -1,4 +1,4 @@
-//! Controller metrics, and the cluster metadata metrics that every controller reports.
+//! Controller metrics, including cluster-wide counts such as brokers, topics and offline partitions.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ottla_metrics::{Columns, Row, label, table as names};
 use ottla_types::Offset;
 
 use crate::gauges::{count, from_bool, number};
-use crate::quorum::{idleness, lag, last_applied, last_timestamp};
+use crate::quorum::{last_applied, last_timestamp, metadata_lag_ms, quorum_thread_idle_ratio};
 use crate::{Telemetry, register_gauge, register_table};
 
 type ImageMetric = fn(&ImageStats) -> usize;
@@ -38,7 +38,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::LAST_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::LAST_APPLIED_LAG, &[], |s| match stats(s).active {
         true => 0.0,
-        false => lag(s),
+        false => metadata_lag_ms(s),
     });
     register_gauge(telemetry, &names::LAST_COMMITTED_OFFSET, &[], |s| {
         let end = s.quorum.status().high_watermark;
@@ -61,7 +61,7 @@ fn stats(telemetry: &Telemetry) -> Stats {
     telemetry.quorum.status().controller
 }
 
-/// Whether `controller.quorum.voters` is set but ignored because the metadata log defines the voters.
+/// 1 if `controller.quorum.voters` is set but ignored because the quorum is dynamic (KIP-853); otherwise 0.
 pub(super) fn ignores_voters(telemetry: &Telemetry) -> f64 {
     let is_dynamic = 0 < telemetry.quorum.kraft_version();
     from_bool(is_dynamic && !telemetry.node.config.load().quorum.voters.is_empty())
@@ -82,9 +82,9 @@ fn register_request_metrics(telemetry: &Arc<Telemetry>) {
     }
     let queued = registry.histogram(&names::CONTROLLER_QUEUE_TIME, &[]);
     let processing = registry.histogram(&names::CONTROLLER_PROCESSING_TIME, &[]);
-    // A node's gauges are registered only once, so this cannot fail.
+    // `set` fails only on a second call, and this function runs once per node.
     let _ = telemetry.quorum.metrics().requests.set(RequestTimes { queued, processing });
-    register_gauge(telemetry, &names::CONTROLLER_IDLE, &[], idleness());
+    register_gauge(telemetry, &names::CONTROLLER_IDLE, &[], quorum_thread_idle_ratio());
 }
 
 fn row(broker: &BrokerRegistration, value: f64) -> Row {

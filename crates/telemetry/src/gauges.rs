@@ -32,7 +32,6 @@ pub(crate) fn number(value: u64) -> f64 {
     value as f64
 }
 
-/// 1 for true and 0 for false.
 pub(crate) fn from_bool(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
@@ -131,9 +130,9 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         (&names::LEADER_REPLICATION_RATE, QuotaSide::Leader),
         (&names::FOLLOWER_REPLICATION_RATE, QuotaSide::Follower),
     ];
-    for (definition, end) in rates {
+    for (definition, side) in rates {
         register_gauge(telemetry, definition, &[], move |s| {
-            s.replicas.throttles.rate(end, &s.node.config.load().replication, s.node.clock.now())
+            s.replicas.throttles.rate(side, &s.node.config.load().replication, s.node.clock.now())
         });
     }
     // Register eagerly so that alerts see a zero.
@@ -151,8 +150,8 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
 
 type PartitionMetric = fn(&PartitionSnapshot) -> f64;
 
-/// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven use the names of a
-/// common Kafka exporter, for compatibility.
+/// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven have the names that
+/// Kafka Exporter uses, for compatibility.
 const PARTITION_METRICS: [(&Definition, PartitionMetric); 19] = [
     (&names::LOG_SIZE, |snapshot| number(snapshot.stats.bytes)),
     (&names::LOG_START_OFFSET, |snapshot| number(snapshot.stats.log_start.0)),
@@ -201,7 +200,7 @@ fn leader_offset(snapshot: &PartitionSnapshot, offset: Offset) -> f64 {
     if snapshot.stats.is_leader { number(offset.0) } else { f64::NAN }
 }
 
-/// The lag of each follower on this broker, in records.
+/// For each partition that this broker follows, how many records it lags behind the leader.
 fn fetcher_lags(telemetry: &Telemetry) -> Columns {
     let row = |PartitionSnapshot { partition, stats, .. }: &PartitionSnapshot| {
         if stats.is_leader {
@@ -220,8 +219,8 @@ fn fetcher_lags(telemetry: &Telemetry) -> Columns {
     PartitionOverview::current(telemetry).partitions.iter().filter_map(row).collect()
 }
 
-/// Called before each render to update counters that are maintained elsewhere. Returns the monotonic time, the Unix
-/// time and the partition overview, which the caller must hold during the render so that it is computed only once.
+/// Updates the fetch session eviction meter; call it before rendering metrics. Returns the monotonic time, the Unix
+/// time and the partition overview. Hold the overview until rendering ends, or each gauge will recompute it.
 pub(crate) fn prepare_render(
     telemetry: &Telemetry,
 ) -> ((Duration, Duration), Arc<PartitionOverview>) {

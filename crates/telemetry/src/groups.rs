@@ -132,7 +132,7 @@ fn group_metrics(telemetry: &Telemetry) -> GroupMetrics {
     telemetry.coordinators.groups.metrics()
 }
 
-/// Registers classic group metrics under the legacy names that predate Kafka's other group types.
+/// Registers the classic group metrics a second time, under the names that Kafka used before KIP-848.
 fn register_legacy_names(telemetry: &Arc<Telemetry>) {
     let legacy: [(_, GroupMetric); 6] = [
         (&names::OLD_GROUPS, GroupMetrics::classic),

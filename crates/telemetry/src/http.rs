@@ -87,8 +87,8 @@ pub struct HttpServer {
 }
 
 impl BoundHttp {
-    /// Binds the port, if one is configured. With `optional`, a bind failure only logs a warning. `tls` is the
-    /// configured certificate.
+    /// Binds `ottla.http.listener`; returns `None` if it is disabled. If `optional` is set, a bind failure logs a
+    /// warning and also returns `None`. With `tls`, the listener serves HTTPS.
     ///
     /// # Errors
     /// Fails if the port cannot be bound or a configured file cannot be loaded.
@@ -144,7 +144,7 @@ impl HttpServer {
             routes =
                 routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
         }
-        // Health probes cannot authenticate, so these routes are public and must not reveal names.
+        // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
         let routes = routes
             .route("/startupz", get(started))
             .route("/livez", get(|| async { "ok\n" }))
@@ -190,8 +190,8 @@ fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
     MetricsRules::parse(&text).map_err(|error| to_error(error.into()))
 }
 
-/// Renders all metrics in the client's preferred format, named according to `rules` or else as Strimzi names them. The
-/// rules do not apply to metrics pushed by Kafka clients.
+/// A route that renders all metrics in the format of the `Accept` header. Broker metrics are named by `rules` or,
+/// without rules, as in Strimzi. Metrics pushed by Kafka clients are never renamed.
 fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
     let rules = Arc::new(rules);
     get(async move |State(telemetry): State<Arc<Telemetry>>, headers: HeaderMap| {
@@ -300,12 +300,10 @@ async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     json(&report)
 }
 
-/// Lists all open connections.
 async fn clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     json(&telemetry.clients.to_json(telemetry.node.clock.now()))
 }
 
-/// Quota usage by client.
 async fn quotas(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let usages = telemetry.server.quota_usage();
     let entries = usages.into_iter().map(|usage| {
@@ -363,8 +361,8 @@ fn json(value: &Value) -> impl IntoResponse + use<> {
     ([(header::CONTENT_TYPE, "application/json")], format!("{value}\n"))
 }
 
-/// Whether log recovery and metadata loading have finished. A probe that restarted the node any earlier would only
-/// restart the recovery.
+/// The startup probe: succeeds once log recovery and metadata loading have finished. Restarting the node before then
+/// would only make the recovery start over.
 async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     match telemetry.node.phase() {
         Some(BrokerPhase::Starting) => (
@@ -385,7 +383,7 @@ async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) 
     )
 }
 
-/// Whether the node is ready and can read and write all of its replicas.
+/// The health probe: succeeds if the node is ready and can read and write all of its replicas.
 async fn healthy(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     match (readiness(&telemetry), storage::problems(&telemetry)) {
         ((StatusCode::OK, _), problems) if problems.is_empty() => {
@@ -426,7 +424,7 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
         return ready;
     }
     let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
-    // A controller that has replayed its own registration has replayed everything before it.
+    // A controller-only node is caught up once it has replayed the registration record of its current incarnation.
     let supports_registration =
         image.metadata_version().is_none_or(|version| version.controller_registration());
     let registration = image.controllers().get(&id).map(|registration| registration.incarnation);
@@ -440,7 +438,7 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
         );
     }
     let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
-    // Ignore replicas that a reassignment is adding: they are beyond the replication factor.
+    // Ignore replicas that a reassignment is still adding, because the partition is fully replicated without them.
     if partitions.any(|partition| {
         partition.replicas.contains(&id)
             && !partition.isr.contains(&id)

@@ -1,5 +1,5 @@
-//! Consumer lag and broker list metrics, under the names of a common Kafka exporter. As with that exporter, each value
-//! appears only once across all brokers.
+//! Consumer lag and broker list metrics, under the names that Kafka Exporter uses. Only one broker reports each series,
+//! so scraping all brokers yields no duplicates.
 //!
 //! Only the coordinator has a group's committed offsets, and only a replica has a partition's end offset. So the lag in
 //! records and the age of the oldest unconsumed record are reported only if the coordinator also hosts a replica.
@@ -86,8 +86,8 @@ fn partition_counts(telemetry: &Telemetry) -> Columns {
     PartitionOverview::current(telemetry).led_partitions().filter_map(row).collect()
 }
 
-/// Builds a row for each committed offset. The offsets are copied first, because building a row may read from disk,
-/// which must not block the coordinator.
+/// Calls `row` for each committed offset, with its labels and the local replica, if any. The offsets are copied first,
+/// so that the coordinator is not blocked while `row` reads from disk.
 fn rows_per_offset(
     telemetry: &Telemetry,
     row: impl Fn(Labels, Option<Arc<Partition>>, CommittedOffset) -> Option<Row>,
@@ -130,8 +130,8 @@ fn sum_by_topic(
     sums.into_iter().map(row).collect()
 }
 
-/// Number of records between a committed offset and the high watermark. Clients may commit any offset, even one beyond
-/// the log end.
+/// Number of records between a committed offset and the high watermark; 0 if the client committed an offset beyond the
+/// high watermark.
 fn lag(partition: &Partition, offset: CommittedOffset) -> u64 {
     let offset = Offset::from_wire(offset.0).unwrap_or_default();
     partition.high_watermark().0.saturating_sub(offset.0)

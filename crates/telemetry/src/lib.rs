@@ -1,7 +1,7 @@
 //! A node's observability: metrics, traces and health checks.
 //!
-//! [`Telemetry`] reads metrics directly from the crates below this one, and through [`ServerMetrics`] from those above
-//! it.
+//! [`Telemetry`] reads metrics directly from the crates that this one depends on. Crates that depend on this one supply
+//! theirs through [`ServerMetrics`].
 
 #![doc = include_str!("../README.md")]
 
@@ -65,13 +65,13 @@ pub struct Telemetry {
     pub client_metrics: ClientMetrics,
     /// Metrics maintained by the server.
     pub server: Arc<dyn ServerMetrics>,
-    /// The current snapshot of all partitions.
+    /// The snapshot of all partitions that is shared while metrics are being rendered.
     overview: overview::CachedOverview,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
 }
 
-/// Metrics provided by the server, which depends on this crate.
+/// Metrics that this crate cannot read directly, because the crate that maintains them depends on this one.
 pub trait ServerMetrics: Send + Sync {
     /// Recent usage of client quotas.
     fn quota_usage(&self) -> Vec<QuotaUsage>;
@@ -101,11 +101,11 @@ pub struct QuotaUsage {
     pub user: Box<str>,
     /// Empty if the quota applies to any client id.
     pub client_id: Box<str>,
-    /// The limit.
+    /// The configured quota value.
     pub limit: f64,
     /// Rate per second, in the unit of the limit.
     pub rate: f64,
-    /// Number of partitions that may be created or deleted immediately.
+    /// For a controller mutation quota: how many partitions may be created or deleted now without throttling.
     pub tokens: f64,
     /// Average throttle time over the last minute.
     pub throttled_ms: f64,
@@ -146,7 +146,7 @@ impl Telemetry {
         }
     }
 
-    /// Counts the leader elections between two metadata images.
+    /// Updates the election meters, given the election totals of the previous and the current metadata image.
     pub fn record_elections(&self, before: Elections, now: Elections) {
         let kinds = [
             (&table::UNCLEAN_ELECTIONS, before.unclean, now.unclean),

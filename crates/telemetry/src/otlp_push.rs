@@ -1,9 +1,8 @@
 //! Pushes all metrics and sampled request traces to an OpenTelemetry collector, if `ottla.otlp.endpoint` is set.
 //!
-//! Uses protobuf over plain HTTP (port 4318 on most collectors), gzip-compressed and split into parts small enough for
-//! any collector. If the collector is busy, a part is retried after the delay it specifies, or else with exponential
-//! backoff, until the next push is due. The rest is then dropped: the next push carries the same counters, and traces
-//! are only samples.
+//! A push is gzip-compressed protobuf over plain HTTP (port 4318 on most collectors), split into parts of one request
+//! each. If the collector is busy, a part is retried after its `Retry-After` delay, or else with exponential backoff.
+//! Parts that are unsent when the next push is due are dropped: counters are cumulative, and traces are only samples.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,14 +21,14 @@ mod response;
 
 /// Size of a part before compression, in bytes. Collectors accept 20 MiB by default.
 const PART_BYTES: usize = 4 << 20;
-/// Minimum part size; parts do not shrink further even if the collector still rejects them.
+/// The part size is halved whenever the collector rejects a part as too large, down to this minimum.
 const MIN_PART_BYTES: usize = 64 << 10;
 /// Maximum number of spans per part; each takes a few hundred bytes.
 const SPANS_PER_PART: usize = 2_500;
 
 /// One request to the collector.
 pub(crate) struct Part {
-    /// `metrics` or `traces`.
+    /// The OTLP signal, which ends the URL path: `metrics` or `traces`.
     signal: &'static str,
     body: Vec<u8>,
     is_compressed: bool,

@@ -1,4 +1,4 @@
-//! A snapshot of all partitions on this broker, so that one render locks each partition only once for all metrics.
+//! A snapshot of all partitions on this broker. All gauges share it, so a scrape locks each partition only once.
 
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::Telemetry;
 
-/// A snapshot of all partitions, which is freed when no render holds it any more.
+/// A snapshot of all partitions. It is freed when the last scrape that uses it has finished.
 #[derive(Debug)]
 pub(crate) struct PartitionOverview {
     pub(crate) partitions: Vec<PartitionSnapshot>,
@@ -20,7 +20,7 @@ pub(crate) struct PartitionOverview {
     labels: Arc<LabelTable>,
 }
 
-/// The current snapshot, if there is one.
+/// The snapshot that a scrape in progress holds, if there is one.
 pub(crate) type CachedOverview = Mutex<Weak<PartitionOverview>>;
 
 #[derive(Debug)]
@@ -79,19 +79,18 @@ impl PartitionOverview {
         new
     }
 
-    /// Computes these metrics for every partition; NaN omits a value.
+    /// Computes these metrics for every partition. A metric returns NaN to be omitted for a partition.
     pub(crate) fn columns(&self, metrics: &[fn(&PartitionSnapshot) -> f64]) -> Columns {
         let rows = self.partitions.len();
         let mut values = vec![f64::NAN; metrics.len() * rows];
         for (row, entry) in self.partitions.iter().enumerate() {
-            // One pass over the partitions fills all columns.
+            // `values` is column-major, so this partition's cells are `rows` apart.
             let cells = values.iter_mut().skip(row).step_by(rows);
             cells.zip(metrics).for_each(|(cell, metric)| *cell = metric(entry));
         }
         Columns::new(self.labels.clone(), values)
     }
 
-    /// The partitions that this broker leads.
     pub(crate) fn led_partitions(
         &self,
     ) -> impl Iterator<Item = (&PartitionSnapshot, &LeaderSnapshot)> {

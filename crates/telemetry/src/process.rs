@@ -60,7 +60,7 @@ fn register_usage_metrics(telemetry: &Arc<Telemetry>) {
 }
 
 fn register_socket_metrics(telemetry: &Arc<Telemetry>) {
-    // All listeners share one set of counters, and there are no separate network threads.
+    // Kafka has these per listener and network thread. Ottla has one set of counters, so the labels are fixed.
     let labels = label::Listener { listener: "all", processor: "0" }.pairs();
     let metrics: [(_, SocketMetric); 7] = [
         (&names::CONNECTION_COUNT, |net| net.open),
@@ -113,8 +113,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// The idle ratio since the last sample. Samples are at least `IDLE_WINDOW` apart; otherwise the ratio would mostly
-    /// reflect the work of reading the metrics.
+    /// Takes a new sample and returns the idle ratio since the previous one. Within `IDLE_WINDOW` of the previous
+    /// sample it returns the old ratio, because so short an interval would mostly measure the scrape itself.
     fn next(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
         let elapsed = at.since(self.at);
         if IDLE_WINDOW <= elapsed {

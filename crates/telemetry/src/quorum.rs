@@ -80,11 +80,11 @@ fn register_latencies(telemetry: &Arc<Telemetry>) {
             latency(s.quorum.metrics(), now).unwrap_or(f64::NAN)
         });
     }
-    register_gauge(telemetry, &names::RAFT_IDLE, &[], idleness());
+    register_gauge(telemetry, &names::RAFT_IDLE, &[], quorum_thread_idle_ratio());
 }
 
-/// Idle ratio of the quorum thread between two readings.
-pub(super) fn idleness() -> impl Fn(&Telemetry) -> f64 + Send + Sync + 'static {
+/// Returns a gauge function for the fraction of time that the quorum thread was idle since the previous reading.
+pub(super) fn quorum_thread_idle_ratio() -> impl Fn(&Telemetry) -> f64 + Send + Sync + 'static {
     let idleness = IdleRatio::default();
     move |s| {
         let busy = s.quorum.metrics().busy_nanos.get();
@@ -154,7 +154,7 @@ fn register_metadata(telemetry: &Arc<Telemetry>) {
     });
     register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied);
     register_gauge(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
-    register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], lag);
+    register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], metadata_lag_ms);
     register_gauge(telemetry, &names::METADATA_IGNORED_VOTERS, &[], ignores_voters);
     register_gauge(telemetry, &names::CURRENT_METADATA_VERSION, &[], |s| {
         s.node.image.load().metadata_version().map_or(0.0, |version| f64::from(version.level()))
@@ -182,7 +182,7 @@ pub(super) fn last_timestamp(telemetry: &Telemetry) -> f64 {
 }
 
 /// Milliseconds since the last committed metadata record was written; 0 if there is none.
-pub(super) fn lag(telemetry: &Telemetry) -> f64 {
+pub(super) fn metadata_lag_ms(telemetry: &Telemetry) -> f64 {
     let timestamp = Some(telemetry.quorum.status().last_timestamp);
     let timestamp = timestamp.filter(|timestamp| *timestamp != Timestamp::NONE);
     let lag = timestamp

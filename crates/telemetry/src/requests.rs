@@ -77,10 +77,10 @@ impl RequestStats {
     }
 }
 
-/// The sender of a request, for metrics that distinguish senders.
+/// The sender of a request. As in Kafka, follower fetches have their own metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestSender {
-    /// A client or another node.
+    /// Any sender other than a fetching follower, including other nodes.
     Client,
     /// A fetching follower.
     Follower,

@@ -63,7 +63,7 @@ fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
     views
 }
 
-/// The reasons why the node rejects records, one per line. Probes are unauthenticated, so the lines contain no names.
+/// One line for each shortage of disk space or file descriptors. Probes are unauthenticated, so no line has a path.
 pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
     let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.space());
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);

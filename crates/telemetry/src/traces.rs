@@ -53,7 +53,7 @@ impl RequestTracer {
         self.every.store(every, Relaxed);
     }
 
-    /// Decides whether this request is traced.
+    /// Returns a span if this request is sampled; `request` is called only in that case.
     pub fn sample<'a>(
         &self,
         request: impl FnOnce() -> TracedRequest<'a>,
@@ -80,7 +80,7 @@ impl RequestTracer {
         })))
     }
 
-    /// Completes a request's span after its response.
+    /// Completes a request's span once the response is ready, and queues it for the next push.
     pub fn end(
         &self,
         request_span: &RequestSpan,

@@ -45,8 +45,8 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let _ = telemetry.node.metrics.histogram(&names::VERIFICATION_TIME, &[]);
 }
 
-/// For each partition that this broker leads and that has an open transaction: the last write time of the oldest
-/// transaction's producer.
+/// One timestamp for each partition that this broker leads and that has an open transaction: when the producer of the
+/// oldest open transaction last wrote to the partition.
 fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
         let last = partition.with_log(|log| {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
-/// Smallest allocation in bytes: the smallest block size of ext4.
+/// The ballast file grows in multiples of this many bytes, the smallest block size of ext4.
 const BLOCK: u64 = 1024;
 
 /// Available bytes of the file system that contains `path`.
@@ -16,7 +16,7 @@ pub fn free_bytes(path: &Path) -> Result<u64> {
     Ok(stats.f_bavail * stats.f_frsize)
 }
 
-/// A ballast file, which is deleted on drop. It holds no descriptor, so its file system can be unmounted.
+/// A ballast file, which is deleted on drop. It is not kept open, so its file system can be unmounted.
 #[derive(Debug)]
 pub struct Ballast(PathBuf);
 

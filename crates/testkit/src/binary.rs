@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 
 static OVERRIDE: OnceLock<PathBuf> = OnceLock::new();
 
-/// Sets the binary for the rest of this process; only the first call has an effect.
+/// Makes [`ottla_binary`] return `path` for the rest of this process; only the first call has an effect.
 pub fn use_binary(path: PathBuf) {
     OVERRIDE.get_or_init(|| path);
 }

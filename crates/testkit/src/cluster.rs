@@ -1,7 +1,7 @@
 //! A multi-node cluster with fault injection, run by `ottla dev --nodes N`.
 //!
-//! The nodes are children of that process and exit with it. This module requests faults from that process, and queries
-//! the nodes' state with the binary's own commands.
+//! The nodes are children of that process and exit with it. This module injects faults through that process's HTTP
+//! endpoint, and queries the nodes' state with `ottla` commands.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -105,7 +105,7 @@ impl Cluster {
         self.dev.ready["cluster_id"].as_str().unwrap_or_default()
     }
 
-    /// The details that `ottla dev` printed about a node when it was ready, such as `http` and `controller`.
+    /// The node's entry in the JSON that `ottla dev` prints once it is ready, with keys like `http` and `controller`.
     pub fn node_info(&self, node: u64) -> &Value {
         let nodes = self.dev.ready["nodes"].as_array().into_iter().flatten();
         nodes.into_iter().find(|it| it["id"] == node).unwrap_or(&Value::Null)
@@ -122,7 +122,7 @@ impl Cluster {
         self.dev.process.kill9()
     }
 
-    /// Requests a fault from `ottla dev`, such as `cut/1/2` or `heal`; returns the resulting state of the nodes.
+    /// Injects or heals a fault, such as `cut/1/2` or `heal`, and returns the nodes' state. An empty path only queries.
     pub fn inject_fault(&self, path: &str) -> Result<Value> {
         let address = self.dev.ready["faults"]
             .as_str()
@@ -236,7 +236,7 @@ impl Cluster {
             let in_sync = !partitions.is_empty() && partitions.iter().all(is_healthy);
             in_sync.then(|| partitions.clone())
         })
-        .with_context(|| format!("last observed state of {topic}: {last_seen:?}"))
+        .with_context(|| format!("last observed state of topic {topic}: {last_seen:?}"))
     }
 
     /// Waits until `broker` reports a leader other than `old_leader` for the first partition of a topic.

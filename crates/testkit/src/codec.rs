@@ -12,7 +12,7 @@ use ottla_schema::Message;
 
 /// Defines the tests of a crate's generated messages, and the counting allocator that they need.
 ///
-/// `golden` is a pair: the bytes that Kafka wrote (recorded by the `conformance` crate), and the messages not covered.
+/// `golden` is a pair: messages as Kafka encoded them (recorded by `conformance`), and the names of those it lacks.
 #[macro_export]
 macro_rules! codec_tests {
     (
@@ -114,7 +114,7 @@ impl CodecTable {
     /// Pairs the messages of `tables` with `codecs`.
     ///
     /// # Panics
-    /// If a table is malformed, or one side has a message or version that the other lacks.
+    /// If a table is malformed, or `tables` and `codecs` do not have the same messages and versions.
     pub fn new(tables: &[&str], codecs: &[Codec]) -> Self {
         let mut unmatched: BTreeMap<&str, Codec> =
             codecs.iter().map(|codec| (codec.name, *codec)).collect();
@@ -144,8 +144,9 @@ impl CodecTable {
         })
     }
 
-    /// Round-trips `values` values per message and version: the default value and random ones, encoded by the schema
-    /// interpreter. The decoded value and its re-encoding must match the interpreter's.
+    /// Checks `values` values (the default, then random ones) per message and version. The interpreter in
+    /// [`crate::wire`] encodes a value; the generated codec must decode it to the same value and re-encode the same
+    /// bytes.
     ///
     /// # Panics
     /// On the first mismatch, printing the command that reproduces it.
@@ -231,7 +232,7 @@ impl CodecTable {
                 if tried < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
         }
-        // If few inputs are rejected, the corruption was not effective.
+        // If most inputs still decode, the corruption is too mild to test the decoders.
         assert!(rejected > tried / 10, "only {rejected} of {tried} corrupt inputs were rejected");
     }
 
@@ -289,7 +290,7 @@ fn corrupt_bytes(bytes: &mut Vec<u8>, random: &mut Random) {
                 bytes.splice(at..end, new.iter().copied());
             }
             _ => {
-                // Append a long tail, so that an oversized count still fits the input.
+                // Append many bytes, so that a corrupt array length is not rejected just for exceeding the input.
                 let fill = *random.choose(&[0x00, 0x01, 0x02, 0xff]);
                 let len = random.index(4096);
                 bytes.resize(bytes.len() + len, fill);

@@ -17,7 +17,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A running `ottla dev --format json`.
 #[derive(Debug)]
 pub struct DevNode {
-    /// The process.
+    /// The `ottla dev` process.
     pub process: Process,
     /// The JSON line that it printed when it was ready.
     pub ready: Value,
@@ -30,7 +30,6 @@ impl DevNode {
         Self::start_with_timeout(arguments, READY_TIMEOUT)
     }
 
-    /// Like [`Self::start`], with a custom timeout.
     pub(crate) fn start_with_timeout(arguments: &[&str], timeout: Duration) -> Result<Self> {
         let dir = TempDir::new("dev")?;
         let mut command = Command::new(ottla_binary()?);

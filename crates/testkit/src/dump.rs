@@ -1,7 +1,7 @@
 //! Annotated hex dumps for the examples in `docs/formats`.
 //!
-//! Each dump in a page sits between two comments that name it. Tests produce the same bytes with production code and
-//! compare the dumps.
+//! In a page, each dump is between `<!-- NAME: begin` and `<!-- NAME: end -->`. Tests encode the same data with
+//! production code, and compare its dump with the page's.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Injects a disk error into a running program: one system call returns an error and has no effect.
 //!
-//! The program is traced with ptrace until then. It may be any descendant of the test, and does not notice the tracing.
+//! The program, which may be any descendant of the test, is traced with ptrace until the call has failed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -67,8 +67,8 @@ impl DiskCall {
     }
 }
 
-/// Makes one such call of a process on a path under `dir` fail with the OS error `error`, after letting `skipped` calls
-/// succeed. Returns the path, or `None` if no such call happened within `timeout`.
+/// Makes process `pid` get `error` from one system call of kind `call` on a path under `dir`. The first `skipped`
+/// matching calls succeed. Returns the path of the failed call, or `None` if there was none within `timeout`.
 ///
 /// # Errors
 /// The process cannot be traced, or has exited.
@@ -139,7 +139,7 @@ fn trace_and_fail(
             _ => continue,
         };
         match ptrace::syscall(thread, signal) {
-            // The thread has exited, which a separate event reports.
+            // ESRCH means that the thread has exited; a later `waitpid` reports that.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("PTRACE_SYSCALL"),
         }
@@ -149,7 +149,7 @@ fn trace_and_fail(
     }
 }
 
-/// The path that a stopped thread is accessing, if the call is of this kind and the path is under `dir`.
+/// The path in a stopped thread's current system call, if the call is of kind `call` and the path is under `dir`.
 fn matching_path(pid: u32, thread: Pid, call: DiskCall, dir: &Path) -> Result<Option<PathBuf>> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
     let mut fields = line.split_whitespace();

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends a request, and returns the response's status and body. Uses HTTP/1.0, so the body is never chunked.
+/// Sends a request with the body `form`; returns the response's status and body. HTTP/1.0 avoids chunked responses.
 ///
 /// # Errors
 /// Fails if the connection fails or the response times out.

@@ -1,6 +1,6 @@
 //! A local identity provider for OAUTHBEARER authentication: it signs tokens and publishes its keys.
 //!
-//! It serves its JWKS at `GET /keys` and issues tokens to its clients at `POST /token`, and can be made to fail.
+//! It serves its JWKS at `GET /keys` and issues tokens to its clients at `POST /token`, and can simulate an outage.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -39,7 +39,7 @@ struct ProviderState {
 }
 
 impl IdentityProvider {
-    /// Starts a provider with these clients, given as id and secret.
+    /// Starts a provider that issues tokens to `clients`, which are pairs of client id and client secret.
     pub fn start(clients: &[(&str, &str)]) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();

@@ -28,8 +28,8 @@ const FAST_STARTUP_FLAGS: [&str; 4] =
 pub(crate) const SMALL_BROKER_FLAGS: [&str; 3] =
     ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
-/// Class data sharing archives, which contain classes that the JVM has already loaded and verified. Without them, a
-/// short-lived program spends half its time on that.
+/// A class data sharing (CDS) archive: a cache of loaded and verified classes. Without one, a short-lived Java program
+/// spends half its time loading classes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ClassArchive {
     Broker,
@@ -53,7 +53,6 @@ impl Java {
         Self::with_jars(peers_dir().join("java/libs"))
     }
 
-    /// Like [`Self::find`], with the jars in this directory.
     pub(crate) fn with_jars(libs: PathBuf) -> Result<Self> {
         let jars = std::fs::read_dir(&libs).map_or(0, Iterator::count);
         if jars == 0 {
@@ -79,8 +78,8 @@ impl Java {
         self
     }
 
-    /// The class path: Kafka's jars, then `extra_dirs`. The order matters, because a class archive works only if the
-    /// class path starts with the one that it was created for.
+    /// The class path: Kafka's jars, then `extra_dirs`. The order matters, because the JVM uses a class archive only if
+    /// the class path starts with the class path that the archive was created with.
     pub fn class_path(&self, extra_dirs: &[&Path]) -> String {
         let mut parts = vec![format!("{}/*", self.libs.display())];
         parts.extend(extra_dirs.iter().map(|p| p.display().to_string()));

@@ -1,4 +1,4 @@
-//! Test helpers: reproducible seeds, waits with timeouts, and the real programs as child processes.
+//! Test helpers: reproducible seeds, waits with timeouts, and Ottla or Apache Kafka as child processes.
 //!
 //! Not part of any release. Tests of any crate may use it. Its only Ottla dependency is the schema table parser, so it
 //! controls the `ottla` binary and Apache Kafka only as a user would: through files, arguments, signals and sockets.

@@ -1,7 +1,7 @@
 //! A combined broker and controller as a child process: either Ottla or Apache Kafka, with the same directory layout.
 //!
-//! Both use the same `server.properties`, so that a test of one is valid for the other, and either can be started on
-//! the other's directory.
+//! Both programs use the same `server.properties`, so a test can run against either, and either can start on the data
+//! that the other wrote.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::temp_dir::TempDir;
 use crate::usage::ResourceUsage;
 use crate::wait::wait_until;
 
-/// Sixteen bytes of text in Kafka's base64 format for UUIDs.
+/// The 16 bytes `ottla-test-clust`, in Kafka's base64 format for UUIDs.
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 /// Timeout for a node to start responding; a JVM on a loaded machine needs most of it.
@@ -82,7 +82,7 @@ impl NodeOptions {
 #[derive(Debug)]
 pub struct Node {
     kind: NodeKind,
-    /// See [`Self::use_program`].
+    /// The Ottla binary or directory of Kafka jars to run instead of the default; see [`Self::use_program`].
     program: Option<PathBuf>,
     process: Option<Process>,
     properties: BTreeMap<String, String>,
@@ -119,7 +119,7 @@ impl Node {
         let target = std::env::var("OTTLA_CONFORMANCE_TARGET");
         let cluster = matches!(target.as_deref(), Ok("cluster" | "kafka-cluster"));
         let kind = NodeKind::target();
-        // Directories and addresses that a test has configured can be used by only one node.
+        // Three brokers cannot share a log directory or an HTTP port, so a test that sets either gets a single node.
         let is_node_specific = |name: &str| matches!(name, "log.dirs" | "ottla.http.listener");
         if !cluster || options.properties.iter().any(|(name, _)| is_node_specific(name)) {
             return Self::start(kind, options);
@@ -138,7 +138,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Formats a new directory with the program's own tool and starts the program.
+    /// Creates a node, formats its storage with the storage tool of `kind`, and starts it.
     pub fn start(kind: NodeKind, options: NodeOptions) -> Result<Self> {
         let mut node = Self::prepare(options)?;
         node.format(kind)?;
@@ -212,7 +212,7 @@ impl Node {
         found.with_context(|| format!("no listener named {name}"))
     }
 
-    /// Formats the directory with the program's own storage tool.
+    /// Formats the node's storage with `ottla storage format` or Kafka's `StorageTool`, according to `kind`.
     pub fn format(&self, kind: NodeKind) -> Result<()> {
         let file = self.properties_file();
         let file = file.to_str().context("path")?;
@@ -240,7 +240,7 @@ impl Node {
         Ok(())
     }
 
-    /// Starts a program on the existing directory, and waits until it responds; returns the startup time.
+    /// Starts Ottla or Kafka on the node's existing data, and waits until it responds; returns the startup time.
     pub fn start_as(&mut self, kind: NodeKind) -> Result<Duration> {
         self.start_with_timeout(kind, READY_TIMEOUT)
     }
@@ -278,12 +278,12 @@ impl Node {
         self.program.clone().map_or_else(Java::find, Java::with_jars)
     }
 
-    /// Starts the same program again.
+    /// Starts a stopped node with the program that it ran last; returns the startup time.
     pub fn restart(&mut self) -> Result<Duration> {
         self.start_as(self.kind)
     }
 
-    /// Moves the controller listener to another port from the next start on, without updating any other node's config.
+    /// Gives a stopped node's controller listener a new port. The configs of other nodes keep the old port.
     pub fn move_controller(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "the node is still running");
         let to = format!("127.0.0.1:{}", free_port()?);

@@ -28,8 +28,8 @@ pub fn peers_dir() -> PathBuf {
 /// Prints that `test` is skipped because `peer` is missing.
 ///
 /// # Panics
-/// In CI, where a missing peer is a failure, unless its registry was unreachable; xtask lists those peers in
-/// `OTTLA_UNREACHABLE`.
+/// Panics in CI, where all peers must be installed. The exception is a peer that xtask listed in `OTTLA_UNREACHABLE`
+/// because its package registry could not be reached.
 pub fn report_skip(test: &str, peer: &str, reason: &str) {
     let unreachable = std::env::var("OTTLA_UNREACHABLE").unwrap_or_default();
     let may_skip = !is_ci() || is_listed(&unreachable, peer);

@@ -1,8 +1,8 @@
 //! Allocates ports for programs that need to know them before they start.
 //!
-//! A kernel-assigned port that has been closed is often assigned again, to a node of the next test or to an outgoing
-//! connection. These ports are therefore below the kernel's ephemeral range, in blocks. The first port of a block stays
-//! open for the lifetime of this process, which reserves the block against other processes that use this module.
+//! Binding port 0 and closing the socket is not enough: the kernel may give the same port to another test or to an
+//! outgoing connection. Ports are therefore allocated in blocks below the ephemeral range. This process listens on the
+//! first port of each block until it exits, so other processes that use this module skip the block.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Mutex, PoisonError};
@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, bail};
 use socket2::{Domain, Socket, Type};
 
-/// The lowest port of the blocks, and the start of Linux's ephemeral range (`ip_local_port_range`).
+/// Ports come from `MIN_PORT..MAX_PORT`; Linux's ephemeral range (`ip_local_port_range`) starts at `MAX_PORT`.
 const MIN_PORT: u16 = 10_240;
 const MAX_PORT: u16 = 32_768;
 
@@ -27,7 +27,7 @@ pub fn free_port() -> Result<u16> {
 struct PortAllocator {
     /// The listeners that reserve the blocks.
     reservations: Vec<TcpListener>,
-    /// The next port of the last block; a multiple of the block size when the block is used up.
+    /// The next port to try in the newest block; a multiple of `BLOCK_SIZE` means that the block is used up.
     next: u16,
     /// Number of blocks tried so far.
     tried: u32,
@@ -51,7 +51,7 @@ impl PortAllocator {
     fn reserve_block(&mut self) -> Result<u16> {
         let blocks = u32::from((MAX_PORT - MIN_PORT) / BLOCK_SIZE);
         while self.tried < blocks {
-            // Processes that start one after another try different blocks first.
+            // The pid selects the first block to try, so that concurrent test processes rarely compete for a block.
             let block = (std::process::id().wrapping_mul(7) + self.tried) % blocks;
             self.tried += 1;
             let first = MIN_PORT + u16::try_from(block)? * BLOCK_SIZE;
@@ -64,8 +64,8 @@ impl PortAllocator {
     }
 }
 
-/// Binds without listening: a child that another thread is spawning holds a copy of the socket until it calls exec, and
-/// a listening copy would block the port's next user.
+/// Tests the port by binding it without listening. A child process that another thread is spawning inherits the socket
+/// until it calls exec; if that socket were listening, the caller could not bind the port.
 fn is_free(port: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;

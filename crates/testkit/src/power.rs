@@ -43,7 +43,7 @@ impl PowerCutFileSystem {
     }
 }
 
-/// A command for the copy of `program` that `cargo xtask peers xfs` downloaded, or else the system's.
+/// A command that runs `program`, preferring the copy downloaded by `cargo xtask peers xfs` to the system's.
 fn command(program: &str) -> Command {
     let peer = crate::peer::peers_dir().join("xfs");
     let fetched = peer.join("sbin").join(program);
@@ -112,7 +112,7 @@ impl PowerCutDisk {
         rustix::fs::syncfs(File::open(self.path())?).context("syncfs")
     }
 
-    /// Remounts the disk; no file on it may be open.
+    /// Restores power by remounting the disk; no file on it may be open.
     ///
     /// # Errors
     /// Unmounting or mounting failed.
@@ -122,7 +122,7 @@ impl PowerCutDisk {
         let probe = self.path().join("probe");
         match File::create(&probe) {
             Ok(_) => Ok(std::fs::remove_file(probe)?),
-            // Another mount namespace still holds the shut-down file system, and mounting the same image reuses it.
+            // The mount reused the shut-down file system, which another mount namespace holds. Mount a copy.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
                 self.unmount()?;
                 let copy = self.image().with_extension("copy");
@@ -130,7 +130,7 @@ impl PowerCutDisk {
                 std::fs::rename(copy, self.image())?;
                 self.mount()
             }
-            // The disk is full.
+            // The mount works; creating the file failed because the disk is full.
             Err(_) => Ok(()),
         }
     }
@@ -140,7 +140,7 @@ impl PowerCutDisk {
     }
 
     fn mount(&self) -> Result<()> {
-        // XFS would reject the copy of an image that is still mounted elsewhere.
+        // Without `nouuid`, XFS refuses to mount a copy of an image while the original is mounted (see `restore`).
         let options = if matches!(self.file_system, PowerCutFileSystem::Xfs) {
             "loop,nouuid"
         } else {

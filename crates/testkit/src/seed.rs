@@ -70,7 +70,7 @@ fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Prints the command that reproduces the run if it is dropped during a panic.
+/// A guard that prints the command to reproduce a test run if the test panics.
 #[derive(Debug)]
 pub struct ReplayHint(String);
 

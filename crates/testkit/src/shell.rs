@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use crate::java::ProgramOutput;
 use crate::temp_dir::TempDir;
 
-/// Precedes the exit code in the output; no program prints it.
+/// Separates a command's stdout from its exit code; programs are assumed never to print this character.
 const EXIT_CODE_MARKER: char = '\u{1e}';
 
 /// A running `sh`, in its own process group.
@@ -26,7 +26,7 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// Starts a shell; `command` is `sh` with its environment and directory.
+    /// Starts a shell. `command` must run `sh`, and sets its environment and working directory.
     pub fn start(mut command: Command) -> Result<Self> {
         let dir = TempDir::new("shell")?;
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -48,8 +48,9 @@ impl Shell {
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let text = self.lines.recv_timeout(remaining);
-            let text =
-                text.with_context(|| format!("{line} did not finish; output so far: {stdout}"))?;
+            let text = text.with_context(|| {
+                format!("command `{line}` did not finish; output so far: {stdout}")
+            })?;
             let Some((output, code)) = text.split_once(EXIT_CODE_MARKER) else {
                 stdout.push_str(&text);
                 continue;

@@ -26,13 +26,13 @@ impl SmallDisk {
     pub fn resize(&self, mebibytes: u32) -> io::Result<()> {
         let mut mount = Command::new("mount");
         mount.arg("-o").arg(format!("remount,size={mebibytes}m")).arg(&self.0);
-        if mount.status()?.success() { Ok(()) } else { Err(io::Error::other("mount failed")) }
+        if mount.status()?.success() { Ok(()) } else { Err(io::Error::other("remount failed")) }
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Detached lazily, because a node that is still being killed may use it.
+        // Unmount lazily, because a node that is being killed may still have files open.
         Command::new("umount").arg("-l").arg(&self.0).status().ok();
     }
 }

@@ -20,7 +20,7 @@ pub type SystemCalls = BTreeMap<String, u64>;
 /// Counts the system calls of the child process `pid` while `request` runs `times` times, after the same number of
 /// warm-up runs.
 ///
-/// The process must be the only child, because this waits for all children.
+/// The test must have no other child process, because the tracer's `waitpid` takes the events of all children.
 ///
 /// # Errors
 /// The process cannot be traced, or has exited.
@@ -33,7 +33,7 @@ pub fn count_system_calls(pid: u32, times: u64, mut request: impl FnMut()) -> Re
         counting.store(true, Ordering::SeqCst);
         (0..times).for_each(|_| request());
         done.store(true, Ordering::SeqCst);
-        // The tracer checks `done` only at a system call, so keep causing more.
+        // The tracer checks `done` only when the process makes a system call, so keep sending requests until it exits.
         while !tracer.is_finished() {
             request();
         }
@@ -74,7 +74,7 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
             _ => continue,
         };
         match ptrace::syscall(thread, signal) {
-            // The thread has exited, which a separate event reports.
+            // ESRCH means that the thread has exited; a later `waitpid` reports that.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("PTRACE_SYSCALL"),
         }
@@ -89,7 +89,7 @@ pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool
         let thread = Pid::from_raw(raw);
         let Entry::Vacant(slot) = threads.entry(thread) else { continue };
         match ptrace::seize(thread, Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE) {
-            // Interrupt the thread once, so that it can be resumed until the next system call.
+            // Stop the thread, because PTRACE_SYSCALL can be applied only to a stopped thread.
             Ok(()) => ptrace::interrupt(thread).context("PTRACE_INTERRUPT")?,
             // The thread has exited, or is already traced because its parent thread is.
             Err(Errno::ESRCH | Errno::EPERM) if 0 < raw && attached_any => {}

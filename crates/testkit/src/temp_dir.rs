@@ -1,4 +1,4 @@
-//! A temporary directory that is deleted on drop, but kept if the test panics.
+//! A temporary directory that is deleted on drop, unless the test panics or `OTTLA_KEEP` is set.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -42,8 +42,8 @@ fn parse_kib(status: &str, field: &str) -> Option<u64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Sums fields 14 and 15 of /proc/PID/stat, which are in ticks. The name before them may contain spaces and
-/// parentheses.
+/// Sums `utime` and `stime` (fields 14 and 15 of /proc/PID/stat, in clock ticks). Fields are counted from the last `)`,
+/// because the process name may contain spaces and parentheses.
 fn parse_cpu_time(stat: &str) -> Option<Duration> {
     let after_name = stat.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);

@@ -1,4 +1,4 @@
-//! Waits, with a timeout, for a condition that depends on a real process. This is the only place where tests sleep.
+//! Polls a condition until it holds or a timeout expires. Tests use this instead of sleeping for a fixed time.
 
 use std::time::{Duration, Instant};
 

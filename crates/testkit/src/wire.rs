@@ -214,7 +214,7 @@ impl MessageVersion<'_> {
             Type::Plain("int32") => Value::Number(random_number(random, 32)),
             Type::Plain(_) => Value::Number(random_number(random, 64)),
             Type::Array(element) => {
-                // 130 elements need a two-byte count in the compact encoding.
+                // Occasionally use 130 elements, so that the compact encoding needs two bytes for the array length.
                 let long = matches!(**element, Type::Plain(_)) && random.once_in(40);
                 let desired = if long { 130 } else { random.below(4) as u32 };
                 let count = if long { desired } else { desired.min(*budget) };
@@ -247,7 +247,7 @@ fn random_number(random: &mut Random, bits: u32) -> i64 {
 
 fn random_text(random: &mut Random) -> String {
     const PIECES: &[&str] = &["a", "topic-1", "ü", "€", "😀", "\"", "\\", " ", "_.", "\u{0}"];
-    // Strings of 127 bytes or more need a two-byte length in the compact encoding.
+    // Occasionally use 128 pieces, so that the compact encoding needs two bytes for the string length.
     let pieces = if random.once_in(20) { 128 } else { random.index(5) };
     (0..pieces).map(|_| *random.choose(PIECES)).collect()
 }

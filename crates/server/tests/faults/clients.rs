@@ -12,7 +12,7 @@ const CLIENT_LIFETIME: Duration = Duration::from_millis(700);
 /// A client with no successful operation for this long is considered stuck.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A number from an environment variable that `cargo xtask healthy` may set.
+/// Reads a number from an environment variable, which `cargo xtask healthy` may set, or returns `default`.
 fn env_number_or(variable: &str, default: u32) -> Result<u32> {
     let text = std::env::var(variable).ok();
     text.map_or(Ok(default), |text| text.parse().with_context(|| format!("{variable}={text}")))
@@ -34,7 +34,7 @@ fn client_churn_causes_no_anomalies() -> Result<()> {
         workload.wait_progress(100)?;
     }
     let stuck = workload.stalled_clients(STUCK_TIMEOUT);
-    ensure!(stuck.is_empty(), "{stuck:?} made no progress for {STUCK_TIMEOUT:?}");
+    ensure!(stuck.is_empty(), "clients {stuck:?} made no progress for {STUCK_TIMEOUT:?}");
     ensure_no_anomalies(&workload.finish()?, &[])?;
     cluster.stop()
 }

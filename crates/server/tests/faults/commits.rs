@@ -59,7 +59,7 @@ async fn run_member(
             let next = progress.polled.entry(record.partition).or_default();
             ensure!(
                 record.offset <= *next,
-                "offset {next} was skipped: received {}",
+                "offset {next} was skipped: received offset {}",
                 record.offset
             );
             *next = record.offset.next().max(*next);

@@ -125,8 +125,8 @@ fn corrupt_replica_is_repaired_from_other_replicas() -> Result<()> {
     ensure_replicas_equal(cluster)
 }
 
-/// J26: the leader's log is corrupt, and a new replica cannot fetch past that point. Another broker becomes leader, and
-/// both replicas are repaired from it.
+/// J26: the leader's log is corrupt, and a new replica cannot fetch past the corruption. The intact follower becomes
+/// leader, and both the old leader and the new replica fetch from it.
 #[test]
 fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     let cluster = crate::start_cluster(3, &["ottla.scrub.bytes.per.second=0"])?;
@@ -153,8 +153,8 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     ensure_replicas_equal(cluster)
 }
 
-/// A follower's last fetch before its repair shows it as caught up. If that put it back in the ISR, it could be elected
-/// with a truncated log. The race needs many partitions to show.
+/// The last fetch that a follower sent before its repair makes it look caught up. If the leader re-added it to the ISR
+/// for that fetch, it could be elected with a truncated log. Many partitions make the race likely.
 #[test]
 fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<()> {
     const PARTITIONS: usize = 40;
@@ -186,18 +186,18 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
     wait_until("the ISR expansions", TIMEOUT, || {
         leader_logs().is_ok_and(|it| PARTITIONS <= it.matches("ISR updated").count())
     })?;
-    // Each line starts with its timestamp.
+    // Log lines start with a timestamp, so comparing them as strings orders them by time.
     let (repairs, leaders) = (log(2)?, leader_logs()?);
     for line in repairs.lines().filter(|line| line.contains(finished)) {
         let partition = line.rsplit(' ').next().unwrap_or_default();
         let expansion = format!("ISR updated {partition} ");
         let first = leaders.lines().filter(|line| line.contains(&expansion)).min();
-        ensure!(first.is_some_and(|first| line < first), "{first:?} precedes {line}");
+        ensure!(first.is_some_and(|first| line < first), "ISR update {first:?} precedes {line}");
     }
     ensure_replicas_equal(cluster)
 }
 
-/// The corrupt replica must not keep its older records, because the leader may already have removed their tombstones.
+/// The repair must also replace the records before the corruption: the leader may have removed their tombstones.
 #[test]
 fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
     let configs = ["ottla.scrub.interval.ms=500", "log.initial.task.delay.ms=0"];
@@ -223,7 +223,7 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
     ensure_replicas_equal(cluster)
 }
 
-/// After a clean shutdown, the last batch is not read until the first append.
+/// After a clean shutdown, a broker does not read the last batch, or notice its corruption, until the next append.
 #[test]
 fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
     let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;

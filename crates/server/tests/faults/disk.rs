@@ -67,7 +67,7 @@ fn single_disk_error_stops_at_most_one_node() -> Result<()> {
         let mut calls = DiskCall::ALL.to_vec();
         random.shuffle(&mut calls);
         if rounds == 0 {
-            // Three kinds by default; `OTTLA_CASES` selects all kinds and sets the number of rounds.
+            // Without `OTTLA_CASES`, test three random kinds of call. With it, test all kinds for that many rounds.
             calls.truncate(3);
         }
         for call in calls {

@@ -57,7 +57,7 @@ fn node_with_full_disk_resigns_leadership_and_rejoins() -> Result<()> {
     };
     cluster.wait_ready()?;
     cluster.wait_in_sync(TOPIC)?;
-    // The node must lead one of the partitions again, and follow the others.
+    // Restore the preferred leaders, so that the node leads one partition and follows the other two.
     cluster.ottla(&["partition", "elect", TOPIC], "")?;
     let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
@@ -83,8 +83,8 @@ fn node_with_full_disk_resigns_leadership_and_rejoins() -> Result<()> {
     cluster.stop()
 }
 
-/// The high watermark does not advance while the ISR is below `min.insync.replicas`, so it cannot show that the
-/// follower is caught up.
+/// Below `min.insync.replicas` the high watermark does not advance, so the leader cannot use it to tell whether the
+/// follower has caught up. It must still hand over leadership.
 #[test]
 fn leader_with_full_disk_resigns_below_min_insync_replicas() -> Result<()> {
     let cluster = start_with_dedicated_controllers(3, 1)?;

@@ -54,7 +54,7 @@ fn leader_below_min_isr_acknowledges_nothing() -> Result<()> {
     cluster.start_node(leader_id)?;
     workload.wait_progress(60)?;
     cluster.wait_in_sync(TOPIC)?;
-    // The test itself has sent one record, which is not in the history.
+    // Allow a phantom record: the `ottla produce` above sent one that is not in the workload's history.
     ensure_no_anomalies(&workload.finish()?, &[ottla_history::Anomaly::Phantom])?;
     cluster.stop()
 }

@@ -9,7 +9,7 @@ use crate::{
     three_nodes_with_topic,
 };
 
-/// The number of acknowledged records that shows that the cluster is making progress.
+/// How many more records must be acknowledged for the cluster to count as making progress.
 const PROGRESS_RECORDS: u64 = 60;
 
 /// J05: a leader that was paused while another broker took over acknowledges no more records. J12: records that a
@@ -51,7 +51,7 @@ fn replicas_are_equal_after_rapid_leader_changes() -> Result<()> {
         cluster.kill9(leader_id)?;
         cluster.start_node(leader_id)?;
         cluster.wait_ready()?;
-        // Only one node is down at a time.
+        // Wait for the full ISR, so that the next kill does not hit while this node is still catching up.
         cluster.wait_in_sync(TOPIC)?;
     }
     ensure_no_anomalies(&workload.finish()?, &[])?;

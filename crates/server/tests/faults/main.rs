@@ -43,7 +43,7 @@ const FAST_FAILOVER_CONFIGS: [&str; 4] = [
     "replica.lag.time.max.ms=3000",
 ];
 
-/// Environment variable with the path from `cargo xtask faults --binary`.
+/// The environment variable in which `cargo xtask faults --binary` passes the path of the binary to test.
 const BINARY_VARIABLE: &str = "OTTLA_FAULTS_BINARY";
 
 /// The binary built with these tests, unless another was requested.
@@ -71,7 +71,7 @@ fn start_with_dedicated_controllers(brokers: u32, controllers: u32) -> Result<Cl
     Cluster::start_with_separate_roles(brokers, controllers, &FAST_FAILOVER_CONFIGS)
 }
 
-/// Creates the topic with the given partition count and replication factor.
+/// Creates [`TOPIC`] and waits until all its replicas are in sync.
 fn create_topic(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()> {
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
     let create_topic =

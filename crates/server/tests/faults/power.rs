@@ -1,7 +1,7 @@
 //! Power failures: a node loses all unsynced data.
 //!
-//! The simplest tests truncate a killed node's files to its recovery point. Real power cuts on a file system need root;
-//! `cargo xtask power-cuts` runs them.
+//! Some tests simulate this by truncating a killed node's log to its recovery point. The others cut the power of a file
+//! system, which needs root; `cargo xtask power-cuts` runs them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -44,9 +44,9 @@ fn truncate_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
     Ok(written.saturating_sub(synced_len))
 }
 
-/// J02: the replicas are partitioned off one after the other, and the last in-sync replica loses power with unsynced
-/// records. Whether it returns first or last, it does not become leader without all acknowledged records. The replica
-/// that was partitioned off last has them all.
+/// J02: the two followers are partitioned off one after the other, and the leader then loses power with unsynced
+/// records. Whether it restarts before or after the network heals, it must not lead while it lacks records: only the
+/// follower that was partitioned off last has all acknowledged records.
 #[test]
 fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
     let cluster = crate::start_with_dedicated_controllers(3, 1)?;
@@ -87,8 +87,8 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
     cluster.stop()
 }
 
-/// Without fsync, the checkpointed high watermark is ahead of the data on disk. A log that is shorter after a power cut
-/// is not reported as data loss; after a plain kill it is.
+/// Without fsync, the checkpointed high watermark may be ahead of the data on disk. A log that ends before it is
+/// reported as data loss after a kill (node 2), but is expected after a power cut (node 1, whose boot id changes).
 #[test]
 fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
     crate::select_binary();
@@ -182,8 +182,7 @@ fn acknowledged_records_survive_power_cuts() -> Result<()> {
     run_power_cuts(LOAD)
 }
 
-/// Power cuts with many partitions, whose records are group-committed and for a while are durable only in a node's
-/// journal.
+/// With many partitions, records are group-committed, so for a while the node's journal is their only durable copy.
 #[test]
 fn acknowledged_records_survive_power_cuts_with_many_partitions() -> Result<()> {
     run_power_cuts(Load { producers: 24, partitions: 60, ..LOAD })
@@ -201,7 +200,7 @@ fn run_power_cuts(load: Load) -> Result<()> {
         random.shuffle(&mut nodes);
         nodes.truncate(1 + random.index(3));
         powered.cut_power(&nodes)?;
-        eprintln!("cut {cut} of {cuts}, seed {seed}: {nodes:?}");
+        eprintln!("power cut {cut} of {cuts}, seed {seed}: nodes {nodes:?}");
         powered.restore_power(&nodes)?;
         powered.cluster.wait_ready()?;
         powered.cluster.wait_in_sync(TOPIC)?;

@@ -14,7 +14,7 @@ use crate::{TOPIC, create_topic, ensure_no_anomalies};
 /// Maximum number of records between two faults.
 const MAX_RECORDS_BETWEEN_FAULTS: u64 = 200;
 
-/// Maximum duration of a fault during which no records are acknowledged.
+/// A fault is healed after this time even if too few records were acknowledged meanwhile.
 const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
 
 /// Maximum extra fsync latency of a slow disk, in milliseconds.
@@ -121,7 +121,6 @@ struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Injects all these faults in random order.
     fn inject_all(&mut self, mut remaining: Vec<Fault>) -> Result<()> {
         self.random.shuffle(&mut remaining);
         while let Some(fault) = remaining.pop() {

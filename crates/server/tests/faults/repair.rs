@@ -43,8 +43,8 @@ fn corrupt_newest_snapshot(dir: &Path, truncate: bool) -> Result<()> {
 }
 
 /// J27: a node with a corrupt metadata snapshot refuses to start, so it neither votes nor leads, and does not treat its
-/// partitions as deleted. Once its metadata is removed, it fetches it from the other nodes, and its partitions are
-/// unchanged.
+/// partitions as deleted. Once the corrupt metadata is removed, the node fetches a copy from the other nodes, and keeps
+/// its partitions.
 #[test]
 fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
     let frequent_snapshots = "metadata.log.max.record.bytes.between.snapshots=2000";
@@ -82,7 +82,7 @@ fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
         }
         cluster.start_node(node)?;
         cluster.wait_ready()?;
-        // Records that were uncommitted when the node was killed are truncated first; then it catches up.
+        // A partition may shrink at first, because the node truncates uncommitted records before it catches up.
         wait_until("all partitions to reach their previous size", TIMEOUT, || {
             partition_sizes(&cluster, node).is_ok_and(|after| {
                 let is_kept = |(name, size)| after.get(name).is_some_and(|current| size <= current);

@@ -9,7 +9,8 @@ use crate::ensure_replicas_equal;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Topics that enable unclean leader election before the last in-sync replica is killed, afterwards, and never.
+/// Unclean leader election is enabled for `early` before the last in-sync replica is killed, for `late` after the kill,
+/// and never for the third topic.
 const TOPICS: [&str; 3] = ["early", "late", crate::TOPIC];
 
 fn all_leaders_match(
@@ -97,7 +98,6 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
             read == 60,
             "read {read} records from {topic}, expected the 30 + 30 that the current leaders have"
         );
-        // The controller elects the preferred leaders automatically.
         wait_until("the preferred leaders", TIMEOUT, || {
             let described = cluster.partitions(topic).unwrap_or_default();
             described.len() == 3
@@ -145,7 +145,7 @@ fn ensure_elections_are_reported(cluster: &Cluster) -> Result<()> {
     let value =
         metrics.lines().find_map(|line| line.strip_prefix(metric_name)?.trim().parse().ok());
     let value: f64 = value.context("the metric is missing")?;
-    ensure!(value == 9.0, "{value} unclean elections");
+    ensure!(value == 9.0, "counted {value} unclean elections, expected 9");
     let mut logs = String::new();
     for node in [1, 3] {
         let dir = cluster.node_info(node)["folder"].as_str().context("no node directory")?;

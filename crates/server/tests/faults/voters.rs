@@ -51,7 +51,7 @@ fn voter_changes_survive_network_partitions_and_kills() -> Result<()> {
         created_topics.push(name);
         cluster.inject_fault(&format!("cut/{isolated}"))?;
         cluster.kill9(killed[0])?;
-        // There is a bare majority or none, so the change may be rejected, or take effect later.
+        // With two voters unavailable, the change may be rejected or take effect later, so the result is ignored.
         let _ = cluster.ottla(&[&["--timeout", "3"], &change[..]].concat(), "");
         cluster.kill9(killed[1])?;
         cluster.inject_fault("heal")?;

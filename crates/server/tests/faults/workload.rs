@@ -66,7 +66,7 @@ impl Workload {
         Self::start_with_client_lifetime(Duration::MAX, cluster, topic, load)
     }
 
-    /// As [`Self::start`], with clients that are replaced at this age.
+    /// As [`Self::start`], but each client is replaced by a new one after `lifetime`.
     pub(crate) fn start_with_client_lifetime(
         lifetime: Duration,
         cluster: &Cluster,
@@ -97,7 +97,6 @@ impl Workload {
         Ok(Self { runtime, shared, producers, consumers })
     }
 
-    /// The number of records acknowledged so far.
     pub(crate) fn acked(&self) -> u64 {
         self.shared.acked.load(Ordering::Relaxed)
     }
@@ -239,7 +238,7 @@ async fn run_producer(shared: Arc<SharedState>, id: ClientId) {
                 _ => unknown.push(sent),
             }
         }
-        // Records that only the leader has acknowledged may be lost if it fails.
+        // A record acknowledged with acks=1 may be lost if the leader fails, so its outcome is recorded as unknown.
         let uses_acks_all = shared.load.acks_one_producers <= id.0;
         if uses_acks_all {
             shared.acked.fetch_add(acked.len() as u64, Ordering::Relaxed);
@@ -256,7 +255,7 @@ async fn run_producer(shared: Arc<SharedState>, id: ClientId) {
 
 async fn new_consumer(shared: &SharedState) -> Result<Consumer> {
     let mut options = ConsumerOptions::default();
-    // An out-of-range offset is an anomaly, and must not be skipped.
+    // Disable the automatic offset reset, which would hide an out-of-range offset.
     options.reset = None;
     options.max_wait = Duration::from_millis(100);
     let mut new_consumer = Consumer::new(shared.client()?, options);

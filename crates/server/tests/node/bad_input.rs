@@ -55,7 +55,7 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
     )?;
     ensure!(values("tool")? == "one\nthree\n");
 
-    // An offsets file as a spreadsheet saves it, and a bootstrap address without a host.
+    // An offsets file as saved by a spreadsheet (BOM, semicolons, CRLF), and a bootstrap address without a host.
     let hostless = format!(":{}", bootstrap.rsplit(':').next().unwrap_or_default());
     run_ok(&["-b", &hostless, "produce", "orders"], "one\ntwo\nthree")?;
     let file = |name: &str, text: &str| -> Result<String> {

@@ -53,8 +53,8 @@ pub(crate) fn start_all(nodes: &mut [Node]) -> Result<()> {
     std::thread::scope(|scope| {
         let starts: Vec<_> =
             nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
-        starts.into_iter().try_for_each(|start_all| {
-            start_all.join().ok().context("a startup thread panicked")?.map(drop)
+        starts.into_iter().try_for_each(|thread| {
+            thread.join().ok().context("a startup thread panicked")?.map(drop)
         })
     })
 }
@@ -127,7 +127,7 @@ fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
     ensure_same_metadata(&brokers.iter().chain(&controllers).collect::<Vec<_>>())
 }
 
-/// Checks that all nodes have the same metadata at the last offset that they all have.
+/// Checks that all nodes have the same metadata hash at the highest offset that every node has reached.
 fn ensure_same_metadata(nodes: &[&Node]) -> Result<()> {
     let hash = |node: &Node, extra_args: &[&str]| {
         let data = node.data_dir().display().to_string();
@@ -180,7 +180,7 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     create_topic(&nodes[1], "after", "1")?;
     wait_for_topic_on(&nodes, "many-001")?;
     wait_for_topic_on(&nodes, "after")?;
-    // The broker loads its own snapshot and the log after it.
+    // After a restart, the broker loads its local snapshot and replays the log that follows it.
     nodes[2].stop()?;
     nodes[2].restart()?;
     wait_for_topic_on(&nodes, "after")?;

@@ -43,7 +43,6 @@ fn three_nodes_agree_on_metadata_after_leader_kills() -> Result<()> {
     let read = cluster.ottla(&["consume", "first", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read.lines().count() == 3, "{read}");
 
-    // The leader is killed and restarted.
     for round in 0..3 {
         let leader_id = wait_for_quorum_leader(&cluster, round + 1)?;
         cluster.kill9(leader_id)?;

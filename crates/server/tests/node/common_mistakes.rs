@@ -210,7 +210,7 @@ impl Fixture {
 
     fn expand_placeholders(&self, argument: &str) -> String {
         let mut argument = argument.to_owned();
-        // A listener name is uppercase too, and must not be replaced.
+        // A name followed by `:` is a listener name, as in `CONTROLLER://`, and not a placeholder.
         for (name, value) in &self.placeholders {
             if !argument.contains(&format!("{name}:")) {
                 argument = argument.replace(name, value);
@@ -226,7 +226,7 @@ impl Fixture {
         for (name, value) in values {
             text = text.replace(value, name);
         }
-        // The port is in use by this test process, whose id varies.
+        // A "port in use" error names the process that holds the port. That is this test, whose pid varies.
         let (before, after) = text.split_once("Process ").unwrap_or((&text, ""));
         match after.split_once(')') {
             Some((_, after)) => format!("{before}Process PID (NAME){after}"),

@@ -39,7 +39,7 @@ fn containers_with_the_same_cluster_id_form_a_cluster() {
 #[test]
 fn format_arguments_are_read_from_storage_format_args() {
     binary();
-    // An address other than the node's own, so that the node cannot infer that it is the only voter.
+    // The bootstrap server is not this node, so the node does not default to `--standalone`.
     let servers = "controller.quorum.bootstrap.servers=127.0.0.1:1\n";
     let options = NodeOptions::default().with("controller.quorum.voters", "");
     let node = Node::prepare(options).unwrap();

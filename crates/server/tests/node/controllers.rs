@@ -18,7 +18,7 @@ pub(crate) const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 #[test]
 fn five_controllers_fail_over_quickly_after_losing_two() -> Result<()> {
-    // With this fetch timeout, a follower that relied on it would detect the loss of the leader too late for this test.
+    // The fetch timeout is longer than the test waits, so the followers must notice the leader's loss in another way.
     let long_fetch_timeout =
         NodeOptions::default().with("controller.quorum.fetch.timeout.ms", "40000");
     let mut controllers = start_controllers(5, &long_fetch_timeout)?;
@@ -26,7 +26,7 @@ fn five_controllers_fail_over_quickly_after_losing_two() -> Result<()> {
     observer.start_as(NodeKind::Ottla)?;
     for round in 0..2 {
         let leader_id = quorum_leader(&observer).context("no leader")?;
-        // The second leader is killed. Its successor is elected quickly because connections to its port are refused.
+        // Round 0 stops the leader. Round 1 kills it, which followers notice because their connections are refused.
         match round {
             0 => controllers[leader_id - 1].stop().map(drop)?,
             _ => controllers[leader_id - 1].kill9()?,
@@ -67,8 +67,8 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     wait_until("a snapshot", TIMEOUT, || snapshot().is_some())?;
     controllers[victim].stop()?;
     let files = [
-        // The log is tested first, because its corruption is an error only after a clean shutdown. Otherwise it would
-        // be repaired from `ottla-quorum.wal`.
+        // Corrupt the metadata log first, while the last shutdown is still clean. After an unclean shutdown, the node
+        // would repair the log from `ottla-quorum.wal` instead of refusing to start.
         log.join("00000000000000000000.log"),
         controllers[victim].data_dir().join("ottla-quorum.wal"),
         controllers[victim].data_dir().join("ottla-quorum.state"),

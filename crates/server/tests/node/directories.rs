@@ -72,8 +72,8 @@ fn node_exits_when_its_only_directory_fails() {
     assert!(output.contains("the metadata log directory"), "{output}");
 }
 
-/// The state after a disk failure at the end of a move: the replica exists in two directories, and the directory that
-/// the controller has assigned contains all records.
+/// A disk failure at the end of a move can leave a replica in two log directories. The broker must serve the copy in
+/// the directory that the controller has assigned, because that copy has all records.
 #[test]
 fn duplicate_partition_is_served_from_the_assigned_directory() {
     let temp_dir = TempDir::new("dirs").unwrap();
@@ -86,7 +86,7 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
     let names = ["t-0", "t-1"];
     assert_ne!(dir_index(names[0]), dir_index(names[1]), "one partition in each directory");
     node.stop().unwrap();
-    // Both partitions are empty, and are copied to the other directory.
+    // Save an empty copy of each partition. The copies are later put into the other log directory as stale duplicates.
     for (name, from) in names.map(|name| (name, dir_index(name))) {
         let (from, to) = (dirs[from].join(name), dirs[1 - from].join(name));
         std::fs::create_dir(&to).unwrap();
@@ -113,7 +113,7 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
 }
 
 #[test]
-fn an_empty_directory_is_not_served_while_the_assigned_log_directory_is_offline() -> Result<()> {
+fn empty_partition_directory_is_not_served_while_the_assigned_log_dir_is_offline() -> Result<()> {
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, moved_dir] = ["a", "b", "away"].map(|dir| temp_dir.path().join(dir));
     let list = format!("{},{}", first.display(), second.display());
@@ -211,7 +211,7 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
     node.stop()?;
     ensure!(!target.join(".kafka_cleanshutdown").exists());
 
-    // The later segments have reached the disk, and the first has not.
+    // Simulate a future log in which only the first segment's data was lost.
     let segments = files_with_suffix(&source.join("t-0"), ".log")?;
     ensure!(segments.len() == 3, "{segments:?}");
     for (index, segment) in segments.iter().enumerate() {
@@ -270,8 +270,8 @@ fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
     Ok(())
 }
 
-/// A gap in a compacted log indicates a lost write only after a power cut, so the power cut must be remembered across
-/// restarts until the log is checked.
+/// A gap in a compacted log is normal, but after a power cut it may be a lost write. The broker must therefore remember
+/// the power cut (by keeping the old boot id) across restarts, until it has checked the log.
 #[test]
 fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> {
     let mut node = running_node(
@@ -287,7 +287,7 @@ fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> 
     std::fs::write(&boot_id, "earlier")?;
     let is_remembered = || std::fs::read(&boot_id).is_ok_and(|id| id == b"earlier");
     node.restart()?;
-    // Housekeeping stores both the checkpoints and the boot id.
+    // The task that writes the checkpoints also stores the boot id, so wait until it has run twice.
     for topic in ["first", "second"] {
         run_ok(&["-b", &bootstrap, "produce", topic], "x")?;
         let checkpoint = node.data_dir().join("replication-offset-checkpoint");
@@ -366,7 +366,7 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     let failed_dir = dir_index(led).context("the partition has no directory")?;
     let is_lost = |it: &Value| dir_index(it) == Some(failed_dir);
     let lost = described.iter().filter(|it| is_lost(it)).count();
-    ensure!((1..12).contains(&lost), "{lost} of 12 in one directory");
+    ensure!((1..12).contains(&lost), "{lost} of 12 partitions are in the failing directory");
 
     let pid = brokers[0].process()?.pid();
     let mut sent = 0;
@@ -380,7 +380,7 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
         let tracer = scope
             .spawn(|| fail_disk_call(pid, (DiskCall::Sync, 0), error, &dirs[failed_dir], TIMEOUT));
         while !tracer.is_finished() {
-            // Clients continue without an error.
+            // Producing must keep working while the directory fails.
             send()?;
         }
         tracer.join().ok().context("the tracer panicked")?
@@ -395,7 +395,9 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
         described = partitions(&brokers[1], "t").unwrap_or_default();
         described.len() == 12 && described.iter().all(has_failed_over)
     })
-    .with_context(|| format!("{lost} lost: {described:?}\n{}", brokers[0].tail()))?;
+    .with_context(|| {
+        format!("expected {lost} offline replicas: {described:?}\n{}", brokers[0].tail())
+    })?;
     send()?;
     let broker_dirs = run_json(&["-b", &all, "broker", "describe", "11"])?;
     let broker_dirs = broker_dirs["directories"].as_array().context("directories")?;
@@ -415,6 +417,6 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     })
     .with_context(|| brokers[0].tail())?;
     let read = run_ok(&["-b", &all, "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
-    ensure!(read.lines().count() == sent, "{} of {sent}", read.lines().count());
+    ensure!(read.lines().count() == sent, "read {} of {sent} records", read.lines().count());
     Ok(())
 }

@@ -79,7 +79,7 @@ fn identifies_non_kafka_services() {
     let this_process = format!("Process {} (", std::process::id());
     let http = |received: &[u8]| {
         let response = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n";
-        // A service that waits for the end of a line, as many do.
+        // Like many HTTP servers, this one stays silent on a Kafka request and responds only to HTTP.
         received.starts_with(b"GET ").then_some(&response[..])
     };
     let tls = |received: &[u8]| match received {

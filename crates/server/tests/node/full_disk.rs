@@ -41,8 +41,8 @@ fn check_full_disk_recovery_on(file_system: PowerCutFileSystem) -> Result<()> {
     }
 }
 
-/// Fills the disk, which also holds the metadata log, three times. Each time a different runbook remedy frees space,
-/// once after a kill.
+/// Fills the disk, which also holds the metadata log, three times. Each round frees space with a different remedy from
+/// the runbook; the second round first kills and restarts the node.
 fn check_full_disk_recovery(disk: &Path) -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default()
@@ -51,7 +51,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
         .with("ottla.http.listener", &http);
     let mut fixture = FullDiskNode { node: running_node(options)?, http };
     let ballast = Ballast::create(disk)?;
-    // Space for records: three times the reserve, which is 1/32 of the disk.
+    // Leave a tenth of the disk for records, about three times the broker's disk reserve (1/32 of the disk).
     ballast.fill((free_bytes(disk)? / 10).max(8 << 20))?;
     fixture.ottla("produce small", "0\n")?;
     let remedies = [
@@ -73,7 +73,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
         )?;
         ensure!(
             acknowledged <= read.lines().count(),
-            "{acknowledged} records were acknowledged, but read only: {read}"
+            "{acknowledged} records were acknowledged, but only these offsets were read: {read}"
         );
         let consumed =
             fixture.ottla("consume small --group g --from-beginning --exit-at-end", "")?;
@@ -175,7 +175,7 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
     fixture.node.restart()?;
     fixture.produce_until_full("linked")?;
-    // Even a small record is rejected, or a leader would keep acknowledging records while it transfers leadership.
+    // Even a record that would fit must be rejected, or a leader would keep accepting records while it tries to resign.
     ensure!(
         fixture.run(&["produce", "linked"], "small\n")?.code != Some(0),
         "a record was accepted"
@@ -220,7 +220,7 @@ fn share_partition_on_a_full_disk_confirms_only_persisted_acknowledgements() {
         ShareConsumer::new(client, "workers", vec!["jobs".to_owned()], options)
     };
     let (mut first, mut confirmed) = (member(1), 0);
-    // A few more acknowledgements still fit in the file's last page.
+    // Fill the disk after the first commit, and continue until one fails: a few still fit in the file's last page.
     while runtime.block_on(async {
         let records = first.poll(TIMEOUT).await.unwrap();
         first.acknowledge(&records[0], Acknowledgement::Accept);

@@ -230,7 +230,7 @@ fn reports_client_connections_and_group_history() {
 }
 
 #[test]
-fn listener_none_opens_no_port() {
+fn disabled_http_listener_opens_no_port() {
     let mut node =
         running_node(NodeOptions::default().with("ottla.http.listener", "none")).unwrap();
     let pid = node.process().unwrap().pid();
@@ -247,7 +247,7 @@ fn count_listening_sockets(pid: u32) -> usize {
     let is_listening = |line: &&str| {
         let fields: Vec<_> = line.split_whitespace().collect();
         fields.get(3) == Some(&"0A")
-            && fields.get(9).is_some_and(|inode| inodes.iter().any(|inodes| inodes == inode))
+            && fields.get(9).is_some_and(|inode| inodes.iter().any(|own| own == inode))
     };
     table.lines().filter(is_listening).count()
 }

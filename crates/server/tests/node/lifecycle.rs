@@ -61,7 +61,7 @@ fn sigint_shuts_down_cleanly() {
     assert_eq!(process.wait(STOP_TIMEOUT).unwrap().code(), Some(0));
 }
 
-/// A signal to a process and another to its process group, as `timeout` sends them, are treated as one.
+/// Two signals in quick succession count as one, because `timeout` signals both a process and its process group.
 #[test]
 fn duplicate_signal_shuts_down_cleanly() {
     let mut node = running_node(NodeOptions::default()).unwrap();

@@ -21,7 +21,7 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
         .with("listener.security.protocol.map", map)
         .with("inter.broker.listener.name", "INNER")
         .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
-    // The test harness probes a node at its default address, so this node is started manually.
+    // `Node::start_as` would wait on the default listener, which this node does not have, so start it directly.
     let node = crate::support::formatted_node(options).unwrap();
     let arguments = ["server", &crate::support::properties_path(&node)];
     let mut command = crate::support::command(&arguments);

@@ -101,7 +101,7 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     ensure!(consume_all(&node)? == before);
     node.stop()?;
 
-    // A flipped byte in the middle loses the records there. The repair truncates the later records only with
+    // Corruption before the tail is not a torn write: repairing it discards later records, so it needs
     // `--accept-damage`.
     let mut content = std::fs::read(&active)?;
     content[200] ^= 1;
@@ -181,7 +181,7 @@ fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<(
         .with("ottla.http.listener", &http)
         .with("log.initial.task.delay.ms", "0");
     let mut node = node_with_records(options)?;
-    // The lowered interval must apply without waiting for the default one.
+    // The new scrub interval must take effect at once, not after the default interval has elapsed.
     let lower = ["config", "alter", "broker", "--set", "ottla.scrub.interval.ms=50"];
     run_ok(&[&["-b", node.bootstrap()], &lower[..]].concat(), "")?;
     let metric = |name: &str| -> Option<f64> {

@@ -29,7 +29,7 @@ impl StoppedCluster {
         wait_until("both brokers", TIMEOUT, || {
             ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
         })?;
-        // Compaction keeps the first record of each segment, so it leaves gaps between them.
+        // Each segment gets a unique key and then a repeated key, so compaction leaves gaps between segments.
         for segment in 0..4 {
             for key in [segment.to_string(), "overwritten".to_owned()] {
                 let record = format!("{key}:{}\n", "x".repeat(500_000));
@@ -67,7 +67,7 @@ fn logs_that_were_compacted_offline_are_served() -> Result<()> {
 }
 
 #[test]
-fn a_log_that_was_missing_and_is_restored_without_a_segment_is_replicated_again() -> Result<()> {
+fn log_restored_from_an_incomplete_backup_is_re_replicated() -> Result<()> {
     let mut stopped = StoppedCluster::new()?;
     // This broker was shut down last, so it is elected first.
     let broker = &mut stopped.brokers[1];

@@ -116,7 +116,7 @@ fn producer_retries_unacknowledged_records() {
     let written = || run_ok(&consume, "").is_ok_and(|consumed| consumed == lines(0..100));
     wait_until("the first records", TIMEOUT, written).unwrap();
     node.kill9().unwrap();
-    // At a limited rate, so that most records are sent after the first attempt has failed.
+    // Send slowly, so that most records reach the producer after its first request has failed.
     for number in 100..300 {
         producer.send(&lines(number..number + 1)).unwrap();
         std::thread::park_timeout(Duration::from_millis(5));

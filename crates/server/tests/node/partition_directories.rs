@@ -23,7 +23,7 @@ fn consume(node: &Node) -> Result<String> {
 }
 
 #[test]
-fn a_symbolic_link_is_served_and_stays_while_its_target_is_missing() -> Result<()> {
+fn symlinked_partition_is_offline_until_its_target_exists() -> Result<()> {
     let (mut node, directory) = stopped_node()?;
     let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.dir().join(name));
     std::fs::rename(&directory, &unmounted)?;

@@ -136,7 +136,7 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
     run(&["topic", "create", "free", "-r", "2"])?;
     run(&["partition", "move", "free", "--to", "1,2"])?;
     run(&["partition", "elect", "free"])?;
-    // The last topic receives no batch, because the earlier batches still count against the quota.
+    // The new replica of topic `c` receives no batch, because the batches of `a` and `b` have used up the quota.
     for (topic, side, batches) in [("a", "leader", 1.0), ("b", "follower", 1.0), ("c", "both", 0.0)]
     {
         run(&["topic", "create", topic, "-r", "1"])?;
@@ -163,12 +163,12 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
         }
         let has_started = || log_end_offset(&cluster, topic) == Some(batches);
         wait_until("the new replica to start fetching", TIMEOUT, has_started).context(side)?;
-        // Other topics are replicated between the same brokers meanwhile.
+        // Meanwhile, the unthrottled topic `free` must keep replicating between the same brokers.
         for _ in 0..5 {
             cluster.ottla(&["produce", "free", "--acks", "all"], "y\n")?;
         }
         let end = log_end_offset(&cluster, topic);
-        ensure!(end == Some(batches), "{side}: the throttled replica ends at {end:?}");
+        ensure!(end == Some(batches), "{side}: the throttled replica ends at offset {end:?}");
         run(&["partition", "throttle", "none"])?;
         ensure!(cluster.wait_in_sync(topic)?[0].replicas.len() == 2, "{side}");
         ensure!(log_end_offset(&cluster, topic) == Some(3.0), "{side}");

@@ -91,7 +91,6 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
         lost.kill9()?;
         std::fs::remove_dir_all(lost.data_dir())?;
     }
-    // All nodes are stopped.
     broker_node.stop()?;
     all[0].stop()?;
     let append_config = |text: &str| -> Result<()> {
@@ -106,7 +105,7 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     ensure!(run_ok(&read, "")? == lines, "records were lost");
     create_topic(&broker_node, "alone", "1")?;
 
-    // From here on controllers can be added.
+    // Upgrade to a dynamic quorum, so that controllers can be added.
     let upgrade = ["-b", &servers, "cluster", "features", "--upgrade", "kraft.version=1"];
     wait_until("the voter to report its endpoints", TIMEOUT, || run_ok(&upgrade, "").is_ok())?;
     let first = all[0].controller().to_owned();

@@ -247,7 +247,7 @@ fn scram_users_added_by_format_exist_at_first_startup() -> Result<()> {
     )
 }
 
-/// A properties block from `docs/security.md`, using the stores in the `tls` crate.
+/// Properties block number `index` (from 1) of `docs/security.md`, with its paths changed to the test key stores.
 fn documented_properties(index: usize) -> Vec<(String, String)> {
     let page = include_str!("../../../../docs/security.md").replace("/etc/ottla/", &store_path(""));
     let block = page.split("```properties\n").nth(index).unwrap().split("```").next().unwrap();

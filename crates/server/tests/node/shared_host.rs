@@ -20,8 +20,8 @@ fn default_metrics_port_in_use_does_not_stop_the_node() {
     );
 }
 
-/// Kafka 4 starts on an unmigrated ZooKeeper directory and renames its partition directories to `-stray`, because the
-/// controller does not know them.
+/// Ottla must refuse to start on an unmigrated ZooKeeper directory. Kafka 4 does start, and renames the partition
+/// directories to `-stray` because the controller does not know them.
 #[test]
 fn zookeeper_directory_is_not_modified_until_migrated() {
     let mut node = formatted_node(NodeOptions::default()).unwrap();
@@ -40,7 +40,7 @@ fn zookeeper_directory_is_not_modified_until_migrated() {
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), old);
         assert!(node.data_dir().join("orders-0").exists());
     }
-    // The state after a migration by Kafka: the broker has replicated the controllers' metadata log.
+    // Simulate a migration by Kafka: the directory gets a metadata log, but keeps its version 0 `meta.properties`.
     std::fs::remove_dir(node.data_dir().join("orders-0")).unwrap();
     std::fs::write(&meta, "version=1\ncluster.id=b3R0bGEtdGVzdC1jbHVzdA\nnode.id=1\n").unwrap();
     node.start_as(ottla_testkit::NodeKind::Ottla).unwrap();

@@ -14,14 +14,14 @@ use serde_json::Value;
 /// Timeout of a command, long enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The binary built with these tests.
+/// The binary built with these tests. Calling this also makes `ottla_testkit` use that binary.
 pub(crate) fn binary() -> PathBuf {
     let path = PathBuf::from(env!("CARGO_BIN_EXE_ottla"));
     use_binary(path.clone());
     path
 }
 
-/// A command without the environment variables that would affect it.
+/// An `ottla` command that ignores the caller's `OTTLA_BROKERS` and `OTTLA_LOG`.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(arguments).env_remove("OTTLA_BROKERS").env_remove("OTTLA_LOG");

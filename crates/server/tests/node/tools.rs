@@ -1,5 +1,5 @@
-//! Kafka's tools, invoked by their script names and stopped by signals: input that was read is sent, and records that
-//! were printed are committed.
+//! Ottla's versions of Kafka's tools, invoked by their script names. On a signal, the console producer sends the input
+//! that it has read, and the console consumer commits the records that it has printed.
 //!
 //! The `conformance` crate compares their command lines with Kafka's.
 
@@ -25,7 +25,7 @@ fn console_producer_flushes_its_input_on_sigterm() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
     let dir = TempDir::new("tools")?;
     let mut command = tool_command(&dir, "kafka-console-producer.sh")?;
-    // Without the signal the producer would run for a minute.
+    // `--timeout` is the linger time, so only the flush on SIGTERM sends the record within the test's timeout.
     command.args([
         "--bootstrap-server",
         node.bootstrap(),

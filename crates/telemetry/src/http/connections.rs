@@ -17,7 +17,7 @@ const MAX_HANDSHAKES: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Adapts a `net` crate listener for axum. Like the Kafka listeners, it accepts both IPv4 and IPv6.
+/// Adapts a [`BoundListener`] for axum. Like the Kafka listeners, it accepts both IPv4 and IPv6.
 pub(super) struct HttpAcceptor {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,

@@ -1,4 +1,4 @@
-//! A client for a collector: sends parts, retries them when asked to, and tracks which encodings the collector accepts.
+//! An OTLP/HTTP client: sends the parts of a push, retries them, and remembers whether the collector accepts gzip.
 
 use std::error::Error;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

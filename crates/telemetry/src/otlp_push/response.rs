@@ -8,7 +8,7 @@ use ottla_metrics::collector_error;
 /// What to do with a part, given the collector's response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CollectorResponse {
-    /// Accepted, possibly only partially; the collector's message explains why.
+    /// Accepted. `Some` holds the collector's message about a partial success.
     Accepted(Option<String>),
     /// Retry, after the given delay if the collector specified one.
     Retry(Option<Duration>, String),
@@ -89,26 +89,26 @@ mod tests {
         let outcome = |status: u16, retry_after| {
             let status = StatusCode::from_u16(status).unwrap();
             match parse(status, retry_after, b"", now) {
-                CollectorResponse::Accepted(_) => "taken".to_owned(),
-                CollectorResponse::Retry(None, _) => "later".to_owned(),
+                CollectorResponse::Accepted(_) => "accepted".to_owned(),
+                CollectorResponse::Retry(None, _) => "retry".to_owned(),
                 CollectorResponse::Retry(Some(delay), _) => format!("in {} s", delay.as_secs()),
                 CollectorResponse::Rejected(reason) => reason,
-                CollectorResponse::TooLarge => "smaller".to_owned(),
-                CollectorResponse::UnsupportedMediaType => "plain".to_owned(),
+                CollectorResponse::TooLarge => "too large".to_owned(),
+                CollectorResponse::UnsupportedMediaType => "unsupported media type".to_owned(),
             }
         };
-        assert_eq!(outcome(200, None), "taken");
+        assert_eq!(outcome(200, None), "accepted");
         assert_eq!(outcome(400, Some("3")), "400 Bad Request");
         assert_eq!(outcome(500, None), "500 Internal Server Error");
-        assert_eq!(outcome(413, None), "smaller");
-        assert_eq!(outcome(415, None), "plain");
+        assert_eq!(outcome(413, None), "too large");
+        assert_eq!(outcome(415, None), "unsupported media type");
         for busy in [429, 502, 503, 504] {
-            assert_eq!(outcome(busy, None), "later");
+            assert_eq!(outcome(busy, None), "retry");
             assert_eq!(outcome(busy, Some("30")), "in 30 s");
             assert_eq!(outcome(busy, Some("Sun, 06 Nov 1994 08:49:37 GMT")), "in 7 s");
             assert_eq!(outcome(busy, Some("Sun, 06 Nov 1993 08:49:37 GMT")), "in 0 s");
             assert_eq!(outcome(busy, Some("99999999")), "in 3600 s");
-            assert_eq!(outcome(busy, Some("soon")), "later");
+            assert_eq!(outcome(busy, Some("soon")), "retry");
         }
     }
 

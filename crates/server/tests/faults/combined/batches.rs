@@ -23,8 +23,8 @@ pub(super) fn empty_read(
     PartitionRead { partition, source, isolation, log_start: start, range, records, time: now() }
 }
 
-/// Appends a successful Fetch response to a read, skipping aborted transactions as a consumer does. The fetch must have
-/// started at the end of the read.
+/// Appends the records of a successful Fetch response to `read`, skipping aborted transactions as a consumer does. The
+/// fetch offset must have been `read.range.end`.
 pub(super) fn append_response(
     read: &mut PartitionRead,
     response: PartitionData,

@@ -1,7 +1,7 @@
 //! Sends single requests to one broker, without retries.
 //!
-//! Produce and Fetch address partitions by topic id, so the checker knows which incarnation of a topic they apply to.
-//! Leadership is taken from that broker's own metadata, so a deposed leader keeps receiving requests.
+//! Produce and Fetch use topic ids, so the checker can tell a recreated topic from its predecessor. The client trusts
+//! the broker's own metadata, so it keeps sending to a deposed leader that still believes it leads.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use super::plan::TOPICS;
 
 const METADATA_MAX_AGE: Duration = Duration::from_millis(300);
 
-/// The broker-side request timeout; shorter than the client's, so that error responses arrive.
+/// The `timeout_ms` in requests. It is below the client's timeout, so that the broker's timeout error is received.
 pub(super) const BROKER_TIMEOUT_MS: i32 = 3000;
 
 /// The ListOffsets timestamp that selects the log start offset.
@@ -155,7 +155,7 @@ impl BrokerClient {
         positions.iter().map(result).collect()
     }
 
-    /// The log start offset. ListOffsets addresses topics by name, so the result is only a hint for where to fetch.
+    /// The log start offset. ListOffsets uses topic names, so the result may belong to a recreated topic.
     pub(super) async fn log_start(&mut self, partition: PartitionId) -> Result<Offset> {
         let partitions = vec![list_offsets_request::ListOffsetsPartition {
             partition_index: partition.index.to_wire(),

@@ -44,7 +44,7 @@ pub(super) fn run(options: &Options) -> Result<Vec<Value>> {
             let first = Failures { time_to_first: elapsed, seeds: Vec::new() };
             failures.entry(kind.to_owned()).or_insert(first).seeds.push(seed);
         }
-        // A cluster that fails before its first write, such as a binary that cannot start, would fail every seed.
+        // Even with `keep_going`, stop if nothing was committed: a binary that cannot start would fail every seed.
         let can_continue = options.keep_going && result["records_committed"] != 0;
         results.push(result);
         if options.duration <= elapsed || !(failures.is_empty() || can_continue) {
@@ -54,14 +54,14 @@ pub(super) fn run(options: &Options) -> Result<Vec<Value>> {
     let failed: usize = failures.values().map(|it| it.seeds.len()).sum();
     eprintln!("{} seeds in {} s, {failed} failed", results.len(), started.elapsed().as_secs());
     for (kind, Failures { time_to_first, seeds }) in &failures {
-        eprintln!("{kind}: first after {} s; seeds {seeds:?}", time_to_first.as_secs());
+        eprintln!("{kind}: first failure after {} s; seeds {seeds:?}", time_to_first.as_secs());
         eprintln!("  reproduce with: {}", options.repeat_command(seeds[0]));
     }
     ensure!(failed == 0, "{failed} of {} seeds failed", results.len());
     Ok(results)
 }
 
-/// `is_new_kind` decides whether the evidence of a failure includes the log directories, which are large.
+/// Runs one seed. Log directories are large, so they are saved only if `is_new_kind` is true for the failure kind.
 fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) -> Result<Value> {
     let (seed, features) = (plan.seed, feature::join(&plan.features));
     eprintln!("seed {seed}: {}+{} nodes, {features}", plan.brokers, plan.controllers);

@@ -30,7 +30,7 @@ pub(super) struct Context {
     pub(super) plan: Plan,
     pub(super) brokers: BTreeMap<NodeId, HostPort>,
     pub(super) log_dirs: BTreeMap<NodeId, Vec<PathBuf>>,
-    /// Record values are slices of this, so the checker keeps every value without a copy.
+    /// Random bytes. Record values are slices of this buffer, so the checker can keep every value without copying it.
     payload_pool: Bytes,
     initial_topic_ids: OnceLock<BTreeMap<&'static str, TopicId>>,
     checker: Mutex<Checker>,
@@ -66,7 +66,7 @@ impl Context {
         lock(&self.checker)
     }
 
-    /// Stores the first violation, which ends the run.
+    /// Returns the value of a successful check. Otherwise stores the violation, if it is the first, which ends the run.
     pub(super) fn report<T>(&self, checked: Result<T, Violation>) -> Option<T> {
         checked.map_err(|violation| self.first_violation.set(violation)).ok()
     }
@@ -75,7 +75,7 @@ impl Context {
         self.first_violation.get().cloned()
     }
 
-    /// Only the first call has an effect.
+    /// Remembers the topic ids for [`Self::stable_topic_id`]; only the first call has an effect.
     pub(super) fn set_initial_topic_ids(&self, assignments: &[Assignment]) {
         let ids = assignments.iter().map(|it| (it.partition.topic, it.partition.topic_id));
         self.initial_topic_ids.get_or_init(|| ids.collect());
@@ -123,7 +123,6 @@ impl Context {
         lock(&self.timeline).clone()
     }
 
-    /// Returns `len` random bytes.
     pub(super) fn payload(&self, len: usize, random: &mut Random) -> Bytes {
         let start = random.index(PAYLOAD_POOL_BYTES - len);
         self.payload_pool.slice(start..start + len)

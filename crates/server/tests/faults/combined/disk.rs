@@ -79,7 +79,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Mounts a file system at `directory`, which is created. An image uses its own mount point instead.
+    /// Creates a disk at `directory`. Ext4 and XFS ignore `directory`: their image files have their own mount points.
     pub(super) fn mount(file_system: FileSystem, directory: &Path, mebibytes: u32) -> Result<Self> {
         let image = |kind| PowerCutDisk::with_size(kind, mebibytes.into()).map(Some);
         let (image, tmpfs) = match file_system {
@@ -128,7 +128,7 @@ impl Disk {
         image.restore()
     }
 
-    /// Syncs the harness's changes, so that they survive a later power cut.
+    /// Makes the test's own changes to the disk durable, so that a later power cut does not undo them.
     pub(super) fn sync(&self) -> Result<()> {
         self.image.as_ref().map_or(Ok(()), PowerCutDisk::sync)
     }

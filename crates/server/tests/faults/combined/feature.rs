@@ -1,4 +1,4 @@
-//! The operations and faults from which a run draws its subset, and their command-line names.
+//! The operations and faults that a run can include, and their command-line names.
 
 use std::collections::BTreeSet;
 

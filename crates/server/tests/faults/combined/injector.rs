@@ -27,7 +27,7 @@ const FLOOD_HEADROOM: i64 = 32;
 const FLOOD_CONNECTIONS: usize = 96;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Tracks the active faults that need state.
+/// Injects faults, and keeps the state needed to sustain and heal the active ones.
 #[derive(Debug)]
 pub(super) struct Injector {
     random: Random,
@@ -108,7 +108,7 @@ impl Injector {
     /// Consumes the space that nodes have freed on disks that must stay full.
     pub(super) fn refill_disks(&self, nodes: &mut Nodes) -> Result<()> {
         for (node, index) in &self.refilled {
-            // A replaced disk has no ballast.
+            // Skip a disk whose ballast file was removed by `Tampering::ReplaceLogDirectory`.
             let disk = nodes.disk_mut(*node, *index);
             if disk.is_filled() {
                 disk.fill(0)?;
@@ -129,7 +129,7 @@ impl Injector {
         } else {
             nodes.kill(victims)?;
         }
-        // A descriptor limit ends with its process.
+        // The restarted processes will not have the lowered descriptor limit, so there is nothing to restore.
         self.limited.retain(|node, _| !victims.contains(node));
         if shutdown == Shutdown::PowerCut {
             victims.iter().flat_map(|node| nodes.disks(*node)).try_for_each(Disk::cut_power)?;
@@ -175,6 +175,6 @@ impl Injector {
 }
 
 fn set_sync_delay(nodes: &mut Nodes, node: NodeId, delay: Duration) {
-    // This fails only if the node has just exited, which the next check reports.
+    // This fails only if the node has just exited, which `Nodes::check_running` reports.
     let _ = nodes.processes.set_sync_delay(node, delay);
 }

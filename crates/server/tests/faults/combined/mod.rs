@@ -1,7 +1,7 @@
 //! Random combinations of operations and faults on real nodes, checked byte for byte.
 //!
-//! A seed draws a [`plan`]; a [`run`] executes it while the [`workload`] reports to the [`checker`]. Nothing here is
-//! written for a particular bug. A seed repeats the plan but not the timing, so a race may need several attempts.
+//! A seed determines a [`plan`]; a [`run`] executes it while the [`workload`] reports to the [`checker`]. No scenario
+//! targets a particular bug. A seed reproduces the plan but not the timing, so a race may need several attempts.
 //! docs/testing.md describes the operations, faults and checks.
 
 mod batches;
@@ -62,7 +62,10 @@ fn combined_faults_break_no_guarantee() -> Result<()> {
         };
         let result = campaign::run(&options)?.remove(0);
         let journals = result["counters"]["journals_at_faults"].as_u64();
-        ensure!(journals.is_some_and(|count| 0 < count), "no fault hit a journal: {result}");
+        ensure!(
+            journals.is_some_and(|count| 0 < count),
+            "no log directory had a journal during any fault: {result}"
+        );
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ const CONFIGS: [(&str, &str); 22] = [
     ("group.share.min.session.timeout.ms", "4000"),
     ("group.share.record.lock.duration.ms", "3000"),
     ("group.share.session.timeout.ms", "4000"),
-    // A node may be restarted during a long quorum outage; Kafka also exits after this timeout.
+    // As in Kafka, a broker exits if it cannot register in time, so allow for restarts during a long quorum outage.
     ("initial.broker.registration.timeout.ms", "600000"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("log.initial.task.delay.ms", "0"),
@@ -50,7 +50,7 @@ const CONFIGS: [(&str, &str); 22] = [
 
 #[derive(Debug)]
 pub(super) struct Nodes {
-    // Fields are dropped in this order: kill, unmount, delete.
+    // Field order is drop order: kill the processes, unmount the disks, then delete the directory.
     pub(super) processes: EmbeddedCluster,
     disks: BTreeMap<NodeId, Vec<Disk>>,
     dir: TempDir,

@@ -1,4 +1,4 @@
-//! Draws everything about a run from its seed: operations, faults, cluster shape, disks, topics and fault schedule.
+//! Generates a run's random plan from its seed: operations, faults, cluster size, disks, topics and fault schedule.
 //!
 //! A plan combines only faults for which docs/guarantees.md promises that no committed record is lost.
 
@@ -13,7 +13,7 @@ use super::feature::{self, Feature, Features};
 use super::options::Options;
 use super::schedule::{self, Phase};
 
-/// Brokers and dedicated controllers. Single nodes are frequent, because replication hides local corruption.
+/// Cluster sizes as (brokers, dedicated controllers). One broker is the most likely: replication hides corruption.
 const SHAPES: [(u32, u32); 10] =
     [(1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 1), (4, 0)];
 
@@ -43,9 +43,9 @@ pub(super) struct Plan {
     pub(super) brokers: u32,
     pub(super) controllers: u32,
     pub(super) file_system: FileSystem,
-    /// Log directories of each broker, each on its own file system.
+    /// Number of log directories per broker; each is on its own file system.
     pub(super) log_dirs: usize,
-    /// Whether the metadata log is outside the log directories; otherwise it is in the first.
+    /// Whether `metadata.log.dir` is a separate directory; otherwise the metadata log is in the first log directory.
     pub(super) has_metadata_dir: bool,
     pub(super) broker_configs: Vec<(&'static str, &'static str)>,
     pub(super) topics: Vec<TopicPlan>,
@@ -135,7 +135,7 @@ impl Plan {
         self.features.iter().any(|feature| feature.destroys_replicas())
     }
 
-    /// Each property (compacted, trimmed, recreated) is forced for one topic index, and drawn at random for the rest.
+    /// Topic 1 is compacted, 2 trimmed and 3 recreated, if the plan allows. Other topics get these traits at random.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let min_replicas = if self.destroys_replicas() { 2 } else { 1 };
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
@@ -145,12 +145,11 @@ impl Plan {
         let is_compacted = draw_property(1, 2) && 0 < index && self.has(Feature::Compaction);
         let is_trimmed = draw_property(2, 3);
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
-        // A follower that lags for longer than delete.retention.ms misses tombstones and markers, as in Kafka.
+        // Only unreplicated topics expire tombstones: as in Kafka, a lagging follower could miss them.
         let drops_tombstones = random.once_in(2) && is_compacted && replication_factor == 1;
         let sizes: &[u32] = if self.brokers == 1 { &[2, 8, 16, 32] } else { &[2, 4, 8, 12] };
         let mut configs = TUNABLE_CONFIGS.map(|config| self.draw_value(random, config)).to_vec();
-        // Preallocation takes up to 1 MiB per partition and the disks are small, so only topics with few partitions use
-        // it.
+        // Preallocate only for topics with few partitions: it takes up to 1 MiB per partition, and disks are small.
         let partitions = *random.choose(sizes);
         if random.once_in(4) && partitions <= 8 {
             configs.push(("preallocate", "true"));
@@ -208,7 +207,7 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (faults, operations) = self.features.iter().partition(|feature| feature.is_fault());
         let Self { seed, brokers, controllers, log_dirs, file_system, .. } = self;
-        let metadata = if self.has_metadata_dir { "its own directory" } else { "the first" };
+        let metadata = if self.has_metadata_dir { "its own directory" } else { "the first one" };
         writeln!(f, "seed {seed}: {brokers} brokers, {controllers} dedicated controllers")?;
         writeln!(f, "  {log_dirs} log directories on {file_system:?}, metadata log in {metadata}")?;
         writeln!(f, "  operations: {}", feature::join(&operations))?;

@@ -1,6 +1,6 @@
-//! Fills a disk with a topic, then frees the space as the runbook describes: without touching any file.
+//! Fills a disk with a topic, then frees the space through Kafka's APIs only, as docs/full-disks.md describes.
 //!
-//! The topic is only ballast; the checker does not track its records.
+//! The topic only takes up space; the checker does not track its records.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_client::{NewTopic, ResourceType};
@@ -17,28 +17,28 @@ use super::workload::writer::ACKS_ALL;
 
 const TOPIC: &str = "bulk";
 
-/// Size of the topic on the full disk. A broker resumes writes once twice its reserve is free, and the reserve is at
-/// most 24 MiB on these disks.
+/// Size of the topic on the full disk. It must exceed twice the broker's disk reserve (at most 24 MiB here), because a
+/// broker resumes writes only once that much is free.
 pub(super) const TOPIC_BYTES: usize = 80 << 20;
 
-/// The space that the ballast leaves for producers to fill.
+/// The space that the ballast file leaves free, for producers to fill.
 pub(super) const HEADROOM_BYTES: usize = 2 << 20;
 
 const REQUEST_BYTES: usize = 900 << 10;
 
 const CONFIG_CHANGES: u32 = 32;
 
-/// Writes to the topic's partitions on one disk.
+/// The topic that fills a disk. `partitions` lists only its partitions on that disk.
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
     reclaim: Reclaim,
-    /// Index of the broker's disk that holds the metadata log or, if none does, of the disk with the most partitions.
+    /// The disk to fill: the metadata log's disk if it has any of the partitions, else the disk that has the most.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
 }
 
 impl BulkTopic {
-    /// Creates the topic, and succeeds once the broker has all its partition directories.
+    /// Creates the topic if needed. Fails, for the caller to retry, until the broker has all its partition directories.
     pub(super) async fn create(context: &Context, reclaim: Reclaim) -> Result<Self> {
         let others = context.plan.broker_ids().into_iter().filter(|it| *it != reclaim.broker);
         let followers = others.take(usize::from(reclaim.is_replicated));
@@ -59,7 +59,7 @@ impl BulkTopic {
         let found: usize = on_disks.iter().map(Vec::len).sum();
         ensure!(
             found == usize::try_from(reclaim.partitions)?,
-            "{TOPIC} has only {found} directories"
+            "topic {TOPIC} has only {found} partition directories so far"
         );
         let best = on_disks.into_iter().enumerate().max_by_key(|(disk, it)| {
             (!it.is_empty() && *disk == 0 && !context.plan.has_metadata_dir, it.len())
@@ -110,7 +110,7 @@ impl BulkTopic {
 /// Changes a topic config often enough that the metadata log needs more disk blocks. Safe to retry.
 pub(super) async fn change_configs(context: &Context) -> Result<()> {
     for change in 0..CONFIG_CHANGES {
-        // About 2 KiB; it has no effect because no throttle rate is set.
+        // A config value of about 2 KiB. It throttles nothing, because no throttle rate is set.
         let replicas = Vec::from_iter((0..300).map(|partition| format!("{partition}:{change}")));
         let config = ("follower.replication.throttled.replicas", &*replicas.join(","));
         set_configs(context, ResourceType::Topic, TOPIC, &[config]).await?;

@@ -34,7 +34,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
         let failed = writer::write(context, client, &led, writer::ACKS_ALL, random).await?;
         if let Some((partition, code)) = failed.first() {
             bail!(
-                "broker {broker} rejects writes to {} partitions, {partition} with {}",
+                "broker {broker} rejects writes to {} partitions, including {partition} with error {}",
                 failed.len(),
                 code.name()
             );
@@ -45,7 +45,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
             .await
             .context("committing a transaction")?;
     }
-    // Only after a write does the ISR prove that the followers are caught up.
+    // Check the ISR again: it shows that the followers are caught up only after a write.
     agreed_assignments(context).await.map(drop)
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn count_moves(context: &Context, limit: usize) -> Result<usize
             );
         }
     }
-    ensure!(moves.len() < limit, "these moves make no progress: {moves:?}");
+    ensure!(moves.len() < limit, "log directory moves are stalled: {moves:?}");
     Ok(moves.len())
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
     Ok(all)
 }
 
-/// Succeeds if consumers can read every partition that has committed records, in sync or not.
+/// Succeeds if every partition with committed records can be fetched from its leader, even if under-replicated.
 pub(super) async fn ensure_readable(context: &Context) -> Result<()> {
     for broker in context.plan.broker_ids() {
         let client = &mut BrokerClient::new(context, broker);
@@ -138,7 +138,7 @@ async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
         };
         ensure!(
             ids(agreed.get_or_insert_with(|| reported.clone())) == ids(&reported),
-            "brokers disagree"
+            "brokers report different partitions"
         );
         let has_topic = |name: &&str| reported.iter().any(|it| it.partition.topic == *name);
         ensure!(TOPICS.iter().all(has_topic), "a topic is missing");

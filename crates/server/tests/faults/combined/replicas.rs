@@ -30,7 +30,7 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
             context.checker().check_replica(&replica.read)?;
             loaded.push(replica);
         }
-        // Each replica is compacted on its own schedule.
+        // Replicas of a compacted topic may differ, because each broker compacts at different times.
         if context.plan.topic(partition.topic).is_some_and(|topic| !topic.is_compacted) {
             loaded.windows(2).try_for_each(|pair| compare(&pair[0], &pair[1]))?;
         }

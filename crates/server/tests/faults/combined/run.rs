@@ -27,7 +27,7 @@ use super::{interrupt, recovery, replicas};
 /// Time limit for each stage of a recovery, and for the final shutdown.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Longest wait for an acknowledgement within a schedule; other faults may prevent any.
+/// How long a step waits for a write to be acknowledged. A timeout is not an error: active faults may block all writes.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
@@ -127,7 +127,7 @@ impl Run {
         let recovery_ms = u64::try_from(started.elapsed().as_millis())?;
         let longest = context.counter("longest_recovery_ms").max(recovery_ms);
         context.set_counter("longest_recovery_ms", usize::try_from(longest)?);
-        // Each move takes many syncs, so on a busy disk the timeout applies per move.
+        // A log directory move is slow on a busy disk, so the timeout restarts whenever a move completes.
         let mut moves = usize::MAX;
         while 0 < moves {
             moves = self
@@ -163,26 +163,26 @@ impl Run {
         Ok(bulk)
     }
 
-    /// A ballast file takes most of the free space, and the bulk topic takes the rest.
+    /// Fills the disk: a ballast file takes most of the free space, and writes to the bulk topic take the rest.
     fn fill_disk(&mut self, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
         context.log(format!("{reclaim:?}: filling disk {}", bulk.disk));
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(reclaim::HEADROOM_BYTES as u64)?;
         let rejected = self.block_on(bulk.write(&context, &mut 0, 16 * reclaim::HEADROOM_BYTES))?;
-        context.log(format!("the last write to the bulk topic: {rejected:?}"));
+        context.log(format!("result of filling the bulk topic: {rejected:?}"));
         context.count("faults", 1);
         Ok(())
     }
 
-    /// The remedy must free the space, and the cluster must recover, while the ballast is still there.
+    /// Checks that the remedy frees space and that the cluster recovers, both before the ballast file is removed.
     fn reclaim_space(&mut self, phase: &Phase, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
-        // Refill the disk, or the remedy could rely on space left free by rejected appends, compaction and retention.
+        // Take any space that became free during the steps, so that the remedy has to work on a completely full disk.
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
         self.retry("changing configs on a full disk", async || {
             reclaim::change_configs(&context).await
         })?;
-        // After a power cut, replaying the journal may need space before a partition can be served.
+        // Skip the read after a power cut: a partition may be unreadable until there is space to replay the journal.
         let is_power_cut =
             |it: &Fault| matches!(it, Fault::Outage { shutdown: Shutdown::PowerCut, .. });
         if !phase.faults().any(is_power_cut) {
@@ -207,7 +207,7 @@ impl Run {
         self.retry("deleting the bulk topic", async || reclaim::delete_topic(&context).await)
     }
 
-    /// Brokers stop first, so that they can reach dedicated controllers for their controlled shutdown.
+    /// Shuts down all nodes: brokers first, because their controlled shutdown needs the dedicated controllers.
     fn shut_down(&mut self) -> Result<()> {
         self.watch()?;
         self.context.log("final shutdown");
@@ -267,7 +267,7 @@ impl Run {
         }
     }
 
-    /// Runs a future whose requests all have timeouts.
+    /// Runs a future while watching for violations. There is no overall timeout, so each request needs its own.
     fn block_on<T>(&mut self, future: impl Future<Output = T>) -> Result<T> {
         let mut future = std::pin::pin!(future);
         loop {
@@ -280,7 +280,7 @@ impl Run {
         }
     }
 
-    /// Returns whether the condition became true within the timeout.
+    /// Watches for violations until `condition` holds or `timeout` expires; returns whether the condition held.
     fn watch_until(
         &mut self,
         timeout: Duration,

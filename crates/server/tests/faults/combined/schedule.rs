@@ -1,7 +1,7 @@
 //! Draws the steps of a phase: overlapping faults that begin and end in any order, under a changing load.
 //!
-//! Every fault ends within its phase, and the cluster must recover fully before the next phase. Replicas can therefore
-//! be destroyed on one broker per phase, but no more.
+//! Every fault is healed within its phase, and the cluster must recover fully before the next phase. Each phase may
+//! therefore destroy the replicas of one broker without losing data.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use super::plan::Plan;
 /// The maximum number of faults that are active at once.
 const MAX_ACTIVE: usize = 3;
 
-/// A phase draws its loads from one of these mixes, starting with the mix's first load. A steady concurrent load would
-/// keep overwriting the state that a broker is left in when such a load ends.
+/// Each phase picks one of these lists, starts with its first load, and switches at random. The load varies because
+/// constant concurrent writes would mask bugs that show only after such writes stop.
 const LOAD_MIXES: [&[Load]; 3] = [
     &[Load::Burst, Load::Burst, Load::Wide],
     &[Load::Wide, Load::Burst, Load::Serial, Load::Idle],
@@ -26,12 +26,12 @@ const LOAD_MIXES: [&[Load]; 3] = [
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Phase {
-    /// A disk that is full throughout the steps.
+    /// If set, a disk is full during all steps, and its space is reclaimed afterwards.
     pub(super) reclaim: Option<Reclaim>,
     pub(super) steps: Vec<Step>,
 }
 
-/// A topic fills a disk of a broker; after the steps, `remedy` must free the space.
+/// A full-disk scenario: a topic fills one of `broker`'s disks, and after the steps `remedy` must free the space.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Reclaim {
     pub(super) broker: NodeId,
@@ -179,8 +179,12 @@ impl Phase {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let progress = if self.awaits_progress { "progress and " } else { "" };
-        write!(f, "{:?} under {:?} load, then {progress}{:?}", self.action, self.load, self.delay)
+        let progress = if self.awaits_progress { "an acknowledged write and " } else { "" };
+        write!(
+            f,
+            "{:?} under {:?} load, then wait for {progress}{:?}",
+            self.action, self.load, self.delay
+        )
     }
 }
 
@@ -191,7 +195,7 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
         .then(|| draw_reclaim(plan, &reclaims, random));
     let mut loads = random.choose(&LOAD_MIXES).to_vec();
     if reclaim.is_some() {
-        // The remedy must be the only source of space, and replicas that catch up must not need more than it frees.
+        // Exclude faults that free disk space when healed, or whose re-replication needs more than the remedy frees.
         faults.retain(|feature| !feature.fills_a_disk() && !feature.destroys_replicas());
     } else if plan.has(Feature::LargeRecords) && !random.once_in(3) {
         loads = vec![Load::Heavy, Load::Heavy, Load::Heavy, Load::Wide];
@@ -229,7 +233,7 @@ struct PhaseGenerator<'a> {
     random: &'a mut Random,
     /// The only broker that may lose replicas in this phase.
     victim: NodeId,
-    /// The target of the previous fault, which the next fault often hits too.
+    /// The node that the previous fault targeted; the next fault often targets it too.
     focus: NodeId,
     loads: Vec<Load>,
     load: Load,

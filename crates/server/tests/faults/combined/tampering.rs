@@ -78,7 +78,7 @@ fn choose_partitions<'a>(
 }
 
 fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
-    // Each gets its own parent, because two log directories may have a partition directory of the same name.
+    // Use a new subdirectory for each partition, because two log directories may hold partitions of the same name.
     let parent = parent.join(std::fs::read_dir(parent).map_or(0, Iterator::count).to_string());
     std::fs::create_dir_all(&parent)?;
     let target = parent.join(partition.file_name().context("no directory name")?);

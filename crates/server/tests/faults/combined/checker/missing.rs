@@ -1,7 +1,7 @@
 //! Decides whether retention, DeleteRecords, compaction or an abort explains why a committed record is missing from a
 //! read.
 //!
-//! It checks only that nothing is removed too early, not that anything is removed at all.
+//! It checks that no record is removed too early. It does not check that expired records are ever removed.
 
 use std::collections::HashMap;
 use std::ops::RangeBounds;
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::combined::violation::ViolationKind;
 
-/// The limits within which a broker may remove records from a topic. Each is the lowest ever requested, because a
-/// broker may lag behind a config change.
+/// The configs that allow a broker to remove records from a topic. Each limit is the lowest value ever requested,
+/// because a broker may still be applying an earlier value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CleanupPolicy {
     pub(crate) is_compacted: bool,
@@ -36,9 +36,9 @@ impl CleanupPolicy {
 /// How much of a partition a read covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Coverage {
-    /// A record with an unknown outcome may be in the rest of the log.
+    /// Part of the log. An unacknowledged record that is not in the read may be elsewhere in the log.
     Partial,
-    /// A record with an unknown outcome that is not in the read was never written.
+    /// The whole log. An unacknowledged record that is not in the read is assumed never to have been written.
     Complete,
 }
 
@@ -47,14 +47,14 @@ impl Checker {
         self.policies.entry(topic).or_default()
     }
 
-    /// Registers a DeleteRecords request before it is sent. The request addresses the topic by name, so until its
-    /// response arrives it may also apply to a later incarnation.
+    /// Registers a DeleteRecords request before it is sent. The request identifies the topic by name, so until its
+    /// response arrives it may also apply to a recreated topic of that name.
     pub(crate) fn request_delete_records(&mut self, partition: PartitionId, before: Offset) {
         self.partitions.entry(partition).or_default();
         self.pending_deletes.push((partition, before));
     }
 
-    /// Registers the DeleteRecords response, after which the request applies only to the incarnations known so far.
+    /// Registers the DeleteRecords response. The request can no longer apply to a topic that is recreated later.
     pub(crate) fn finish_delete_records(&mut self, partition: PartitionId, before: Offset) {
         if let Some(index) = self.pending_deletes.iter().position(|it| *it == (partition, before)) {
             self.pending_deletes.swap_remove(index);
@@ -78,14 +78,14 @@ impl Checker {
         self.check_gaps(read, start..read.range.end.max(start), Coverage::Partial).map(drop)
     }
 
-    /// Returns the number of records that compaction has removed.
+    /// Checks a read of the whole log, and returns the number of records that compaction has removed.
     pub(super) fn check_complete_read(&mut self, read: &PartitionRead) -> CheckResult<usize> {
         self.check_log_start(read)?;
         self.check_gaps(read, read.log_start.., Coverage::Complete)
     }
 
-    /// Checks that the newest record of a key is not a value from before a tombstone. The read must be a snapshot: a
-    /// consumer may see the value before one compaction and miss the tombstone after the next.
+    /// Checks that no deleted key has reappeared because its tombstone was removed before an older value. `read` must
+    /// be a snapshot of the log: a live consumer may read the value, and then miss a tombstone that was removed later.
     pub(super) fn check_removed_tombstones(&self, read: &PartitionRead) -> CheckResult {
         let newest: HashMap<_, _> = read.records.iter().map(|it| (&it.1.key, it)).collect();
         for (offset, record) in self.committed_in(read.partition, read.log_start..) {
@@ -135,7 +135,8 @@ impl Checker {
             let is_expired = policy.retention_ms.is_some_and(|limit| limit <= age_ms);
             if !is_oversized && !is_expired && !self.is_cleanable(record, read, Coverage::Partial) {
                 return Err(ViolationKind::PrematureDeletion.with_detail(format!(
-                    "{} ({}) starts at offset {}, but {offset} is {age_ms} ms old and {policy:?}",
+                    "{} ({}) starts at offset {}, but the removed record at offset {offset} is only \
+                     {age_ms} ms old; the topic has {policy:?}",
                     read.partition, read.source, read.log_start
                 )));
             }

@@ -29,7 +29,7 @@ pub(super) struct Checker {
     records: Vec<SentRecord>,
     transactions: Vec<TransactionState>,
     partitions: BTreeMap<PartitionId, PartitionModel>,
-    /// Keyed by topic name, because a delayed config change may apply to a later incarnation.
+    /// Keyed by topic name, because a delayed config change may apply to a recreated topic.
     policies: HashMap<&'static str, CleanupPolicy>,
     deletions: HashMap<TopicId, TopicDeletion>,
     /// DeleteRecords requests without a response.
@@ -45,7 +45,7 @@ struct SentRecord {
     /// Known once the record is committed.
     offset: Option<Offset>,
     is_delivered: bool,
-    /// When a share consumer's acceptance was first confirmed.
+    /// The share epoch in which a broker first confirmed that a share consumer accepted this record.
     accepted_in: Option<ShareEpoch>,
 }
 
@@ -73,10 +73,10 @@ struct PartitionModel {
     sent_bytes: u64,
     /// Highest offset in a finished DeleteRecords request.
     deletable_before: Offset,
-    /// Highest log start offset that was found to be legitimate.
+    /// Highest log start offset up to which every removal is explained by retention, compaction or DeleteRecords.
     verified_start: Offset,
-    /// Records that appeared at two offsets, keyed by the lower offset. As in Kafka, a replica whose log starts after
-    /// that offset has no state for the producer, and accepts its retry.
+    /// Error messages for records seen at two offsets, keyed by the lower offset. A duplicate is allowed once the log
+    /// starts after that offset: as in Kafka, the broker has then lost the producer state and accepts the retry.
     duplicates: BTreeMap<Offset, String>,
     /// The latest acknowledged record of the idempotent producer.
     last_in_order: Option<(RecordId, Offset)>,
@@ -121,7 +121,7 @@ impl Checker {
         let first = *record.offset.get_or_insert(offset);
         let model = self.partitions.entry(partition).or_default();
         if first != offset {
-            let detail = || format!("{} was previously at offset {first}", location());
+            let detail = || format!("{} was previously seen at offset {first}", location());
             model.duplicates.entry(first.min(offset)).or_insert_with(detail);
         }
         let other = *model.committed.entry(offset).or_insert(id);
@@ -193,7 +193,7 @@ impl Checker {
     /// Checks complete reads of all partitions, taken after the producers have stopped. Returns the number of committed
     /// records that compaction has removed from them.
     pub(super) fn check_all_partitions(&mut self, reads: &[PartitionRead]) -> CheckResult<usize> {
-        // Observe all reads first: one visible record commits its transaction in every partition.
+        // Observe all reads first: a record seen with `read_committed` proves that its whole transaction is committed.
         reads.iter().try_for_each(|read| self.observe_all(read))?;
         reads.iter().try_for_each(|read| self.check_duplicates(read))?;
         for (partition, model) in &self.partitions {
@@ -235,7 +235,7 @@ impl Checker {
     fn observe_all(&mut self, read: &PartitionRead) -> CheckResult {
         if let Some(pair) = read.records.windows(2).find(|pair| pair[1].0 <= pair[0].0) {
             return Err(ViolationKind::Reordering.with_detail(format!(
-                "offset {} follows {} in {} ({})",
+                "offset {} follows offset {} in {} ({})",
                 pair[1].0, pair[0].0, read.partition, read.source
             )));
         }
@@ -257,7 +257,7 @@ impl Checker {
             Err(kind.with_detail(format!("offset {offset} of {partition} ({source}) {problem}")))
         };
         let Some(id) = content.id().filter(|id| id.0 < self.records.len()) else {
-            return violation(ViolationKind::PhantomRecord, format!("has {content:?}"));
+            return violation(ViolationKind::PhantomRecord, format!("was never sent: {content:?}"));
         };
         let sent = &self.records[id.0];
         if sent.partition != partition {
@@ -268,7 +268,7 @@ impl Checker {
             } else {
                 ViolationKind::PhantomRecord
             };
-            return violation(kind, format!("has record {} of {}", id.0, sent.partition));
+            return violation(kind, format!("has record {} sent to {}", id.0, sent.partition));
         }
         if sent.content != *content {
             let problem = format!("has {content:?} instead of {:?}", sent.content);

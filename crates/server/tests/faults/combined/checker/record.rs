@@ -18,7 +18,7 @@ pub(crate) struct PartitionId {
 }
 
 impl PartitionId {
-    /// Whether both are the same partition, apart from the incarnation of the topic.
+    /// Whether both have the same topic name and partition index, ignoring the topic id.
     pub(super) fn has_same_name(self, other: Self) -> bool {
         (self.topic, self.index) == (other.topic, other.index)
     }

@@ -1,7 +1,7 @@
 //! Checks the deliveries to one share group with `share.isolation.level=read_committed`, on a topic without compaction.
 //!
-//! Delivery is at least once, so most redeliveries are legitimate. A redelivery after a confirmed acceptance is a
-//! violation only if it cannot stem from an earlier fetch or a deposed leader; epochs establish that order.
+//! Delivery is at least once, so most redeliveries are allowed. Even an accepted record may arrive again, from a fetch
+//! that was already in flight or from a deposed leader. A [`ShareEpoch`] tells when neither is possible.
 
 use ottla_types::Offset;
 
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::combined::violation::ViolationKind;
 
-/// A consumer with this epoch must not receive a record whose acceptance was confirmed in an earlier epoch.
+/// The checker's logical clock. A consumer must not get a record whose acceptance was confirmed before its own epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ShareEpoch(u64);
 
@@ -44,8 +44,8 @@ impl Checker {
         self.records[id.0].accepted_in.get_or_insert(self.share_epoch);
     }
 
-    /// Checks that every committed record from the log start offset onward was delivered. A crash may restore records
-    /// that the share group skipped after DeleteRecords.
+    /// Checks that every committed record from the log start offset onward was delivered. Records before a
+    /// DeleteRecords offset are exempt: a crash may bring them back after the share group has skipped them.
     pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> CheckResult {
         let deleted = self.deletable_before(partition);
         let undelivered =

@@ -26,7 +26,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Acknowledged records, one for each word: `a` is a record with the key a, `-a` a tombstone.
+    /// A log with one acknowledged record per word of `keys`: `a` is a record with key `a`, and `-a` its tombstone.
     fn with_records(keys: &str) -> Self {
         let mut fixture = Self::default();
         keys.split_whitespace().for_each(|key| fixture.append(key, None));
@@ -161,14 +161,14 @@ fn detects_record_that_was_never_sent_to_the_partition() {
 }
 
 #[test]
-fn detects_record_of_a_deleted_topic_in_its_successor() {
+fn detects_record_of_a_deleted_topic_in_the_recreated_topic() {
     let mut fixture = Fixture::with_records("a");
     let read = PartitionRead { partition: RECREATED, ..fixture.read(&[0]) };
     assert_eq!(fixture.check(&read), Some(DeletedTopicVisible));
 }
 
 #[test]
-fn topic_may_vanish_once_deletion_is_requested_and_must_once_it_is_confirmed() {
+fn topic_may_be_absent_after_a_delete_request_and_must_be_absent_after_its_response() {
     let mut fixture = Fixture::with_records("a");
     assert_eq!(kind(fixture.checker.check_all_partitions(&[])), Some(LostRecord));
     fixture.checker.request_topic_deletion(FIRST.topic_id);
@@ -254,7 +254,7 @@ fn compaction_removes_only_superseded_records() {
 }
 
 #[test]
-fn record_with_unknown_outcome_supersedes_only_if_the_complete_read_has_it() {
+fn unacknowledged_record_explains_compaction_only_in_a_partial_read() {
     let mut fixture = Fixture::compacted("a b");
     fixture.send(FIRST, "a", None);
     assert_eq!(fixture.check_offsets(&[1]), None);

@@ -130,7 +130,7 @@ impl Operator {
         Ok(())
     }
 
-    /// The replication factor stays the same, so every committed record keeps enough copies.
+    /// Reassigns random partitions. It keeps the replication factor, so every committed record keeps enough copies.
     async fn reassign(&mut self, client: &mut BrokerClient) -> Result<()> {
         let mut targets = Vec::new();
         for assignment in self.choose_assignments(client.assignments().await?) {
@@ -193,7 +193,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Deletes by topic id, so that a delayed request cannot delete the next incarnation.
+    /// Deletes by topic id, so that a delayed request cannot delete the recreated topic.
     async fn recreate_topic(&mut self, client: &mut BrokerClient) -> Result<()> {
         let topic = self.choose_topic(|topic| topic.is_recreated);
         let all = client.assignments().await?;

@@ -1,5 +1,5 @@
-//! Consumers that follow the partitions of one broker and repeatedly rewind to the start, so that a corrupt segment is
-//! read before retention or compaction removes it.
+//! Consumers that read the partitions led by one broker. They often rewind to the start, so that they read a corrupt
+//! segment before retention or compaction removes it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) async fn run(
         pace.tick().await;
         positions.retain(|_, _| !random.once_in(60));
         if fetch_once(&context, &mut client, isolation, &mut positions).await.is_err() {
-            // The broker may have restarted and recovered its logs.
+            // Reread everything, because the broker may have restarted and changed its logs during recovery.
             positions.clear();
         }
     }
@@ -79,7 +79,7 @@ pub(crate) async fn read_to_end(
         if context.report(append_response(&mut read, response)).is_none() {
             bail!("{partition} is corrupt");
         }
-        // A new leader's high watermark may lag for a moment.
+        // Read at least to the last committed record, because a new leader's high watermark may briefly be lower.
         let end = context.checker().committed_end(partition).to_wire().max(high_watermark);
         if end <= read.range.end.to_wire() {
             return Ok(read);

@@ -1,6 +1,6 @@
 //! The clients of a phase. Each is a task that runs until the phase ends and reports to the checker.
 //!
-//! Clients expect errors: a failed request leaves an unknown outcome, and the client carries on.
+//! Clients expect errors: a failed request may or may not have taken effect, and the client carries on.
 
 pub(super) mod admin;
 pub(super) mod consumer;

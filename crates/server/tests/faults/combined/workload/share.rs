@@ -38,7 +38,7 @@ async fn run(context: Arc<Context>, mut epoch: ShareEpoch, mut random: Random) {
     let mut pace = pace(200);
     loop {
         pace.tick().await;
-        // A single broker is never deposed, so every new member can begin an epoch.
+        // With one broker there can be no deposed leader, so each new member may start a new share epoch.
         if context.plan.brokers == 1 {
             epoch = context.checker().next_share_epoch();
         }

@@ -20,7 +20,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 enum Ending {
     Commit,
     Abort,
-    /// The producer is dropped, and its successor fences it.
+    /// The transaction is left open; the next producer with the same transactional id aborts it.
     Abandon,
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn run(context: Arc<Context>, number: usize, mut random: Random
     }
 }
 
-/// Commits one transaction with each transactional id, which also aborts those that were left open.
+/// Commits one transaction with each transactional id, which also aborts any transaction that was left open.
 pub(crate) async fn commit_with_each_id(context: &Arc<Context>, random: &mut Random) -> Result<()> {
     for number in 0..PRODUCERS {
         let mut producer = transactional_producer(context, number);

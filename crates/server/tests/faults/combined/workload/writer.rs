@@ -1,6 +1,6 @@
 //! The main load: Produce requests for many partitions at once, which brokers sync through the shared journal.
 //!
-//! A writer never retries, so each record is in the log at most once without idempotence.
+//! A writer never retries, so it creates no duplicates even though it is not idempotent.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const ACKS_LEADER: i16 = 1;
 /// Counter of the partition writes that brokers have acknowledged with `acks=all`.
 pub(crate) const ACKNOWLEDGED_BATCHES: &str = "acknowledged_batches";
 
-/// Counter and limit of the bytes in large records, divided among the brokers, so that the load fills no disk.
+/// The counter of bytes sent in large records. It is capped at `MAX_LARGE_BYTES / brokers`, so that no disk fills up.
 const LARGE_BYTES: &str = "large_record_bytes";
 const MAX_LARGE_BYTES: u64 = 320 << 20;
 
@@ -33,8 +33,8 @@ const MAX_BURST_RECORDS: usize = 250_000;
 /// Concurrent writers per broker.
 pub(super) const WRITERS: usize = 4;
 
-/// Writes to the partitions that one broker leads. The first writer is the only one under a serial load. The last uses
-/// `acks=1`: its appends keep arriving while a sync is in progress, and they may be lost, so that followers truncate.
+/// Writes to the partitions that `broker` leads. Under `Load::Serial`, only writer 0 is active. The last writer uses
+/// `acks=1`, to cause appends during an fsync, and uncommitted records that replicas may have to truncate.
 pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mut random: Random) {
     let mut client = BrokerClient::new(&context, broker);
     let acks = if number == WRITERS - 1 { ACKS_LEADER } else { ACKS_ALL };
