@@ -25,7 +25,7 @@ pub(crate) fn checkpoint_entries(text: &str) -> Result<Vec<&str>, String> {
     if entries.len() == count {
         Ok(entries)
     } else {
-        Err(format!("found {} entries, expected {count}", entries.len()))
+        Err(format!("found {} entries, but the header says {count}", entries.len()))
     }
 }
 
@@ -84,7 +84,7 @@ impl CleanShutdown {
         format!("{{\"version\":0,\"brokerEpoch\":{epoch}}}")
     }
 
-    // Older versions leave the file empty; its existence is enough.
+    // Older Kafka versions leave the file empty. It still marks a clean shutdown, but without a broker epoch.
     pub(crate) fn parse(text: &str) -> Self {
         let number = text.split_once("\"brokerEpoch\"").and_then(|(_, rest)| {
             let rest = rest.trim_start().strip_prefix(':')?.trim_start();
@@ -104,7 +104,7 @@ pub struct MetaProperties {
     pub node_id: NodeId,
     /// The directory id; absent before Kafka 3.7.
     pub directory_id: Option<DirectoryId>,
-    /// Other properties, kept unchanged; `version=0` if a broker wrote them in ZooKeeper mode.
+    /// All other properties, unchanged. Includes `version=0` if the file was written in ZooKeeper mode.
     pub other: BTreeMap<String, String>,
 }
 
@@ -116,14 +116,14 @@ impl MetaProperties {
                 continue;
             }
             let (key, value) = line.split_once(['=', ':']).ok_or("line without '='")?;
-            // Java escapes characters that could be read as separators.
+            // Remove the backslashes with which Java escapes separators such as `=` and `:`.
             properties.insert(key.trim().to_owned(), value.trim().replace('\\', ""));
         }
         let mut take = |key: &str| properties.remove(key);
         let version = take("version").unwrap_or_else(|| ZOOKEEPER_VERSION.to_owned());
         let (is_zookeeper, id_key) = match version.as_str() {
             "1" => (false, "node.id"),
-            // Kafka keeps the ZooKeeper version in the file when it migrates a broker to KRaft.
+            // Migrating a broker to KRaft leaves the file at version 0.
             ZOOKEEPER_VERSION => (true, "broker.id"),
             newer => {
                 return Err(format!(

@@ -9,7 +9,7 @@ use ottla_record::{CheckRules, CompressionSettings, DecompressLimits, TimestampT
 /// How thoroughly a client's batch is validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Validation {
-    /// The header, the checksum and the timestamps; records are parsed only if a rule requires it.
+    /// The header, checksum and timestamps. Records are fully validated only for compacted topics and recompression.
     #[default]
     Header,
     /// Every record, as Kafka does.
@@ -48,7 +48,7 @@ pub struct LogConfig {
     pub compaction_lag_max: Option<Duration>,
     /// `delete.retention.ms`: how long tombstones and markers are kept after they are compacted.
     pub delete_retention: Duration,
-    /// `max.message.bytes`: maximum size of a batch, as received.
+    /// `max.message.bytes`: maximum size of a batch, both as received and after recompression.
     pub max_message_bytes: u32,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,

@@ -1,5 +1,4 @@
-//! One log directory (an entry of `log.dirs`): its lock, `meta.properties`, checkpoints and
-//! partitions.
+//! One log directory (an entry of `log.dirs`): its lock, `meta.properties`, checkpoints and partitions.
 
 mod sizes;
 
@@ -57,7 +56,7 @@ pub enum Checkpoint {
     RecoveryPoints,
     /// The log start offset of each partition.
     LogStarts,
-    /// High watermarks; only a hint, so no log is truncated to them.
+    /// The high watermark of each partition. It is only a hint: recovery never truncates a log to it.
     HighWatermarks,
     /// Offsets up to which the partitions are compacted; maintained for compatibility with Kafka.
     CleanerOffsets,
@@ -92,7 +91,7 @@ pub enum PartitionDirKind {
     Deleted,
     /// A partition that is being copied from another log directory.
     Future(TopicPartition),
-    /// A partition that is not in the metadata; kept for the operator.
+    /// A partition that is not in the cluster metadata; kept for the operator to inspect.
     Stray,
 }
 
@@ -146,7 +145,7 @@ impl<S: Storage> LogDirectory<S> {
     fn replay_journal(&self) -> Result<Option<ReplayResult>, DirectoryError> {
         let Self { storage, path, guard, reserve, .. } = self;
         let recovery_points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
-            // The caller sees this error when it reads the checkpoint again to open the partitions.
+            // Replay without recovery points; the caller gets this error later, when it reads the checkpoint itself.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             recovery_points => recovery_points?,
         };
@@ -180,8 +179,8 @@ impl<S: Storage> LogDirectory<S> {
         self.replay_summary()
     }
 
-    /// Files with journal batches that were not replayed, because they were not contiguous with their segments' intact
-    /// batches.
+    /// The `.quarantine` files written by journal replay. They hold the journal's batches that did not continue their
+    /// segment's intact batches, and so were not restored.
     pub fn quarantined(&self) -> &[PathBuf] {
         self.replayed.as_ref().map_or(&[], |replayed| &replayed.quarantined)
     }
@@ -192,8 +191,8 @@ impl<S: Storage> LogDirectory<S> {
         &self.reserve
     }
 
-    /// Creates this directory's journal with a size of `bytes`; there must be only one. The journal creates no file
-    /// until it is first used, and must be closed after the partitions.
+    /// Creates this directory's journal, with a total size of `bytes`. Call it only once per directory. The journal
+    /// creates no file until it is first used, and must be closed after the partitions.
     pub fn journal(&self, bytes: usize) -> Journal<S> {
         let (storage, guard) = (Arc::clone(&self.storage), Arc::clone(&self.guard));
         Journal::new(storage, &self.path, self.id().unwrap_or_default(), guard, bytes)
@@ -303,8 +302,8 @@ impl<S: Storage> LogDirectory<S> {
         self.scan().map(|(partitions, _)| partitions)
     }
 
-    /// Like [`LogDirectory::partitions`], but also returns the partitions whose path is not a directory, such as a
-    /// symbolic link to an unmounted disk.
+    /// Like [`LogDirectory::partitions`], but also returns the unreachable partitions: those whose entry exists but is
+    /// not a directory, such as a symbolic link to an unmounted disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -329,8 +328,8 @@ impl<S: Storage> LogDirectory<S> {
         self.path.join(partition.to_string())
     }
 
-    /// Renames the directory of a partition that is not in the metadata to mark it as stray. The directory is not
-    /// deleted, because the metadata may be incomplete. Returns the new path, which contains `unique`, as in Kafka.
+    /// Marks a partition that is not in the cluster metadata as stray, by renaming its directory `from` to
+    /// `<partition>.<unique>-stray`. Returns the new path. Nothing is deleted, because the metadata may be incomplete.
     ///
     /// # Errors
     /// The disk failed.
@@ -398,7 +397,7 @@ impl<S: Storage> LogDirectory<S> {
 
 fn classify_partition_dir(name: &str) -> Option<PartitionDirKind> {
     if let Some(rest) = name.strip_suffix(DELETE_DIR_SUFFIX) {
-        // These directories get deleted, so only names of the form "topic-0.unique" qualify, as in Kafka.
+        // The caller deletes such a directory, so require the full form "topic-0.<unique>-delete", as in Kafka.
         let (partition, _) = rest.rsplit_once('.')?;
         return TopicPartition::parse(partition).map(|_| PartitionDirKind::Deleted);
     }
@@ -406,7 +405,7 @@ fn classify_partition_dir(name: &str) -> Option<PartitionDirKind> {
         return Some(PartitionDirKind::Stray);
     }
     if let Some(rest) = name.strip_suffix(FUTURE_DIR_SUFFIX) {
-        // "topic-0.unique"
+        // The name has the form "topic-0.<unique>-future".
         let partition = rest.rsplit_once('.').map_or(rest, |(partition, _)| partition);
         return TopicPartition::parse(partition).map(PartitionDirKind::Future);
     }

@@ -56,8 +56,8 @@ impl LeaderEpochs {
         text
     }
 
-    /// Assigns `epoch` to the records from `start` on. As in Kafka, conflicting entries are removed, including those of
-    /// newer epochs. Does nothing if the latest entry has this epoch and starts no later.
+    /// Records that `epoch` starts at offset `start`. As in Kafka, entries whose epoch or start offset is not lower are
+    /// removed first. Does nothing if the latest entry already has this epoch and starts at or before `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.entries.last().is_some_and(|latest| latest.0 == epoch && latest.1 <= start) {
             return;
@@ -109,7 +109,7 @@ impl LeaderEpochs {
 
     fn truncate_entries(&mut self, keep: usize) {
         if let Some(&(_, first)) = self.entries.get(keep) {
-            // If the file does not have the removed entries yet, it is still valid.
+            // Removing entries that were never written to the file does not make it stale.
             if !matches!(self.changed, CheckpointState::MissingFrom(start) if start <= first) {
                 self.changed = CheckpointState::Stale;
             }
@@ -140,13 +140,13 @@ impl LeaderEpochs {
         self.entries.clear();
     }
 
-    /// Whether the file differs from [`LeaderEpochs::render`].
+    /// Whether the checkpoint file differs from the entries in memory.
     pub(crate) fn is_changed(&self) -> bool {
         self.changed != CheckpointState::Current
     }
 
-    /// Whether the file is out of date for records before `end`. An epoch without records need not be in the file:
-    /// after a restart the leader has a later epoch anyway.
+    /// Whether the checkpoint file is out of date for records before `end`. It may lack an epoch that has no records
+    /// yet, because after a restart the leader has a later epoch anyway.
     pub(crate) fn is_changed_before(&self, end: Offset) -> bool {
         match self.changed {
             CheckpointState::Current => false,

@@ -18,7 +18,7 @@ pub enum AppendError {
     /// Some records of the batch are invalid; the log is unchanged.
     #[error("records rejected: {0}")]
     Records(RecordsRefused),
-    /// A leader append did not contain exactly one batch; more than two are reported as two.
+    /// A leader append did not contain exactly one batch. The count is 0, or 2 for two or more.
     #[error("expected exactly one batch per append, got {0}")]
     BatchCount(usize),
     /// The batch is larger than `max.message.bytes`.
@@ -30,7 +30,7 @@ pub enum AppendError {
         max: usize,
     },
     /// The batch is larger than the segment size.
-    #[error("batch of {size} bytes does not fit into a segment of {max}")]
+    #[error("batch of {size} bytes does not fit into a segment of {max} bytes")]
     LargerThanSegment {
         /// The batch size in bytes.
         size: usize,
@@ -58,7 +58,7 @@ pub enum AppendError {
         /// Newest epoch seen.
         current: ProducerEpoch,
     },
-    /// A newer transaction coordinator has ended a transaction of this producer.
+    /// The marker's coordinator is fenced: one with a newer epoch has already written a marker for this producer.
     #[error(
         "transaction coordinator of producer {producer_id} is fenced: epoch {epoch} is older than the current \
          epoch {current}"
@@ -78,12 +78,12 @@ pub enum AppendError {
         producer_id: ProducerId,
         /// First sequence of the batch.
         first: Sequence,
-        /// Last sequence number; `None` if a new epoch must begin at 0.
+        /// The producer's last sequence number; `None` if it has no batch in this epoch, so that 0 was expected.
         last: Option<Sequence>,
     },
-    /// The batches start below the log end offset. On a follower this happens if records were deleted up to the middle
-    /// of a batch: either its log is empty and starts there, or the leader's log does. The follower needs no earlier
-    /// records, and can restart its log at `first` with [`truncate_fully`](crate::PartitionLog::truncate_fully).
+    /// The batches start below the log end offset. On a follower, this happens if DeleteRecords left a log start offset
+    /// (the leader's, or that of its own empty log) in the middle of a batch. The follower needs no earlier records, so
+    /// it can restart its log at `first` with [`truncate_fully`](crate::PartitionLog::truncate_fully).
     #[error("first offset {first} is below the log end offset {end}")]
     UnexpectedOffset {
         /// First offset of the batches.
@@ -112,8 +112,7 @@ pub enum AppendError {
         /// Offset after the last batch.
         found: Offset,
     },
-    /// An earlier failure left the end of the log in an unknown state; reopen the log to recover
-    /// it.
+    /// An earlier failure left the end of the log in an unknown state; reopen the log to recover it.
     #[error("the log is unusable after an earlier failure")]
     Failed,
     /// The disk failed and its content is unknown, so the log rejects all later appends.
@@ -152,7 +151,7 @@ impl AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is not in the log.
-    #[error("offset is out of range ({start} to {end})")]
+    #[error("offset is out of range (log start offset {start}, log end offset {end})")]
     OutOfRange {
         /// The log start offset.
         start: Offset,
@@ -288,12 +287,11 @@ impl std::fmt::Display for CorruptDetail {
 /// Why a log modification other than an append failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// An earlier failure left the end of the log in an unknown state; reopen the log to recover
-    /// it.
+    /// An earlier failure left the end of the log in an unknown state; reopen the log to recover it.
     #[error("the log is unusable after an earlier failure")]
     Failed,
     /// The offset is outside of the allowed range.
-    #[error("offset {offset} is out of range ({start} to {limit})")]
+    #[error("offset {offset} is outside the allowed range {start} to {limit}")]
     OutOfRange {
         /// The offset.
         offset: Offset,

@@ -1,24 +1,24 @@
-//! Layouts and names of the files next to the `.log`: indexes, snapshots, checkpoints.
+//! Layouts and names of the files other than the segments themselves: indexes, snapshots and checkpoints.
 //!
 //! Binary numbers are big-endian. `docs/formats/log.md` shows all layouts. Sources: Kafka's
 //! `OffsetIndex`, `TimeIndex`, `ProducerStateManager`, `LogFileUtils`.
 
-/// One entry of an offset index: relative offset `int32`, file position `int32`.
+/// Size of an offset index entry: relative offset `int32`, file position `int32`.
 pub const OFFSET_ENTRY_LEN: usize = 8;
-/// One entry of a time index: timestamp `int64`, relative offset `int32`.
+/// Size of a time index entry: timestamp `int64`, relative offset `int32`.
 pub const TIME_ENTRY_LEN: usize = 12;
-/// One entry of a transaction index: version `int16`, then producer id, first offset, last offset and last stable
+/// Size of a transaction index entry: version `int16`, then producer id, first offset, last offset and last stable
 /// offset, `int64` each.
 pub const TXN_ENTRY_LEN: usize = 2 + 4 * 8;
 
-/// Version of a producer snapshot, `int16`.
+/// The format version at the start of a producer snapshot, `int16`.
 pub const SNAPSHOT_VERSION: i16 = 1;
-/// Position of the CRC-32C of everything after it, `uint32`.
+/// Position of a producer snapshot's CRC-32C (`uint32`), which covers the rest of the file.
 pub const SNAPSHOT_CRC_AT: usize = size_of::<i16>();
-/// Position of the entry count, `int32`. The entries follow it.
+/// Position of a producer snapshot's entry count (`int32`). The entries follow it.
 pub const SNAPSHOT_ENTRIES_AT: usize = SNAPSHOT_CRC_AT + size_of::<u32>();
-/// One entry: producer id 8, epoch 2, last sequence 4, last offset 8, offset delta 4, timestamp
-/// 8, coordinator epoch 4, first offset of the open transaction 8.
+/// Size of a producer snapshot entry. Fields, in bytes: producer id 8, epoch 2, last sequence 4, last offset 8, offset
+/// delta 4, timestamp 8, coordinator epoch 4, first offset of the open transaction 8.
 pub const SNAPSHOT_ENTRY_LEN: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
 /// Suffix of a log segment file.
@@ -47,7 +47,7 @@ pub const SWAP_SUFFIX: &str = ".swap";
 pub const INDEX_SWAP_SUFFIXES: [&str; 3] = [".index.swap", ".timeindex.swap", ".txnindex.swap"];
 /// Suffix of a file with the bytes that recovery truncated; specific to Ottla, and ignored by Kafka.
 pub const QUARANTINE_SUFFIX: &str = ".quarantine";
-/// Suffix of the empty marker file that identifies a segment's incarnation in the journal; Kafka ignores it.
+/// Suffix of the empty marker file that allows journal entries to be replayed into a segment; Kafka ignores it.
 pub const INCARNATION_SUFFIX: &str = ".journal";
 
 /// Leader epochs with their first offsets, in each partition's directory.

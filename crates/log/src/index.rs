@@ -61,7 +61,7 @@ pub(crate) struct TimeEntry {
 }
 
 impl TimeEntry {
-    /// Updates `newest` with the next batch, whose header must contain the actual maximum timestamp.
+    /// Replaces `newest` if this batch has a later timestamp. `header` must contain the actual maximum timestamp.
     pub(crate) fn update_max(newest: &mut Option<Self>, header: &BatchHeader) {
         if newest.is_none_or(|newest| newest.timestamp < header.max_timestamp) {
             *newest = Some(Self { timestamp: header.max_timestamp, offset: header.last_offset() });
@@ -107,9 +107,9 @@ pub(crate) struct SparseIndex<E> {
 
 #[derive(Debug)]
 enum State<E> {
-    /// Only the number of entries is known; the storage decides how long the file stays open.
+    /// The entries are only in the file. `opened` is weak, so that the storage decides how long the file stays open.
     Disk { count: u64, opened: Weak<IndexFile> },
-    /// All entries, and the state of the file.
+    /// All entries are in memory; `file` tracks which of them have been written.
     Memory { entries: Vec<E>, file: FileState },
 }
 
@@ -136,7 +136,7 @@ impl<E: Entry> SparseIndex<E> {
         Self { base, suffix, state }
     }
 
-    /// Removes all entries; a file with entries is truncated when the index is written.
+    /// Removes all entries in memory. An existing file is rewritten by the next [`Self::persist`].
     pub(crate) fn reset(&mut self) {
         let file = match self.state {
             State::Disk { count: 0, .. } if !E::REQUIRED => FileState::Missing,
@@ -146,12 +146,12 @@ impl<E: Entry> SparseIndex<E> {
         self.state = State::Memory { entries: Vec::new(), file };
     }
 
-    /// The index in a file of `len` bytes, which is not read yet.
+    /// An index backed by an existing file of `len` bytes, which is not read until it is needed.
     pub(crate) fn on_disk(base: Offset, suffix: &'static str, len: u64) -> Self {
         Self { base, suffix, state: State::on_disk(len / E::LEN as u64) }
     }
 
-    /// Switches to the file with another suffix, which contains the same entries.
+    /// Changes the suffix under which the file is opened. Does not rename the file.
     pub(crate) fn set_suffix(&mut self, suffix: &'static str) {
         self.suffix = suffix;
     }
@@ -167,7 +167,6 @@ impl<E: Entry> SparseIndex<E> {
         }
     }
 
-    /// Size of all entries in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.len() * E::LEN as u64
     }
@@ -206,7 +205,7 @@ impl<E: Entry> SparseIndex<E> {
         Ok(())
     }
 
-    /// Adds an entry. The index must have been loaded.
+    /// Adds an entry, or ignores it if it does not follow the last one. The index must have been loaded.
     pub(crate) fn push(&mut self, entry: E) {
         let State::Memory { entries, .. } = &mut self.state else {
             unreachable!("the index must be loaded before appending");
@@ -222,7 +221,7 @@ impl<E: Entry> SparseIndex<E> {
             unreachable!("the index must be loaded before truncating");
         };
         let kept = entries.partition_point(keep);
-        // The file is rewritten, because it must become shorter.
+        // Mark the file for a rewrite, because appending cannot remove entries from it.
         if kept < entries.len() && *file != FileState::Missing {
             *file = FileState::Stale;
         }
@@ -290,7 +289,7 @@ impl<E: Entry> SparseIndex<E> {
         self.last_where(storage, dir, |_| true)
     }
 
-    /// Writes the missing entries to the file. A required file is created even without entries.
+    /// Writes the entries that the file lacks. Without entries, the file is created only if [`Entry::REQUIRED`].
     pub(crate) fn persist<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         let path = self.path(dir);
         let State::Memory { entries, file: persisted } = &mut self.state else { return Ok(()) };

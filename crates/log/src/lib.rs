@@ -67,7 +67,7 @@ pub use verify::{
 };
 pub use window::{ReadBuffer, ReadBuffers};
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names, kept for compatibility. Unlike type aliases, re-exports keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `ThrottleFn`")]
 #[doc(hidden)]
 pub use ThrottleFn as Pace;

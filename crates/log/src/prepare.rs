@@ -66,8 +66,7 @@ impl PreparedAppend {
 }
 
 impl LogConfig {
-    /// Validates the batch in `records` as Kafka's leader does, and applies the topic's compression
-    /// and timestamp type.
+    /// Validates the batch in `records` as Kafka's leader does, and applies the topic's compression and timestamp type.
     ///
     /// Offsets and the producer's sequence are checked by the append itself.
     ///
@@ -133,7 +132,7 @@ impl LogConfig {
         Ok(prepared)
     }
 
-    /// Validates a client's batch. If its records need new offsets, they are renumbered and the batch is recompressed.
+    /// Validates a client's batch. If its offset deltas are not consecutive, renumbers them and sets `target`.
     fn check(
         &self,
         batch: &mut Batch,
@@ -160,8 +159,8 @@ impl LogConfig {
     }
 }
 
-// Checks only lengths and formats. The other fields are checked after the checksum, so that a field corrupted in
-// transit is not reported as the producer's error.
+// Extracts the one batch in `records`, checking only its length and magic byte. The other fields are checked after the
+// checksum, so that corruption in transit is not reported as an invalid field.
 fn single_batch(records: Bytes) -> Result<Bytes, AppendError> {
     let complete_batch_len = |bytes: &[u8]| match batch_len(bytes) {
         Ok(len) => Ok(Some(len).filter(|&len| len <= bytes.len())),

@@ -30,7 +30,7 @@ use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
 use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
-use crate::partition::{LogParts, PartitionLog, has_history};
+use crate::partition::{LogParts, PartitionLog, shows_prior_use};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
 use crate::walk::find_batch_after;
@@ -80,9 +80,9 @@ pub struct RecoveryReport {
     pub rebuilt_segments: usize,
     /// Number of leftover files that were removed.
     pub removed_files: usize,
-    /// Set to the recovery point if, after an unclean shutdown, the log ends on a batch boundary below that offset.
-    /// Flushed records are then missing, which a power failure cannot cause. If the log ended within a batch, it would
-    /// not be opened.
+    /// The recovery point, if the log ends below it after an unclean shutdown. Flushed records are then missing, which
+    /// a power failure cannot cause. Only set if the log ends on a batch boundary: a partial batch there is reported as
+    /// corruption instead.
     pub ends_before: Option<Offset>,
 }
 
@@ -96,12 +96,12 @@ pub struct UnrecoveredLog<S: Storage> {
     discards_torn_tail: bool,
 }
 
-/// Whether a crash left only a prefix of `partition.metadata`. Such a file is ignored, because it is only synced
-/// together with the first records.
+/// Whether a crash left only a prefix of `partition.metadata`. Such a file is treated as missing. It is synced by the
+/// first flush, so the log cannot have had durable records.
 fn is_partial_metadata(text: &[u8]) -> bool {
     let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let complete = render_topic_id(TopicId::default());
-    // The id may belong to any topic that has had this name.
+    // Compare only the text before the topic id, which may be that of an earlier topic with the same name.
     let fixed = complete.len() - TopicId::default().to_string().len();
     written < complete.len()
         && text.iter().zip(complete.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
@@ -163,7 +163,7 @@ impl<S: Storage> UnrecoveredLog<S> {
             .storage
             .list(&self.location.dir)
             .map_err(|e| disk_error(&self.location.dir, e))?;
-        Ok(!entries.iter().any(|entry| has_history(entry, Offset::ZERO)))
+        Ok(!entries.iter().any(|entry| shows_prior_use(entry, Offset::ZERO)))
     }
 
     /// Recovers the log so that it can be used. If its log directory has a journal, that must already have been
@@ -193,8 +193,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
         let (parts, report) = plan.apply()?;
         let mut log = PartitionLog::from_parts(parts);
-        // A log is considered durable up to its start offset. A killed process may not have synced the directory
-        // entries that determine that offset, nor the deleted records in the first segment.
+        // The log reports everything below its start offset as durable, so make that true. A killed process may not
+        // have synced the segment deletions, or the records below that offset in the first segment.
         if !clean && recovery_point < log.log_start_offset() {
             log.flush().map_err(|error| match error {
                 LogError::Disk(source) => disk_error(log.dir(), source),
@@ -272,13 +272,13 @@ impl<S: Storage> RecoveryPlanner<S> {
         })
     }
 
-    // Checks the segments that may have lost records, and those without an index.
+    // Checks the segments that may not have been flushed, and those without valid indexes.
     fn check_segments(
         &mut self,
         mut run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(), OpenError> {
-        // Also check the segment that ends at the recovery point: it may have been rolled later, without syncing its
-        // indexes. Always check the last non-empty segment, because empty segments do not show where it ends.
+        // Also check the segment that ends at the recovery point: it may have been rolled after its last flush, so its
+        // indexes may be unsynced. Always check the last non-empty segment, whose end may be torn.
         let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
         let non_empty = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
         let first_unflushed = if self.info.clean {
@@ -353,7 +353,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
-        // For a segment that only lacks an index, the checkpointed epochs are valid, including newer ones.
+        // Skip this for a flushed segment that only lacked an index: `assign` would drop the valid later epochs.
         for (epoch, offset) in checked.epochs.into_iter().filter(|_| unsynced) {
             epochs.assign(epoch, offset);
         }
@@ -415,12 +415,12 @@ impl<S: Storage> RecoveryPlanner<S> {
             return Err(OpenError::Corrupt { segment, position, detail, source });
         }
         let base = self.segments[index].base();
-        // Its transaction index may list aborts in the removed part, whose offsets will be reused.
+        // The segment's transaction index may list aborts in the truncated part, whose offsets will be reused.
         self.rebuild_txn_index_from = self.rebuild_txn_index_from.into_iter().chain([base]).min();
         for later in self.segments.split_off(index + 1).iter().rev() {
             self.steps.push(RecoveryStep::QuarantineSegment(later.base()));
         }
-        // The last batch may itself end in zeros, so quarantine some of them too.
+        // `written` excludes trailing zeros, but the torn batch may end in zeros, so quarantine up to 4 KiB more.
         let quarantine_end = len.min(written + 4096);
         self.quarantine(base, position, quarantine_end);
         self.plan_truncation(index, position);
@@ -434,6 +434,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.steps.push(RecoveryStep::Truncate { segment: segment.base(), to: position });
     }
 
+    // Returns the reason why the corruption at `position` cannot be a torn write, or `None` if it can be one.
     fn rule_out_torn_tail(
         &mut self,
         index: usize,
@@ -517,8 +518,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
         segments.shrink_to_fit();
-        // A clean shutdown does not write a log that was never used, so it may never have been
-        // synced.
+        // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
         let unsynced = !info.clean || (end == Offset::ZERO && segments.len() == 1);
         let parts = LogParts {
             location,

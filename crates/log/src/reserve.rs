@@ -1,9 +1,9 @@
 //! A log directory's reserved space: a file that is shrunk when the disk is full, so that the writes needed to free
 //! space still succeed.
 //!
-//! Ordinary records must not consume the released space. The directory is therefore considered full from the first
-//! failed write until the reserve is fully restored and the same amount is free in addition; the caller rejects records
-//! in the meantime.
+//! Ordinary records must not consume the released space, so the caller rejects them while the directory is full. It is
+//! considered full from the first failed write until the reserve is restored and there is as much free space again as
+//! the reserve's size.
 
 use std::error::Error;
 use std::io;
@@ -51,7 +51,7 @@ pub struct Reserve<S> {
     /// The last observed length of the file.
     remaining: AtomicU64,
     full: AtomicBool,
-    /// Whether a higher-priority write has used more of the reserve than internal topics are allowed to.
+    /// Whether housekeeping or metadata writes have shrunk the reserve below the half that internal topics must leave.
     scarce: AtomicBool,
     /// Held while the file's length changes.
     resizing: Mutex<()>,
@@ -63,12 +63,12 @@ const SIZE_DIVISOR: u64 = 32;
 const SIZE_MAX: u64 = 32 << 20;
 /// XFS needs a few hundred KiB free to create a file. Very small file systems reserve an eighth instead.
 const SIZE_MIN: u64 = 1 << 20;
-/// The first release for a write is this fraction of the reserve, and each further release doubles. Small steps limit
-/// how much another program on the same disk can take.
+/// The first retry of a write releases this fraction of the reserve, and each further retry twice as much as the last.
+/// Small steps limit how much of the released space another program on the same disk can take.
 const FIRST_STEP_DIVISOR: u64 = 128;
 
 impl<S: Storage> Reserve<S> {
-    /// Changes nothing on disk. Storage without a size limit has no reserve.
+    /// Computes the reserve's size without allocating it. The size is 0 for storage without a size limit.
     pub(crate) fn new(storage: Arc<S>, dir: &Path) -> io::Result<Self> {
         let total = storage.space(dir)?.map_or(0, |space| space.total);
         let size = (total / SIZE_DIVISOR).clamp(SIZE_MIN.min(total / 8), SIZE_MAX);
@@ -169,7 +169,7 @@ impl<S: Storage> Reserve<S> {
             self.scarce.store(true, Ordering::Release);
         }
         match shrunk {
-            // The disk may be out of inodes, and the empty reserve file still holds one.
+            // The reserve is empty, but the disk may be out of inodes: remove the file to free one.
             Ok(false) if priority == Priority::Metadata => {
                 self.storage.remove_file(&self.path()).is_ok()
             }
@@ -180,12 +180,12 @@ impl<S: Storage> Reserve<S> {
     /// Whether the file system reports enough free space for [`Reserve::replenish`] to succeed.
     pub fn may_replenish(&self) -> bool {
         let needed = (2 * self.size).saturating_sub(self.remaining());
-        // If the query fails, the allocation hits the same error and reports it.
+        // Return true if the query fails, so that `replenish` runs into the error and reports it.
         !self.free_space().is_ok_and(|free| free < needed)
     }
 
-    /// Clears the full state if the reserve can be restored and the same amount can be allocated in addition. Returns
-    /// whether the disk has space now.
+    /// Restores the reserve and clears the full state, if there is space for the reserve plus the same amount again.
+    /// Returns whether the disk has space now.
     ///
     /// # Errors
     /// The disk failed.
@@ -197,12 +197,12 @@ impl<S: Storage> Reserve<S> {
         if !self.may_replenish() {
             return Ok(false);
         }
-        // Only an allocation shows whether a quota or the inodes are still exhausted.
+        // Allocate a probe file: the reported free space does not show an exhausted quota or a lack of inodes.
         let probe = self.probe_path();
         let replenished = self.storage.create(&probe).and_then(|file| {
             let allocated = if self.size == 0 { Ok(()) } else { file.allocate(self.size) };
             let grown = allocated.and_then(|()| self.grow_to(self.size));
-            // XFS frees the blocks of a removed file only in the background.
+            // Truncate the probe first, because XFS frees the blocks of a removed file only in the background.
             file.set_len(0).and_then(|()| self.storage.remove_file(&probe)).and(grown)
         });
         let has_space = unless_shortage(replenished)?.is_some();

@@ -161,7 +161,7 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
-    /// Reads the selected indexes from their `.swap` files, until [`Segment::use_final_names`].
+    /// Makes the indexes flagged in `is_swap` (offset, time, transaction) use their `.swap` file names.
     pub(crate) fn use_swap_names(&mut self, is_swap: [bool; 3]) {
         let [index, time_index, aborted] = INDEX_SWAP_SUFFIXES;
         if is_swap[0] {
@@ -175,7 +175,7 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
-    /// Reads the records from `file`, which still has its `.swap` name, until [`Segment::use_final_names`].
+    /// Makes reads use `file`, which still has its `.swap` name, until [`Segment::use_final_names`].
     pub(crate) fn use_swap_file(&mut self, file: Arc<F>) {
         self.pinned_file = Some(file);
     }
@@ -244,7 +244,6 @@ impl<F: StorageFile> Segment<F> {
         Ok(file)
     }
 
-    /// Whether the file is kept open.
     pub(crate) fn is_open(&self) -> bool {
         self.pinned_file.is_some()
     }
@@ -322,9 +321,9 @@ impl<F: StorageFile> Segment<F> {
         Ok(())
     }
 
-    /// Preallocates zeros after the next `bytes`, unless enough are left. Syncing records that overwrite zeros is
-    /// faster, because the file system need not write its own journal. The zeros do not extend beyond `limit`, the
-    /// maximum segment size.
+    /// Writes zeros after the next `bytes` of records, unless that range is already preallocated. Syncing records that
+    /// overwrite zeros is faster, because the file system has no metadata to update. The zeros do not extend beyond
+    /// `limit`, the maximum segment size.
     ///
     /// # Errors
     /// The zeros were partly written and could not be truncated.
@@ -344,7 +343,7 @@ impl<F: StorageFile> Segment<F> {
         let len = usize::try_from(end - next).map_err(io::Error::other)?;
         let zeros = ZEROS.0.get(..len).unwrap_or(&ZEROS.0);
         self.preallocated_to = end;
-        // There may still be enough space for the records.
+        // If the zeros cannot be written, remove them and carry on: there may still be space for the records.
         file.write_at(&[zeros], next).or_else(|_| self.trim(location))
     }
 
@@ -382,7 +381,7 @@ impl<F: StorageFile> Segment<F> {
         self.bytes_since_index_entry += len;
     }
 
-    /// Adds a transaction whose abort marker was appended to the transaction index.
+    /// Adds an entry to the transaction index, after the transaction's abort marker was appended.
     pub(crate) fn append_aborted_txn(&mut self, aborted: AbortedTransaction) {
         self.aborted.push(aborted);
     }
@@ -401,8 +400,7 @@ impl<F: StorageFile> Segment<F> {
         self.aborted.reset();
     }
 
-    /// Clears the offset and time indexes, so that [`Segment::index_batch`] can rebuild them from the
-    /// first batch.
+    /// Resets the size and the offset and time indexes in memory, so that [`Segment::index_batch`] can rebuild them.
     pub(crate) fn reset(&mut self) {
         self.index.reset();
         self.time_index.reset();
@@ -425,7 +423,7 @@ impl<F: StorageFile> Segment<F> {
         self.persist_indexes(location)
     }
 
-    /// Adds the last entry to the time index, in memory only.
+    /// Adds the segment's largest timestamp as the final time index entry, in memory only.
     pub(crate) fn complete_time_index<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -492,7 +490,7 @@ impl<F: StorageFile> Segment<F> {
 /// few syncs also have to write the file length.
 const PREALLOCATE_BYTES: u64 = ZEROS_LEN as u64;
 const ZEROS_LEN: usize = 1 << 20;
-/// Aligned for direct I/O. The atomic places the static in `.bss`, which takes no space in the binary.
+/// A zero buffer, aligned for direct I/O. The unused atomic places the static in `.bss`, so it adds no binary size.
 #[repr(C, align(4096))]
 pub(crate) struct Zeros(pub(crate) [u8; ZEROS_LEN], AtomicBool);
 pub(crate) static ZEROS: Zeros = Zeros([0; ZEROS_LEN], AtomicBool::new(false));

@@ -17,8 +17,8 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
     /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// The last stable offset after the transaction ended. Every transaction aborted below that offset is in this entry
-    /// or an earlier one.
+    /// The last stable offset just after the abort. Every aborted transaction that starts below this offset is in this
+    /// entry or an earlier one, so a search can stop here.
     pub last_stable_offset: Offset,
 }
 

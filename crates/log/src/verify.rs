@@ -110,7 +110,7 @@ pub enum Problem {
 }
 
 impl Verified {
-    /// Base offset of the first segment with lost records that another replica may have.
+    /// Base offset of the first segment with lost records, which only another replica can restore.
     pub fn lost_from(&self) -> Option<Offset> {
         let lost =
             self.findings.iter().filter(|finding| finding.problem.remedy() == Remedy::Replica);
@@ -216,7 +216,7 @@ pub fn verify_unflushed<S: Storage>(
 
 /// The segments to verify, in order.
 pub(crate) struct SegmentList<'a> {
-    /// Base offsets and lengths.
+    /// The base offset and size in bytes of each segment.
     pub(crate) files: &'a [(Offset, u64)],
     /// Base offset of the active segment, if `files` are the closed and synced segments of a live log.
     pub(crate) next_base: Option<Offset>,
@@ -398,7 +398,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         self.next.is_some_and(|next| self.recovery_point.is_none_or(|point| next <= point))
     }
 
-    /// Whether only preallocated zeros follow, and no record is missing.
+    /// Whether only preallocated zeros follow `position`, and the next segment, if any, starts at offset `next`.
     fn is_preallocated_tail(
         &self,
         file: &S::File,
@@ -465,8 +465,7 @@ impl IndexVerifier {
             let points_at_batch = at == position && (first..=last).contains(&entry.offset);
             (at <= position).then_some(points_at_batch)
         });
-        // No record up to the entry's offset may have a later timestamp; the batch ends at that
-        // offset or after it.
+        // Once this batch reaches a time index entry's offset, no timestamp so far may exceed the entry's.
         self.times.check_entries(|entry| {
             (entry.offset <= last).then_some(max_timestamp <= entry.timestamp)
         });
@@ -481,7 +480,7 @@ impl IndexVerifier {
         is_complete: bool,
     ) {
         let (last, before) = (header.last_offset(), self.aborted.next);
-        // No other producer's transaction begins below the previous entry's last stable offset.
+        // Another producer's transactional batch after an abort marker cannot be below that entry's last stable offset.
         let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
         let is_below = |txn: AbortedTransaction| {
             header.base_offset < txn.last_stable_offset
@@ -499,7 +498,7 @@ impl IndexVerifier {
         };
         self.aborted.check_entries(|txn| (txn.last_offset <= last).then(|| matches(txn)));
         if is_complete && self.aborted.next == before && abort.is_some_and(|it| it.has_records()) {
-            self.aborted.first_error.get_or_insert((before, "an aborted transaction is missing"));
+            self.aborted.first_error.get_or_insert((before, "no entry for an aborted transaction"));
         }
     }
 
@@ -544,7 +543,7 @@ impl<E: Entry> IndexEntries<E> {
         Ok(read)
     }
 
-    /// Checks entries until `check` returns `None`.
+    /// Consumes entries until `check` returns `None` (entry is for a later batch); `Some(false)` marks a wrong entry.
     fn check_entries(&mut self, check: impl Fn(&E) -> Option<bool>) {
         while let Some(entry) = self.entries.get(self.next) {
             let verdict = match entry {

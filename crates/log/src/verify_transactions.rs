@@ -22,7 +22,7 @@ pub(crate) struct TransactionTracker {
 struct ProducerTransactions {
     /// The offset after the producer's last marker.
     earliest: Offset,
-    /// The first offset of the open transaction that is still in the log.
+    /// The offset of the open transaction's first batch that still has records in the log.
     first: Option<Offset>,
 }
 
@@ -30,7 +30,7 @@ struct ProducerTransactions {
 pub(crate) struct AbortMarker {
     producer_id: ProducerId,
     seen: ProducerTransactions,
-    /// The first offset of the oldest transaction that stays open.
+    /// The first offset of the oldest other transaction that is still open after this marker.
     first_open: Option<Offset>,
 }
 
@@ -40,7 +40,7 @@ impl TransactionTracker {
         let producer_id = header.producer_id.filter(|_| header.attributes.is_transactional())?;
         let state = self.producers.entry(producer_id).or_default();
         if !header.attributes.is_control() {
-            // Compaction keeps a producer's last batch without its records.
+            // Ignore empty batches, which compaction leaves as a producer's last batch.
             if 0 < header.record_count {
                 self.open.insert(*state.first.get_or_insert(header.base_offset));
             }
@@ -67,8 +67,8 @@ impl AbortMarker {
         self.seen.first.is_some()
     }
 
-    /// Whether the entry hides exactly this transaction's records. The record at its first offset may have been
-    /// deleted.
+    /// Whether the index entry covers exactly this transaction's records. Its first offset may be below the first
+    /// record seen, because earlier records may have been deleted.
     pub(crate) fn matches(&self, entry: &AbortedTransaction) -> bool {
         let latest = self.seen.first.unwrap_or(entry.last_offset);
         entry.producer_id == self.producer_id

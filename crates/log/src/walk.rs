@@ -12,7 +12,7 @@ use crate::error::ReadError;
 use crate::storage::{StorageFile, read_full};
 use crate::window::ReadWindow;
 
-// Every byte is read, so large reads are most efficient.
+// The read size for scans of a whole file.
 const CHECK_CHUNK: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,6 @@ impl<'w, F: StorageFile> HeaderScanner<'w, F> {
         Self { file, segment, position, end, window }
     }
 
-    /// Restarts the iteration at the batch at `position`.
     pub(crate) fn restart_at(self, position: u64) -> Self {
         Self { position, ..self }
     }

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 
 use crate::storage::{StorageFile, read_full};
 
-// Searches start at an index entry, so the target batch is rarely further away than this.
+// The read size while scanning headers. Scans start at an index entry, so the target is rarely further away.
 const HEADER_CHUNK: usize = 4 << 10;
 // The read size for one header; it also covers the following headers if batches are small.
 const FIRST_CHUNK: usize = 512;
-// Up to this size, copying is as fast as sending from the file, and saves two system calls.
+// Reads up to this size are copied to memory: that is as fast as `sendfile`, and saves two system calls.
 const SMALL_READ_MAX: usize = 32 << 10;
 const BUFFER_LEN: usize = SMALL_READ_MAX + HEADER_LEN;
 
@@ -90,7 +90,7 @@ impl Default for ReadWindow {
 impl ReadWindow {
     /// A window backed by `buffer`, for a read of at most `read_len` bytes of batches.
     pub(crate) fn new(buffer: ReadBuffer, read_len: usize) -> Self {
-        // Include the header after the last batch, which shows that the batch fits.
+        // Also read the header after the last batch, which is needed to find where the result ends.
         let read_len = read_len.saturating_add(HEADER_LEN);
         Self { pooled: Some(buffer), read_len, ..Self::default() }
     }
@@ -134,7 +134,7 @@ impl ReadWindow {
         bytes.get(..self.len).and_then(|buffered| buffered.get(ahead..)).unwrap_or_default()
     }
 
-    /// A range of the most recently read file, if all of it is in a buffer from [`ReadBuffers`].
+    /// Returns `len` bytes at file position `position` without copying; `None` unless all are in the pooled buffer.
     pub(crate) fn into_bytes(mut self, position: u64, len: usize) -> Option<Bytes> {
         let from = usize::try_from(position.checked_sub(self.at)?).ok()?;
         let until = from.checked_add(len).filter(|until| *until <= self.len)?;

@@ -37,7 +37,7 @@ fn append_allocates_at_most_twice_and_read_does_not_allocate() {
             let prepared = config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap();
             log.append(&prepared, LeaderEpoch(0), NOW).unwrap();
         });
-        // Rolling a segment allocates file names; this happens only a few times per day.
+        // Exempt appends that roll a segment, which allocates file names but is rare, and the first append.
         let rolled = log.segment_count() > segments || round == 0;
         assert!(rolled || count <= 2, "append {round}: {count} allocations");
     }

@@ -88,7 +88,7 @@ fn idle_partitions_hold_no_file_and_little_memory() {
         let (storage, config) = (storage.clone(), config.clone());
         let start = Offset(0);
         let log = Log::create(storage, temp_dir.path(), partition, None, start, config, NOW);
-        let mut log = log.expect("made");
+        let mut log = log.expect("creates");
         log.append(&prepared, LeaderEpoch(0), NOW).expect("appends");
         log.release().expect("releases");
         log

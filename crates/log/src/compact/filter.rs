@@ -25,7 +25,7 @@ pub(crate) struct LastRecord {
 #[derive(Debug)]
 pub(crate) struct CleaningParams {
     pub(crate) producers: HashMap<ProducerId, LastRecord>,
-    /// The batch that ends at this offset is retained, empty if necessary, so that the log's end offset is preserved.
+    /// The end of the compacted range. The batch that ends here is retained, even if empty, to preserve this offset.
     pub(crate) until: Offset,
     pub(crate) now: WallTime,
     pub(crate) delete_retention: Duration,
@@ -60,7 +60,7 @@ pub(crate) enum FilterError {
 pub(crate) struct Filter {
     pub(crate) transactions: Transactions,
     pub(crate) counts: RecordCounts,
-    /// Which records of the current batch are kept.
+    /// For each record of the current batch, whether it is retained.
     keep: Vec<bool>,
     /// The last rewritten batch.
     written: Vec<u8>,
@@ -78,8 +78,8 @@ struct BatchRetention {
 }
 
 impl Filter {
-    /// Filters a batch with a valid checksum. Also returns the aborted transaction that must stay
-    /// in the index, if there is one.
+    /// Decides whether a batch is removed, unchanged or rewritten; its checksum must have been verified. For an abort
+    /// marker whose transaction still has data, also returns the entry for the new transaction index.
     pub(crate) fn filter_batch(
         &mut self,
         params: &CleaningParams,

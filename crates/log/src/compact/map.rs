@@ -10,8 +10,8 @@ use twox_hash::XxHash3_128;
 /// Bytes per key: its hash and the offset.
 const ENTRY_LEN: usize = size_of::<Entry>();
 
-/// Both halves of the hash, and the offset plus one; 0 marks a free entry. They are adjacent, so
-/// that a lookup costs one cache miss.
+/// A slot: the two halves of the key's hash, then its offset plus one (0 in a free slot). Storing them together makes a
+/// lookup cost only one cache miss.
 type Entry = [u64; 3];
 
 /// The latest offset of every key in a range of a log.
@@ -23,8 +23,8 @@ pub struct OffsetMap {
     keys_max: usize,
     keys: usize,
     entries: Vec<Entry>,
-    /// One bit per offset from `first` on, set if a later record has the same key. Most records are superseded, and for
-    /// those the bit avoids a second hash lookup.
+    /// One bit per offset from `first` on, set if a later record has the same key. Most records are superseded, and the
+    /// bit lets the cleaner discard them without hashing their keys again.
     replaced: Vec<u64>,
     first: Option<Offset>,
     latest: Option<Offset>,
@@ -42,7 +42,7 @@ pub struct MapSettings {
 }
 
 impl OffsetMap {
-    /// Creates an empty map; `keys_expected` limits the memory that is allocated.
+    /// Creates an empty map. It allocates less than `settings.memory` if that is enough for `keys_expected` keys.
     pub(crate) fn new(settings: MapSettings, keys_expected: u64) -> Self {
         let MapSettings { memory, load, seed } = settings;
         let slots = memory / ENTRY_LEN;
@@ -65,7 +65,7 @@ impl OffsetMap {
         ratio(self.keys as u64, self.slots as u64)
     }
 
-    /// Last offset that the map covers; all later records are kept.
+    /// The last offset that was indexed. Compaction retains all later records.
     pub(crate) fn latest(&self) -> Option<Offset> {
         self.latest
     }
@@ -97,8 +97,8 @@ impl OffsetMap {
         true
     }
 
-    /// Whether a later record is known to have the same key as the record at `offset`. If false, use [`Self::get`] to
-    /// find out.
+    /// Whether the bitmap shows that a later record has the same key as the record at `offset`. The bitmap may not
+    /// cover every offset, so after false the caller must check with [`Self::get`].
     pub(crate) fn is_replaced(&self, offset: Offset) -> bool {
         self.bit(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
     }
@@ -108,13 +108,12 @@ impl OffsetMap {
         (number / 64 < self.replaced.len()).then_some((number / 64, 1 << (number % 64)))
     }
 
-    /// The latest offset of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let at = self.find_slot(self.hash(key))?;
         self.entries[at][2].checked_sub(1).map(Offset)
     }
 
-    /// Marks all records up to `offset` as covered by the map.
+    /// Records that the log has been indexed up to and including `offset`.
     pub(crate) fn update_latest_offset(&mut self, offset: Offset) {
         self.latest = Some(offset);
     }
@@ -130,7 +129,7 @@ impl OffsetMap {
         usize::try_from((u128::from(upper) * self.entries.len() as u128) >> 64).unwrap_or(0)
     }
 
-    /// The slot that holds a hash, or the free slot for it; `None` if other keys occupy all slots.
+    /// The slot that holds this hash, or else the free slot where it belongs; `None` if other keys occupy all slots.
     fn find_slot(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
         let first_slot = self.first_slot([upper, lower]);
         let (before, from) = self.entries.split_at(first_slot.min(self.entries.len()));

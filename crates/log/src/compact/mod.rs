@@ -5,8 +5,8 @@
 //! one group of segments at a time. Under the lock again, [`PartitionLog::complete_compaction`] swaps in the group's
 //! cleaned segments. The caller controls scheduling, throttling and threading.
 //!
-//! The current time is passed as an argument. Unflushed records are ignored: otherwise a crash could lose the latest
-//! value of a key whose older values have already been removed.
+//! Unflushed records are never compacted or indexed: otherwise a crash could lose the latest value of a key whose older
+//! values have already been removed.
 //!
 //! [`PartitionLog::prepare_compaction`]: crate::PartitionLog::prepare_compaction
 //! [`PartitionLog::complete_compaction`]: crate::PartitionLog::complete_compaction
@@ -110,7 +110,7 @@ pub(crate) struct SourceSegment {
     pub(crate) next_base: Offset,
 }
 
-/// Lets the log abort the job that was prepared for it.
+/// Shared by a log and its compaction job, so that the log can abort the job.
 #[derive(Debug)]
 pub(crate) struct JobControl {
     pub(crate) aborted: AtomicBool,
@@ -136,7 +136,7 @@ pub struct CompactionJob<S: Storage> {
     stats: CompactionStats,
 }
 
-/// New segments, complete and synced, for [`PartitionLog::complete_compaction`].
+/// Compacted segments that are written and synced, ready to be swapped in by [`PartitionLog::complete_compaction`].
 ///
 /// [`PartitionLog::complete_compaction`]: crate::PartitionLog::complete_compaction
 #[derive(Debug)]
@@ -157,12 +157,12 @@ impl<S: Storage> CleanedSegments<S> {
     pub fn discard(self) -> io::Result<()> {
         let remove =
             || self.new.iter().try_for_each(|new| remove_cleaned(&self.location, new.base));
-        // If the lease was revoked, the directory is being deleted or was reopened.
+        // With a revoked lease, leave the files: the directory is being deleted or was reopened.
         self.control.lease.run_if_valid(remove).unwrap_or(Ok(()))
     }
 }
 
-/// Data from [`PartitionLog::prepare_compaction`](crate::PartitionLog::prepare_compaction).
+/// The arguments of [`CompactionJob::new`].
 pub(crate) struct JobParts<S> {
     pub(crate) location: LogLocation<S>,
     pub(crate) control: Arc<JobControl>,
@@ -247,7 +247,7 @@ impl<S: Storage> CompactionJob<S> {
             if !self.index_segment(segment, map, &mut transactions, pace)? {
                 break;
             }
-            // There may be a gap after the last record.
+            // The map also covers any offset gap between the segment's last record and the next segment.
             let end = segment.next_base.min(until);
             map.update_latest_offset(Offset(end.0.saturating_sub(1)));
         }
@@ -303,8 +303,8 @@ impl<S: Storage> CompactionJob<S> {
         self.throttle(unthrottled_bytes, pace).map(|()| true)
     }
 
-    /// Rewrites the next group of segments; returns `None` after the last. Call it after [`CompactionJob::index`] with
-    /// the same map, without the partition lock, and complete each group before the next.
+    /// Rewrites the next group of segments; returns `None` if no group is left. Call it after [`CompactionJob::index`]
+    /// with the same map, without the partition lock. Swap in each result before calling it again.
     ///
     /// # Errors
     /// Fails if a segment cannot be read, the new segment cannot be written, or the pass was aborted. Groups that were
@@ -422,8 +422,8 @@ impl<S: Storage> CompactionJob<S> {
         self.with_lease(|location| output.finish(location, modified))
     }
 
-    /// Runs an operation that modifies the log's directory, unless the lease was revoked and the path may now refer to
-    /// a different directory.
+    /// Runs an operation that modifies the log's directory. Returns `Aborted` instead if the lease was revoked, because
+    /// the path may then refer to a different directory.
     fn with_lease<T>(
         &self,
         operation: impl FnOnce(&LogLocation<S>) -> io::Result<T>,
@@ -447,8 +447,8 @@ impl<S: Storage> CompactionJob<S> {
     }
 }
 
-/// Deletes the `.cleaned` files left by a failed pass. Recovery would take such a file to mean that the `.swap` files
-/// after it are incomplete, and would delete them although they have already replaced segments.
+/// Deletes the `.cleaned` files left by a failed pass. Recovery deletes every `.swap` file at or above the offset of a
+/// `.cleaned` file, so a leftover could make it delete `.swap` files whose old segments are already gone.
 fn remove_leftovers<S: Storage>(location: &LogLocation<S>) -> io::Result<()> {
     let entries = location.storage.list(&location.dir)?;
     let mut leftovers = entries.iter().filter(|entry| entry.name.ends_with(CLEANED_SUFFIX));
@@ -504,5 +504,5 @@ fn aborted_in_range(
 
 /// Kafka's default: half of `log.cleaner.io.buffer.size`.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Roughly the number of cache misses that a CPU can have outstanding.
+/// Number of keys whose map slots are prefetched together: roughly how many cache misses a CPU can overlap.
 const PREFETCH_KEYS: usize = 16;

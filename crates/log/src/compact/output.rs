@@ -15,7 +15,7 @@ use crate::segment::{LogLocation, Segment};
 use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_file};
 use crate::txn_index::AbortedTransaction;
 
-/// The suffixes of a segment's files. `.log` comes first, because recovery looks for it.
+/// The suffixes of a segment's files, in rename order. `.log` comes first, because recovery finds segments by it.
 pub(crate) const SEGMENT_SUFFIXES: [&str; 4] =
     [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
 
@@ -43,8 +43,8 @@ impl<F: StorageFile> SegmentWriter<F> {
         location: &LogLocation<S>,
         base: Offset,
     ) -> io::Result<Self> {
-        // After a crash, an earlier swap's renames may not be durable yet. If a power loss undid them, recovery would
-        // see this file beside the `.swap` files and delete them, although the segments that they replace are gone.
+        // Recovery may have renamed `.swap` files without syncing the directory. If a power loss undid those renames,
+        // the new `.cleaned` file would make the next recovery delete the `.swap` files, losing their records.
         sync_dir_entries(&*location.storage, &location.dir)?;
         let file =
             Arc::new(location.storage.create(&cleaned_path(&location.dir, base, LOG_SUFFIX))?);

@@ -1,7 +1,6 @@
 //! Selects the part of a log that can be compacted, and the segments to merge.
 //!
-//! Based on Kafka's `LogCleanerManager.cleanableOffsets`, `LogToClean` and
-//! `Cleaner.groupSegmentsBySize`.
+//! Based on Kafka's `LogCleanerManager.cleanableOffsets`, `LogToClean` and `Cleaner.groupSegmentsBySize`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +20,7 @@ pub struct Cleanable {
     pub clean_bytes: u64,
     /// Total size of the segments between `first_dirty` and `until`.
     pub dirty_bytes: u64,
-    /// How much longer than `max.compaction.lag.ms` the oldest record has waited.
+    /// How long compaction is overdue: the age of the oldest dirty record minus `max.compaction.lag.ms`, or zero.
     pub delay: Duration,
     /// Whether the checkpointed first dirty offset is out of range, so that the entire log is treated as dirty.
     pub restarts: bool,
@@ -72,7 +71,7 @@ pub(crate) fn delay(
     Duration::from_millis(u64::try_from(until.saturating_sub(oldest)).unwrap_or(0))
 }
 
-/// The index range of the closed segments that hold offsets in `from..to`; `bases` are their base offsets.
+/// The indices in `bases` (the segments' base offsets) of the segments that hold offsets in `from..to`.
 pub(crate) fn segments_in_range(bases: &[Offset], from: Offset, to: Offset) -> Range<usize> {
     let end = bases.partition_point(|&base| base < to);
     if to <= from {
@@ -82,7 +81,7 @@ pub(crate) fn segments_in_range(bases: &[Offset], from: Offset, to: Offset) -> R
     start.min(end)..end
 }
 
-/// Groups segments by size; each group is merged into one segment. All segments begin before `until`.
+/// Splits `segments` into groups that each fit in one merged segment. `until` is the end offset of the last segment.
 pub(crate) fn group_by_size(
     segments: &[SegmentSizes],
     segment_bytes: u64,
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn log_is_due_above_dirty_ratio_or_max_lag() {
+    fn compaction_is_due_above_dirty_ratio_or_max_lag() {
         let lag = Duration::from_millis(100);
         let now = WallTime::from_millis(1000);
         assert_eq!(delay([950, -1, 0].into_iter(), lag, now), Duration::ZERO);

@@ -17,12 +17,12 @@ struct OngoingAbort {
     data_seen: bool,
 }
 
-/// Transactions at the current position in a log.
+/// The transactions that are ongoing at the cleaner's current position in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     ongoing_committed: HashSet<ProducerId>,
     ongoing_aborted: HashMap<ProducerId, OngoingAbort>,
-    /// Aborted transactions that start later, keyed by their unique first offset.
+    /// Aborted transactions that start after the current position, keyed by first offset.
     upcoming: BTreeMap<Offset, AbortedTransaction>,
 }
 
@@ -32,7 +32,7 @@ impl Transactions {
         self.upcoming.extend(aborted.map(|entry| (entry.first_offset, entry)));
     }
 
-    fn begin_up_to(&mut self, offset: Offset) {
+    fn begin_aborted_up_to(&mut self, offset: Offset) {
         while let Some(first) = self.upcoming.first_entry().filter(|first| *first.key() <= offset) {
             let entry = first.remove();
             // A transaction that spans several segments is added once per segment, so keep its existing state.
@@ -41,10 +41,9 @@ impl Transactions {
         }
     }
 
-    /// Handles a data batch; returns true if its transaction was aborted, so that it can be
-    /// removed.
+    /// Handles a data batch; returns true if its transaction was aborted, so that it can be removed.
     pub(crate) fn on_data(&mut self, header: &BatchHeader) -> bool {
-        self.begin_up_to(header.last_offset());
+        self.begin_aborted_up_to(header.last_offset());
         let Some(id) = header.producer_id.filter(|_| header.attributes.is_transactional()) else {
             return false;
         };
@@ -60,14 +59,14 @@ impl Transactions {
         }
     }
 
-    /// Handles a control batch; `control` is `None` if its record was removed. Returns whether its
-    /// transaction has no data left, and the aborted transaction that must stay in the index.
+    /// Handles a control batch; `control` is `None` if compaction has removed its record. Returns whether the marker's
+    /// transaction has no data left and, if it was aborted and still has data, its transaction index entry.
     pub(crate) fn on_control(
         &mut self,
         header: &BatchHeader,
         control: Option<ControlType>,
     ) -> (bool, Option<AbortedTransaction>) {
-        self.begin_up_to(header.last_offset());
+        self.begin_aborted_up_to(header.last_offset());
         let id = header.producer_id;
         match control {
             Some(ControlType::Abort) => match id.and_then(|id| self.ongoing_aborted.remove(&id)) {

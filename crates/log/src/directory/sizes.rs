@@ -1,8 +1,9 @@
 //! Records the size of each log at a clean shutdown. Startup after a clean shutdown reads no batches, so only this file
 //! reveals that a segment was truncated or deleted while the broker was down.
 //!
-//! Kafka and older releases modify logs without updating the file. It is therefore discarded if their clean-shutdown
-//! marker is found, and a line is valid only while the checkpoints contain the same offsets as when it was written.
+//! Kafka and older Ottla releases modify logs without updating the file. It is therefore discarded if the
+//! clean-shutdown marker has a different broker epoch, and a line is ignored once its partition's recovery point or
+//! cleaner checkpoint has changed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -42,7 +43,6 @@ impl LogSize {
 /// The sizes of the logs in one log directory.
 pub type LogSizes = BTreeMap<TopicPartition, LogSize>;
 
-/// A line of the file.
 struct SizeEntry {
     partition: TopicPartition,
     size: LogSize,
@@ -90,7 +90,7 @@ impl SizesFile {
 
 impl<S: Storage> LogDirectory<S> {
     /// Stores the sizes of closed logs. Call it after writing the checkpoints and before writing the clean-shutdown
-    /// marker with this epoch.
+    /// marker, which must have the same broker epoch `epoch`.
     ///
     /// # Errors
     /// The disk failed or is full.
@@ -119,8 +119,8 @@ impl<S: Storage> LogDirectory<S> {
         Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
     }
 
-    /// Retains only the stored sizes for which `keep` returns true. A log may be modified only after its size is
-    /// removed.
+    /// Retains only the stored sizes for which `keep` returns true. The caller must remove a log's stored size before
+    /// modifying that log.
     ///
     /// # Errors
     /// The disk failed.
@@ -203,10 +203,10 @@ impl<S: Storage> LogDirectory<S> {
         removed.map_err(|error| disk_error(&path, error))
     }
 
-    /// Looks up the offsets of [`SizeEntry::checkpointed`].
+    /// Reads the checkpoints, and returns a function that gives a partition's current [`SizeEntry::checkpointed`].
     fn checkpointed_offsets(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
         let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
-            // Without this checkpoint, compaction starts over.
+            // Treat it as empty: losing this checkpoint only makes compaction start over.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             offsets => offsets?,
         };

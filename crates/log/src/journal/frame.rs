@@ -78,20 +78,20 @@ impl Header {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// Bytes of a segment.
+    /// Batches that were appended to a segment.
     Bytes(SegmentBytes),
     /// Invalidates all earlier entries of this partition; written only by version 1.
     Void { partition: String },
 }
 
-/// Complete batches, and the position at which they were appended.
+/// Complete batches that were appended to a segment, and their byte position in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SegmentBytes {
     /// Name of the partition's directory.
     pub(super) partition: String,
     pub(super) topic: TopicId,
     pub(super) base: Offset,
-    /// The segment's incarnation number; absent in version 1.
+    /// The number in the name of the segment's journal marker (see [`Incarnation`]); absent in version 1.
     pub(super) incarnation: Option<u64>,
     pub(super) position: u64,
     pub(super) bytes: Bytes,
@@ -136,8 +136,7 @@ pub(super) fn parse_entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
 pub(super) struct FrameBuilder {
     /// Bytes after `len` are left over from earlier frames, because clearing them would take as long as filling them.
     bytes: Vec<u8>,
-    /// Start of the frame: a memory address that is a multiple of [`ALIGNMENT_USIZE`], as direct I/O
-    /// requires.
+    /// The index in `bytes` where the frame starts, chosen so that its address is aligned for direct I/O.
     start: usize,
     len: usize,
 }
@@ -168,7 +167,7 @@ impl FrameBuilder {
         self.reserve(bytes.len()).copy_from_slice(bytes);
     }
 
-    /// Current length of the frame, rounded up to the start of the next one.
+    /// Current length of the frame, rounded up to a multiple of [`ALIGNMENT`].
     pub(super) fn padded_len(&self) -> u64 {
         (self.len as u64).next_multiple_of(ALIGNMENT)
     }
@@ -182,7 +181,7 @@ impl FrameBuilder {
         self.len + ENTRY_OVERHEAD_MAX + payload_len
     }
 
-    /// Adds an entry whose bytes `read` fills in; if `read` fails, the frame is unchanged.
+    /// Adds an entry with `len` bytes of batches, which the `read` callback fills in. On error the frame is unchanged.
     pub(super) fn add_entry<E>(
         &mut self,
         incarnation: &Incarnation,
@@ -208,7 +207,7 @@ impl FrameBuilder {
         read
     }
 
-    /// Completes the frame, padded up to the start of the next one.
+    /// Writes the header and checksum, and returns the frame, padded with zeros to a multiple of [`ALIGNMENT`].
     pub(super) fn finish(&mut self, directory: Uuid, file: u64, frame: u64) -> &[u8] {
         let end = self.len;
         let len = u32::try_from(end - HEADER_LEN).unwrap_or(u32::MAX);

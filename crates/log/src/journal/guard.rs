@@ -1,8 +1,8 @@
 //! Prevents other programs from using a log directory while some records may exist only in the journal.
 //!
-//! Kafka rejects a log directory with a subdirectory that is not a partition directory. Older Ottla releases ignore the
-//! journal directory, but reject a recovery point checkpoint with an unknown version. Kafka's tools can still read
-//! `meta.properties`.
+//! Kafka refuses to start anyway, because the journal's subdirectory is not a partition directory. Older Ottla releases
+//! ignore that subdirectory, so the recovery point checkpoint gets a version that they reject. `meta.properties` is
+//! left unchanged, so that Kafka's tools can still read it.
 
 use std::borrow::Cow;
 use std::io;
@@ -24,7 +24,7 @@ pub(crate) struct DowngradeGuard {
 }
 
 impl DowngradeGuard {
-    /// Writes the recovery point checkpoint; `text` is in Kafka's format.
+    /// Writes the recovery point checkpoint. `text` has version 0, which is changed to 1 while there is a journal.
     pub(crate) fn write<S: Storage>(&self, storage: &S, dir: &Path, text: &str) -> io::Result<()> {
         let has_journal = self.has_journal.lock();
         write(storage, dir, text, *has_journal)

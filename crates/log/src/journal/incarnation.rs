@@ -1,10 +1,10 @@
-//! Segment incarnations, which tie a journal entry to one particular segment file.
+//! Segment incarnations. An incarnation is a period in which one segment file is only appended to; journal entries name
+//! it so that they are never replayed into a file that was since replaced or truncated.
 //!
-//! Before a segment uses the journal, it is assigned a number that the journal has never issued, and an empty marker
-//! file, `<segment>-<number>.journal`, is created next to it. Entries carry the number and are replayed only while that
-//! marker exists. A directory that was deleted, recreated or moved, or a segment that was closed and synced, therefore
-//! matches no entry, and invalidating an entry never requires a write to the journal. Truncation removes the marker,
-//! which needs no free space.
+//! Before a segment uses the journal, it gets a new incarnation number, and an empty marker file,
+//! `<segment>-<number>.journal`, is created next to it. Entries carry the number and are replayed only while that
+//! marker exists. Entries are thus invalidated without a write to the journal, even on a full disk: truncating or
+//! closing a segment removes its marker, and a deleted, recreated or moved directory has none at that path.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use ottla_types::Offset;
 use crate::format::{INCARNATION_SUFFIX, LOG_SUFFIX, file_name, offset_in_name};
 use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 
-/// A segment file during a period in which it is only appended to.
+/// One incarnation of a segment; see the module documentation.
 #[derive(Debug)]
 pub(crate) struct Incarnation {
     /// Name of the partition's directory.
@@ -36,8 +36,7 @@ impl Incarnation {
         marker_path(dir, self.segment, self.number)
     }
 
-    /// Records that journal file `file` has an entry for this incarnation; returns whether it is the first in that
-    /// file.
+    /// Records that journal file `file` has an entry for this incarnation; returns true if it had none before.
     pub(super) fn record_entry(&self, file: u64) -> bool {
         self.last_file.swap(file, Ordering::AcqRel) < file
     }
@@ -48,14 +47,14 @@ pub(super) fn marker_path(dir: &Path, segment: Offset, number: u64) -> PathBuf {
 }
 
 /// The segment that a marker with this file name belongs to; `None` for other files.
-pub(crate) fn marked_segment(name: &str) -> Option<Offset> {
+pub(crate) fn segment_of_marker(name: &str) -> Option<Offset> {
     let (segment, number) = name.strip_suffix(INCARNATION_SUFFIX)?.split_once('-')?;
     number.parse::<u64>().ok().and_then(|_| offset_in_name(segment, ""))
 }
 
-/// Syncs the segment, so that it no longer depends on the journal, and removes its marker. The removal is durable once
-/// the directory is synced.
-pub(crate) fn remove_marker<S: Storage>(
+/// Syncs the segment, so that it no longer depends on the journal, and removes its journal marker. The removal is
+/// durable once the directory is synced.
+pub(crate) fn sync_and_remove_marker<S: Storage>(
     storage: &S,
     marker: &Path,
     segment: Offset,
@@ -65,12 +64,12 @@ pub(crate) fn remove_marker<S: Storage>(
     if_exists(storage.remove_file(marker)).map(drop)
 }
 
-/// Durably removes all markers in a partition's directory.
-pub(super) fn remove_markers<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
+/// Syncs every segment in `dir` that has a journal marker, and durably removes the markers.
+pub(super) fn sync_and_remove_markers<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
     let Some(entries) = if_exists(storage.list(dir))? else { return Ok(()) };
     for entry in entries {
-        if let Some(segment) = marked_segment(&entry.name) {
-            remove_marker(storage, &entry.path, segment)?;
+        if let Some(segment) = segment_of_marker(&entry.name) {
+            sync_and_remove_marker(storage, &entry.path, segment)?;
         }
     }
     sync_dir_entries(storage, dir)

@@ -8,8 +8,8 @@
 //! Until then no other program may use the directory, which [`guard`] enforces. A clean shutdown ([`Journal::close`])
 //! removes the journal and leaves only Kafka's files.
 //!
-//! Entries are never invalidated. Each entry refers to an [`incarnation`] of its segment, and [`restore`] verifies it
-//! against the segment before writing.
+//! The journal is append-only, so it may contain stale entries. Replay skips those whose segment [`incarnation`] has
+//! ended, and [`restore`] verifies the rest against the segment before writing.
 
 mod frame;
 mod guard;
@@ -35,7 +35,7 @@ use crate::storage::{
 
 use frame::FrameBuilder;
 pub(crate) use guard::{DowngradeGuard, to_kafka_format};
-pub(crate) use incarnation::{Incarnation, marked_segment, remove_marker};
+pub(crate) use incarnation::{Incarnation, segment_of_marker, sync_and_remove_marker};
 pub use replay::ReplaySummary;
 pub(crate) use replay::{ReplayResult, replay};
 
@@ -55,7 +55,7 @@ pub struct JournalAppend<F> {
     pub(crate) len: usize,
     pub(crate) file: Arc<F>,
     pub(crate) end: Offset,
-    /// Set only by the journal: when the bytes have been synced to it, or could not be read.
+    /// Set by [`Journal::commit`]: `Ok` once the bytes are synced to the journal, or the segment's read error.
     pub(crate) outcome: OnceLock<io::Result<()>>,
 }
 
@@ -93,12 +93,12 @@ pub struct JournalFile(u64);
 /// Result of [`Journal::commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Commit {
-    /// All appends without a [`JournalAppend::read_error`] are durable. `first` is true for segments that appear in
-    /// this journal file for the first time: they must be synced once the file is full.
+    /// All appends without a [`JournalAppend::read_error`] are durable.
     Done {
         /// The journal file that contains the appends.
         file: JournalFile,
-        /// One flag per append.
+        /// For each append, whether it is its segment's first in `file`. The caller must sync those segments once
+        /// `file` is full.
         first: Vec<bool>,
     },
     /// The journal is full, or cannot grow because of a [`Shortage`]: the segments must be synced
@@ -110,7 +110,7 @@ pub enum Commit {
 #[derive(Debug)]
 pub struct Journal<S: Storage> {
     storage: Arc<S>,
-    /// The log directory, the journal's subdirectory, and the log directory id.
+    /// `root` is the log directory, `dir` the journal's subdirectory, and `id` the log directory's id.
     root: PathBuf,
     dir: PathBuf,
     id: Uuid,
@@ -118,7 +118,7 @@ pub struct Journal<S: Storage> {
     file_bytes: u64,
     /// Whether full files must be retained instead of reused.
     retain_files: AtomicBool,
-    /// Whether the files are being removed, to free their space.
+    /// Whether commits are rejected so that the files can be removed; see [`Journal::suspend`].
     suspended: AtomicBool,
     /// Number of the next incarnation.
     next_incarnation: AtomicU64,
@@ -192,7 +192,7 @@ impl<S: Storage> Journal<S> {
         partition.parent() == Some(&self.root)
     }
 
-    /// Starts a new incarnation of a segment; the caller creates its marker.
+    /// Assigns a new incarnation number to a segment. The caller must create the marker file.
     pub(crate) fn new_incarnation(&self, partition: &Path, segment: Offset) -> Option<Incarnation> {
         let name = partition.file_name()?.to_str()?.to_owned();
         Some(Incarnation::new(name, segment, self.next_incarnation.fetch_add(1, Ordering::AcqRel)))
@@ -273,8 +273,8 @@ impl<S: Storage> Journal<S> {
         Ok(true)
     }
 
-    /// The zeros to preallocate after a frame that extends its file; empty if they would use up the last free disk
-    /// space, which records need.
+    /// The zeros to write at `position`, after a frame that extends its file. Empty if the disk is nearly full, to
+    /// leave the remaining space for records.
     fn zeros_after(&self, position: u64) -> io::Result<&'static [u8]> {
         let len = self.file_bytes.saturating_sub(position).min(ZEROS.0.len() as u64);
         let low_on_space =
@@ -301,7 +301,7 @@ impl<S: Storage> Journal<S> {
             Some(spare) => self.storage.rename(spare, &path)?,
             None => drop(self.storage.create(&path)?),
         }
-        // Keep the file on the spare list until the last fallible step has succeeded.
+        // List the file as spare under its new name, so that it is not lost if one of the next steps fails.
         state.spare.pop();
         state.spare.push(path.clone());
         sync_dir_entries(&*self.storage, &self.dir)?;
@@ -317,14 +317,14 @@ impl<S: Storage> Journal<S> {
         self.dir.join(format!("{number:020}"))
     }
 
-    /// The oldest full file, if there is one: its partitions' segments must be synced now.
+    /// The oldest full file, if any. The caller must sync the segments with entries in it, then call [`Self::release`].
     pub fn oldest_full(&self) -> Option<JournalFile> {
         let oldest = self.state.lock().full.front().copied();
         oldest.map(JournalFile).filter(|_| !self.retain_files.load(Ordering::Acquire))
     }
 
-    /// Records that a partition's segments cannot be synced. From now on no full file is reused, so that the next
-    /// startup finds the records in the journal.
+    /// Stops reusing full files, for good. Call it when a partition's segments cannot be synced, so that the next
+    /// startup still finds their records in the journal.
     pub fn keep(&self) {
         self.retain_files.store(true, Ordering::Release);
     }
@@ -367,7 +367,7 @@ impl<S: Storage> Journal<S> {
         self.suspended.store(false, Ordering::Release);
     }
 
-    /// Syncs the partition's segments that have entries in the journal, and ends their incarnations.
+    /// Syncs the segments in `dir` that have journal entries, and removes their journal markers.
     ///
     /// # Errors
     /// The disk failed.
@@ -379,7 +379,7 @@ impl<S: Storage> Journal<S> {
         let _no_commit = self.state.lock();
         let next = self.next_incarnation.load(Ordering::Acquire);
         self.oldest_incarnation.store(next, Ordering::Release);
-        incarnation::remove_markers(&*self.storage, dir)
+        incarnation::sync_and_remove_markers(&*self.storage, dir)
     }
 
     /// The same as [`Journal::leave`].
@@ -395,8 +395,7 @@ impl<S: Storage> Journal<S> {
         self.leave(dir)
     }
 
-    /// Removes the journal. All partitions of the directory must have been closed, so their files
-    /// are complete.
+    /// Removes the journal. All partitions of the directory must have been closed, so their files are complete.
     ///
     /// # Errors
     /// The disk failed.

@@ -9,7 +9,7 @@ use super::frame::{ALIGNMENT, Entry, HEADER_LEN, Header, VERSION, parse_entries}
 use crate::directory::DirectoryError;
 use crate::storage::{Storage, StorageFile, read_full};
 
-/// Calls `visit` for every entry, with the entry's sequence number.
+/// Calls `visit` for every entry in write order, with the entry's index counted across all files.
 pub(super) fn for_each_entry<S: Storage>(
     storage: &S,
     files: &[(u64, PathBuf)],
@@ -80,8 +80,8 @@ impl<F: StorageFile> FrameReader<'_, F> {
             .then(|| (header, Bytes::from(frame).slice(HEADER_LEN..))))
     }
 
-    // A reused file still contains old records after the last frame, and their values can look like a frame. Producers
-    // do not know the directory id, so they cannot forge one.
+    // A reused file still contains old records after its last frame, and a record value could be crafted to look like a
+    // frame. Producers do not know the directory id, so comparing it rules out such a forgery.
     fn may_be_frame(&self, header: &Header, position: u64) -> bool {
         let directory = self.first.map(|first| first.directory).or(self.id);
         header.file == self.number
@@ -105,8 +105,8 @@ impl<F: StorageFile> FrameReader<'_, F> {
         Ok(())
     }
 
-    // A frame is written only after the previous one was synced, so no valid frame may follow a
-    // corrupt one.
+    // Checks that the missing or invalid frame at `position` is the end of the file. Each frame is written only after
+    // the previous one was synced, so a later valid frame proves corruption rather than a torn write.
     fn check_end(&self) -> Result<(), DirectoryError> {
         let disk_error = |source| DirectoryError::Disk { path: self.path.to_path_buf(), source };
         let len = self.file.len().map_err(disk_error)?;

@@ -1,8 +1,8 @@
 //! Replays the journal after a crash: writes records that exist only in the journal to their segments, before any
 //! partition is opened.
 //!
-//! An entry is applied to a segment only if its incarnation's marker exists, and [`ReplayTarget`] verifies it against
-//! the segment's batches before anything is written.
+//! An entry is applied only if the segment still has the journal marker that the entry names. [`ReplayTarget`] then
+//! verifies the entry against the segment's batches before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -52,7 +52,7 @@ pub(crate) fn replay<S: Storage>(
     let Some(files) = files(storage, dir).map_err(disk_error)? else {
         return guard.reset(storage, dir).map(|()| None).map_err(disk_error);
     };
-    // This first pass also detects a corrupt journal before any segment is modified.
+    // Find each partition's last `Void` entry. This pass also detects a corrupt journal before any segment is modified.
     let mut voided: HashMap<String, u64> = HashMap::new();
     for_each_entry(storage, &files, id, |at, entry| {
         if let Entry::Void { partition } = entry {
@@ -89,7 +89,7 @@ struct Replay<'a, S: Storage> {
     targets: BTreeMap<SegmentKey, ReplayTarget>,
     /// A bounded cache of the targets' open files.
     open: HashMap<SegmentKey, Arc<S::File>>,
-    /// Markers that an entry has matched.
+    /// The journal markers that entries referred to; they are removed after the replay.
     markers: BTreeSet<PathBuf>,
     /// The quarantine file and its length, for each segment with rejected entries.
     rejected: BTreeMap<SegmentKey, (PathBuf, u64)>,
@@ -102,7 +102,7 @@ struct DirListing {
     topic: Option<TopicId>,
     segments: BTreeSet<Offset>,
     files: BTreeSet<PathBuf>,
-    /// Whether an entry was skipped because a file is absent from this listing.
+    /// Whether an entry was skipped because of this listing, so that the directory must be synced; see `Replay::sync`.
     needs_dir_sync: bool,
 }
 
@@ -132,8 +132,8 @@ impl<'a, S: Storage> Replay<'a, S> {
             self.listings.insert(partition.clone(), list(self.storage, &dir)?);
         }
         let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
-        // An entry without a topic id predates the directory's `partition.metadata`. If that file is unreadable, the
-        // marker is sufficient proof.
+        // An entry without a topic id was written before the directory had a `partition.metadata`, and matches any
+        // topic. If that file is missing or unreadable now, rely on the journal marker, which is checked next.
         let same_topic = *topic == TopicId::default()
             || listing.topic.map_or_else(|| incarnation.is_some(), |found| found == *topic);
         let marker = incarnation.map(|number| marker_path(&dir, *base, number));
@@ -146,7 +146,8 @@ impl<'a, S: Storage> Replay<'a, S> {
         self.markers.extend(marker);
         let key = (partition.clone(), *base);
         let file = self.open(&key)?;
-        // Version 1 has no markers, and its stale entries may continue a segment that compaction has shortened.
+        // A version-1 entry has no marker, so it may be stale and extend a segment that compaction has shortened. Never
+        // extend a segment that is known to be fully synced.
         let is_complete = incarnation.is_none() && self.was_synced(partition, limit);
         let target = self
             .targets
@@ -160,8 +161,8 @@ impl<'a, S: Storage> Replay<'a, S> {
         Ok(())
     }
 
-    /// Whether the segment before base offset `next` is durable without the journal. It is if the recovery point is
-    /// above `next`, because the first record after a roll becomes durable only through a sync of all files.
+    /// Whether the segment that ends at offset `next` was fully synced. It was if the recovery point is above `next`,
+    /// because the first records after a roll are made durable by syncing all segments, never through the journal.
     fn was_synced(&self, partition: &str, next: Option<Offset>) -> bool {
         let point = TopicPartition::parse(partition).and_then(|it| self.recovery_points.get(&it));
         next.zip(point).is_some_and(|(next, point)| next < *point)
@@ -201,8 +202,8 @@ impl<'a, S: Storage> Replay<'a, S> {
         }
     }
 
-    /// Syncs everything that was replayed, so that the journal is no longer needed; also returns the markers that
-    /// matched.
+    /// Syncs everything that was replayed, so that the journal is no longer needed. Also returns the journal markers
+    /// for the caller to remove.
     fn sync(&mut self) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
         let (storage, dir) = (self.storage, self.dir);
@@ -212,8 +213,8 @@ impl<'a, S: Storage> Replay<'a, S> {
             let synced = storage.open(&path).and_then(|file| sync_file(&file));
             synced.map_err(|source| DirectoryError::Disk { path, source })?;
         }
-        // A killed process may have deleted a file without syncing the directory. A power failure would bring the file
-        // back, and its segment would then lack the records that were only in the journal.
+        // An entry may have been skipped because a killed process deleted a file without syncing the directory. Sync it
+        // now: otherwise a power failure could bring the file back, without the skipped records.
         let relied_on =
             self.listings.iter().filter(|(_, it)| it.needs_dir_sync && !it.files.is_empty());
         let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();

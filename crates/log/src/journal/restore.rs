@@ -1,4 +1,4 @@
-//! Writes one journal entry to its segment, but only if that provably just adds missing bytes.
+//! Writes one journal entry to its segment, after verifying that it only adds bytes that the segment is missing.
 //!
 //! This check does not rely on incarnations. Whatever position an entry claims, it is written only at the end of the
 //! segment's intact batches, only if it continues their offsets and stays below the next segment's base offset, and
@@ -29,7 +29,7 @@ pub(super) struct ReplayTarget {
     base: Offset,
     /// Base offset of the next segment, if there is one.
     limit: Option<Offset>,
-    /// Whether the segment is known to be complete.
+    /// Whether the segment is known to be fully synced, so that no entry may extend it.
     is_complete: bool,
     /// The batches before this position were verified.
     verified_len: u64,
@@ -79,7 +79,7 @@ impl ReplayTarget {
         Ok(RestoreOutcome::Restored(missing.len() as u64))
     }
 
-    /// Verifies batches until one reaches `end`, or is not intact.
+    /// Advances `verified_len` over intact batches, until it reaches byte `end` or a batch that is not intact.
     fn verify_up_to<F: StorageFile>(&mut self, file: &F, len: u64, end: u64) -> io::Result<()> {
         let ahead = usize::try_from(end.saturating_sub(self.verified_len)).unwrap_or(usize::MAX);
         let mut walk = VerifyingScanner::new(file, self.base, len)
@@ -105,8 +105,8 @@ impl ReplayTarget {
         (len == batches.len() && self.limit.is_none_or(|limit| next <= limit)).then_some(next)
     }
 
-    /// Whether replacing `found`, which follows the verified batches, with `missing` would modify an intact batch.
-    /// Pages reach the disk in any order, so intact batches may follow a gap.
+    /// Whether writing `missing` at `verified_len`, over the current bytes `found`, would modify an intact batch. Pages
+    /// reach the disk in any order, so intact batches may follow a gap.
     fn would_change_a_batch<F: StorageFile>(
         &self,
         file: &F,

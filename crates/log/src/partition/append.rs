@@ -35,7 +35,7 @@ pub struct AppendInfo {
     pub duplicate: bool,
 }
 
-// A producer has at most five requests in flight, each up to a megabyte by default.
+// How far back each segment is searched for a producer's recent batches: enough for five in-flight requests of 1 MB.
 const PRODUCER_SCAN_BYTES: u64 = 8 << 20;
 
 impl<S: Storage> PartitionLog<S> {
@@ -54,8 +54,8 @@ impl<S: Storage> PartitionLog<S> {
         results.pop().unwrap_or(Err(AppendError::Failed))
     }
 
-    /// Like [`PartitionLog::append`], for several batches in order, with one result per batch. Batches that need no
-    /// separate validation are written together.
+    /// Like [`PartitionLog::append`], for several batches in order, with one result per batch. Consecutive
+    /// non-transactional batches share one write if they have no producer id or continue one producer's sequence.
     pub fn append_run(
         &mut self,
         mut run: &[PreparedAppend],
@@ -104,7 +104,7 @@ impl<S: Storage> PartitionLog<S> {
         let end = self.end;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        // A segment's age limit depends on its first batch.
+        // Write the first batch alone: the time-based roll check for later batches needs its timestamp.
         if active.size() == 0 {
             return 1;
         }
@@ -173,7 +173,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Before the first write after a clean shutdown, verifies that the last batch ends at the recorded log end offset.
-    /// A failed log rejects the write.
+    /// Also returns an error if the log has failed.
     pub(super) fn verify_log_end(&mut self) -> Result<(), AppendError> {
         if !self.health.is_open() {
             return Err(AppendError::Failed);
@@ -206,8 +206,8 @@ impl<S: Storage> PartitionLog<S> {
         Err(error)
     }
 
-    /// Validates a batch against the producer state. A snapshot holds only each producer's last batch, so the state may
-    /// not recognize a duplicate; in that case the log is searched.
+    /// Validates a batch against the producer state; returns the original batch if it is a duplicate. A snapshot holds
+    /// only each producer's last batch, so earlier ones are reloaded from the log before a sequence is rejected.
     fn check_producer(
         &mut self,
         prepared: &PreparedAppend,
@@ -265,8 +265,9 @@ impl<S: Storage> PartitionLog<S> {
         Ok(original)
     }
 
-    /// Checks whether a producer may write, or whether the transaction must first be verified with its coordinator. In
-    /// that case the batch must be appended with the returned guard. For `bumps_epochs`, see [`AppendOrigin::Marker`].
+    /// Returns `None` if the producer's transaction is already open. Otherwise returns a guard: the caller verifies the
+    /// transaction with its coordinator, then appends with that guard. For `bumps_epochs`, see
+    /// [`AppendOrigin::Marker`].
     ///
     /// # Errors
     /// The producer is fenced by a newer epoch.
@@ -302,7 +303,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    // Writes batches at the end of the log. A failed write changes only unused bytes of the file.
+    // Writes batches at the end of the log, rolling first if necessary. A failed write leaves existing batches intact.
     pub(super) fn write(
         &mut self,
         batches: &[OutgoingBatch<'_>],
@@ -320,8 +321,8 @@ impl<S: Storage> PartitionLog<S> {
         let first = batches.first().map_or(at, |batch| batch.header.base_offset);
         let roll = active.should_roll(location, &params, bytes, last, newest, now);
         if roll.map_err(|error| self.write_failed(at, error.into_io()))? {
-            // Keep an offset gap inside the new segment if its indexes allow it, because recovery treats a gap between
-            // segments as a lost write.
+            // If the batches start after an offset gap, still start the new segment at the log end offset, unless
+            // relative offsets would overflow. Recovery treats a gap between segments as a lost write.
             let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
             self.roll_at(base, now).map_err(|source| self.write_failed(at, source))?;
             (self.end, self.closed_at) = (base, None);
@@ -370,8 +371,8 @@ impl<S: Storage> PartitionLog<S> {
         // A write leaves its file open, so nothing was written if the file is closed.
         if active.is_open() {
             active.trim(location)?;
-            // Until the truncation is synced, a power failure can bring back complete batches of the failed write,
-            // which journal replay would not overwrite. This flag keeps the log from using the journal until then.
+            // Until the truncation is synced, a power failure can bring back complete batches of the failed write, and
+            // journal replay would not overwrite them. This flag forces a flush instead of a journal commit.
             self.dir_unsynced = true;
         }
         Ok(())
@@ -419,14 +420,14 @@ impl<S: Storage> PartitionLog<S> {
         active.seal(location)?;
         // The indexes were just written and must be synced, because recovery trusts them.
         active.set_unsynced(true);
-        let names_unsynced =
+        let dir_entries_unsynced =
             self.dir_unsynced || self.flushing.iter().any(|job| job.syncs_dir_entries());
         // The snapshot is synced by the next flush; until then an older snapshot and the batches after it are
         // sufficient.
         self.take_snapshot(false)?;
-        if names_unsynced {
-            // The earlier segments must be durable first: if only the new segment survived a power failure, the log
-            // would start there.
+        if dir_entries_unsynced {
+            // Make the earlier segments' directory entries durable first: if only the new segment survived a power
+            // failure, the log would appear to start there.
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
         self.add_segment(base, now)

@@ -36,12 +36,12 @@ impl<S: Storage> PartitionLog<S> {
             self.take_snapshot(true)?;
             self.flush_with(true)?;
             if self.epochs.is_changed() {
-                // Startup after a clean shutdown trusts the leader epoch checkpoint too.
+                // The flush had no space for the leader epoch checkpoint, which startup after a clean shutdown trusts.
                 return Err(LogError::Disk(io::ErrorKind::StorageFull.into()));
             }
             self.closed_at = Some(self.end);
         }
-        self.end_synced_incarnations(self.end.next())?;
+        self.remove_journal_markers_before(self.end.next())?;
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
             segment.release(location)?;
@@ -57,7 +57,7 @@ impl<S: Storage> PartitionLog<S> {
         self.closed_at == Some(self.end) && all_synced && !changed
     }
 
-    // Whether losing the directory is harmless, because the next startup would create an identical one.
+    // Whether the log has never held a record. It then needs no sync: if it is lost, startup recreates it.
     fn was_never_used(&self) -> bool {
         self.end == Offset::ZERO && self.segments.len() == 1
     }
@@ -84,8 +84,8 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.iter().any(|segment| segment.is_open())
     }
 
-    /// Writes a producer snapshot at the log end offset, unless one exists, and deletes obsolete snapshots. As in
-    /// Kafka, one is kept per segment.
+    /// Writes a producer snapshot at the log end offset, unless one exists. As in Kafka, older snapshots are deleted
+    /// unless they are at a segment's base offset.
     pub(super) fn take_snapshot(&mut self, sync: bool) -> io::Result<()> {
         let at = self.end;
         let storage = &self.location.storage;

@@ -102,8 +102,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(delay(first_timestamps.into_iter(), lag_max, now))
     }
 
-    /// Starts a compaction pass on the result of [`PartitionLog::cleanable`], which must be current. Returns `None` if
-    /// nothing is dirty or a pass is in progress. No segment expires until the job is dropped; truncating, moving or
+    /// Starts a compaction pass; `cleanable` must be a fresh result of [`PartitionLog::cleanable`]. Returns `None` if
+    /// nothing is dirty or a pass is in progress. Retention is paused until the job is dropped; truncating, moving or
     /// deleting the log aborts the job.
     ///
     /// # Errors
@@ -131,7 +131,7 @@ impl<S: Storage> PartitionLog<S> {
             SourceSegment { sizes, modified: segment.modified(), next_base }
         };
         let segments = sources.map(source).collect();
-        // A transaction may end after the compacted part.
+        // Include transactions whose abort markers are after the compacted range.
         let aborted = self.aborted_between(bases[0], cleanable.until)?;
         let lease = self.compaction_lease.upgrade().unwrap_or_default();
         self.compaction_lease = Arc::downgrade(&lease);
@@ -235,7 +235,7 @@ impl<S: Storage> PartitionLog<S> {
         for segment in new {
             rename_segment(&*storage, &dir, segment.base, SWAP_SUFFIX, "")?;
         }
-        // The `.swap` renames must be durable before the next group writes `.cleaned` files that sort before them.
+        // If a crash undid these renames, a later `.cleaned` file could make recovery delete the `.swap` files.
         sync_dir_entries(&*storage, &dir)?;
         let replaced = new.iter().map(|segment| {
             let CleanedSegment { base, size, index_bytes, modified } = *segment;

@@ -58,7 +58,7 @@ impl<S: Storage> PartitionLog<S> {
             Segment::create(&location, start, now)
         };
         let segment = create_files().map_err(|source| match source.kind() {
-            // A symbolic link whose target is missing.
+            // The directory's name is taken by a symbolic link whose target is missing.
             io::ErrorKind::AlreadyExists => OpenError::Exists { path: location.dir.clone() },
             _ => OpenError::Disk { path: location.dir.clone(), source },
         })?;
@@ -108,14 +108,14 @@ fn check_vacant<S: Storage>(
     {
         return Err(OpenError::WrongTopic { found, expected });
     }
-    match entries.into_iter().find(|entry| has_history(entry, start)) {
+    match entries.into_iter().find(|entry| shows_prior_use(entry, start)) {
         Some(entry) => Err(OpenError::Exists { path: entry.path }),
         None => Ok(()),
     }
 }
 
 /// Whether a file shows that the directory has held more than an empty log starting at `start`.
-pub(crate) fn has_history(entry: &DirEntry, start: Offset) -> bool {
+pub(crate) fn shows_prior_use(entry: &DirEntry, start: Offset) -> bool {
     let DirEntry { name, len, .. } = entry;
     if name.ends_with(LOG_SUFFIX) {
         return 0 < *len || *name != file_name(start, LOG_SUFFIX);

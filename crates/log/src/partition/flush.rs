@@ -24,14 +24,13 @@ pub struct FlushJob<S: Storage> {
     storage: Arc<S>,
     dir: PathBuf,
     files: Vec<Arc<S::File>>,
-    /// Indexes of closed segments, and producer snapshots: recovery trusts them, so they must be
-    /// synced.
+    /// Indexes of closed segments, and producer snapshots: recovery trusts them, so they must be synced.
     trusted_paths: Vec<PathBuf>,
     epochs: Option<(PathBuf, String)>,
     /// Whether the leader epoch checkpoint could not be written because the disk was full.
     epochs_unwritten: AtomicBool,
     end: Offset,
-    /// The active segment and its size.
+    /// The active segment's base offset and size when the job was prepared.
     end_position: (Offset, u64),
     work: Arc<FlushWork>,
 }
@@ -47,11 +46,10 @@ pub(super) struct FlushWork {
     /// Whether the directory is new, so that `partition.metadata` and the parent directory must be synced too.
     is_new_dir: bool,
     epochs: bool,
-    unsettled: bool,
+    depends_on_journal: bool,
 }
 
 impl FlushWork {
-    /// Whether the job syncs directory entries.
     pub(super) fn syncs_dir_entries(&self) -> bool {
         self.dir_entries || self.is_new_dir
     }
@@ -102,8 +100,8 @@ impl<S: Storage> FlushJob<S> {
         }
     }
 
-    /// Returns whether the leader epoch checkpoint was written, which also syncs the directory. Records are durable
-    /// without it, so a full disk is not an error: recovery rebuilds the epochs from the batches.
+    /// Writes the leader epoch checkpoint if it has changed, which also syncs the directory; returns whether it did. A
+    /// full disk is not an error here, because recovery can rebuild the epochs from the batches.
     fn write_epochs(&self) -> io::Result<bool> {
         let Some((path, text)) = &self.epochs else { return Ok(false) };
         match self.storage.replace_small(path, text.as_bytes()) {
@@ -117,8 +115,8 @@ impl<S: Storage> FlushJob<S> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Creates a job that makes all records appended so far durable. Returns `None` if they already are, or on an
-    /// error, which [`PartitionLog::try_prepare_flush`] would return.
+    /// Creates a job that makes all records appended so far durable. Returns `None` if they already are, and also on an
+    /// error; use [`PartitionLog::try_prepare_flush`] to distinguish the two.
     pub fn prepare_flush(&mut self) -> Option<FlushJob<S>> {
         self.try_prepare_flush().ok().flatten()
     }
@@ -131,7 +129,7 @@ impl<S: Storage> PartitionLog<S> {
         self.prepare_flush_with(false)
     }
 
-    // With `active_indexes`, the job also syncs the active segment's indexes. Startup trusts them to be complete.
+    // With `active_indexes`, the job also syncs the active segment's indexes, as a clean shutdown requires.
     fn prepare_flush_with(
         &mut self,
         active_indexes: bool,
@@ -184,7 +182,7 @@ impl<S: Storage> PartitionLog<S> {
             dir_entries: std::mem::take(&mut self.dir_unsynced),
             is_new_dir: std::mem::take(&mut self.is_new_dir),
             epochs: self.epochs.is_changed(),
-            unsettled: std::mem::take(&mut self.journal_state.depends_on_journal),
+            depends_on_journal: std::mem::take(&mut self.journal_state.depends_on_journal),
             ..FlushWork::default()
         });
         self.epochs.set_changed(false);
@@ -197,7 +195,7 @@ impl<S: Storage> PartitionLog<S> {
         self.mark_unsynced(&work.segments, true);
         self.dir_unsynced |= work.dir_entries;
         self.is_new_dir |= work.is_new_dir;
-        self.journal_state.depends_on_journal |= work.unsettled;
+        self.journal_state.depends_on_journal |= work.depends_on_journal;
         if work.epochs {
             self.epochs.set_changed(true);
         }
@@ -227,7 +225,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Whether anything other than appended bytes is not durable yet.
+    /// Whether a directory entry or the leader epoch checkpoint is not durable yet. The journal covers neither.
     pub(super) fn has_unsynced_dir_entries(&self) -> bool {
         let running = self.flushing.iter().any(|work| work.syncs_dir_entries());
         self.dir_unsynced || self.is_new_dir || self.epochs.is_changed() || running
@@ -257,22 +255,22 @@ impl<S: Storage> PartitionLog<S> {
         self.reject_if_failed()?;
         if job.epochs_unwritten.load(Ordering::Acquire) {
             self.epochs.set_changed(true);
-            self.epochs_written_to.get_or_insert(self.flushed);
+            self.epochs_valid_to.get_or_insert(self.flushed);
         } else if job.work.epochs {
-            self.epochs_written_to = None;
+            self.epochs_valid_to = None;
         }
         self.flushed = self.flushed.max(job.end);
         if job.end_position.0 == self.active_segment_base() {
             self.journal_state.advance_durable(job.end_position);
         }
         self.check_invariants();
-        let closed = self.close_synced(&job);
+        let closed = self.close_synced_segments(&job);
         closed.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         Ok(self.flushed)
     }
 
-    /// Closes rolled segments and ends their journal incarnations once they are synced.
-    fn close_synced(&mut self, job: &FlushJob<S>) -> io::Result<()> {
+    /// Closes the inactive segments that `job` has synced, and removes their journal markers.
+    fn close_synced_segments(&mut self, job: &FlushJob<S>) -> io::Result<()> {
         let Self { segments, location, .. } = self;
         for base in job.work.segments.iter().filter(|base| **base < job.end_position.0) {
             let at = segments.binary_search_by_key(base, |segment| segment.base()).ok();
@@ -280,7 +278,7 @@ impl<S: Storage> PartitionLog<S> {
                 segment.release(location)?;
             }
         }
-        self.end_synced_incarnations(job.end_position.0)
+        self.remove_journal_markers_before(job.end_position.0)
     }
 
     /// Makes all records durable on the calling thread, taking over the work of incomplete [`FlushJob`]s.

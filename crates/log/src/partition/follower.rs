@@ -23,9 +23,9 @@ struct ReplicatedBatch {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_with_offsets`], stopping at the first
-    /// batch of a later epoch. A delayed response may contain records from after the next election, and only the next
-    /// leader can confirm where they belong (KAFKA-18723).
+    /// Like [`PartitionLog::append_with_offsets`], but ignores the first batch with a leader epoch above `epoch`, and
+    /// all after it. A delayed fetch response may contain records from after the next election, and the follower must
+    /// reconcile its log with the new leader before appending those (KAFKA-18723).
     ///
     /// # Errors
     /// See [`PartitionLog::append_with_offsets`].
@@ -137,8 +137,8 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// The number of leading batches, at least one, that fit in a segment starting with the first: its indexes hold offsets
-/// up to 2^31 above the base offset.
+/// The number of leading batches, at least one, whose offsets are within `i32::MAX` of the first: the range that one
+/// segment's indexes can hold.
 fn batches_in_one_segment(replicated: &[ReplicatedBatch]) -> usize {
     let Some(first) = replicated.first() else { return 0 };
     let base = first.header.base_offset;

@@ -8,7 +8,7 @@ use ottla_types::Offset;
 
 use super::PartitionLog;
 use crate::error::LogError;
-use crate::journal::{Incarnation, Journal, JournalAppend, remove_marker};
+use crate::journal::{Incarnation, Journal, JournalAppend, sync_and_remove_marker};
 use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 /// How to make the latest records durable.
@@ -18,15 +18,15 @@ pub enum Pending<S: Storage> {
     Nothing,
     /// Through the journal: pass the [`JournalAppend`] to [`Journal::commit`].
     Share(JournalAppend<S::File>),
-    /// By syncing the files, with [`PartitionLog::prepare_flush`]: there are changes other than
-    /// appends, or too many records.
+    /// By syncing the log's own files with [`PartitionLog::prepare_flush`], because the journal cannot be used: for
+    /// example, there are changes other than appends, or more than `max_bytes` of records.
     Files,
 }
 
 /// A log's state in its directory's journal.
 #[derive(Debug)]
 pub(super) struct JournalState {
-    /// The incarnations whose markers exist, oldest first. Only the last one gets new entries.
+    /// One entry for each of the log's journal marker files, oldest first. Only the last gets new journal entries.
     incarnations: Vec<Arc<Incarnation>>,
     /// A segment's base offset, and the number of its bytes that are durable.
     durable: (Offset, u64),
@@ -52,10 +52,11 @@ impl JournalState {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Chooses how to make all records appended so far durable; the journal is used for at most `max_bytes`.
+    /// Chooses how to make all records appended so far durable: through the journal if they take at most `max_bytes`,
+    /// otherwise with a flush.
     ///
-    /// When a segment uses the journal for the first time, this syncs the log's directory, unless a flush is due
-    /// anyway.
+    /// The first time a segment uses the journal, this creates its journal marker and syncs the log's directory. If the
+    /// directory already has unsynced changes, the sync is left to the flush.
     pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
         let flush_is_due = self.has_unsynced_dir_entries();
         let pending = self.prepare_share_without_sync(journal, max_bytes);
@@ -93,7 +94,7 @@ impl<S: Storage> PartitionLog<S> {
         else {
             return Pending::Files;
         };
-        // A new marker is made durable by the flush that a new segment or epoch needs anyway.
+        // Create the journal marker before the check below, so that a flush that is due anyway also makes it durable.
         let Some(incarnation) = self.incarnation(journal) else { return Pending::Files };
         if self.has_unsynced_dir_entries() || self.flushed < base {
             return Pending::Files;
@@ -127,8 +128,8 @@ impl<S: Storage> PartitionLog<S> {
         Some(new)
     }
 
-    /// Whether no record depends on the journal for durability. Until that is true the files must stay open, because
-    /// closing one may lose a pending write error.
+    /// Whether every durable record is synced in its segment, not just in the journal. Until then the files must stay
+    /// open, because closing one may lose a pending write error.
     pub fn is_settled(&self) -> bool {
         !self.journal_state.depends_on_journal
     }
@@ -156,9 +157,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(self.flushed)
     }
 
-    /// Ends the incarnations of the segments before `base`, which must have been synced since their
-    /// last append.
-    pub(super) fn end_synced_incarnations(&mut self, base: Offset) -> io::Result<()> {
+    /// Removes the journal markers of the segments before `base`, which must already be synced.
+    pub(super) fn remove_journal_markers_before(&mut self, base: Offset) -> io::Result<()> {
         while let Some(old) =
             self.journal_state.incarnations.first().filter(|old| old.segment < base)
         {
@@ -168,13 +168,13 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Syncs the segments before `base` that have used the journal, and ends their incarnations. Once the directory is
-    /// synced, no journal entry applies to them any more.
+    /// Syncs the segments before `base` that have used the journal, and removes their journal markers. Once the
+    /// directory is synced, no existing journal entry can be replayed into them.
     pub(super) fn end_incarnations(&mut self, base: Offset) -> io::Result<()> {
         while let Some(old) =
             self.journal_state.incarnations.first().filter(|old| old.segment < base)
         {
-            let ended = remove_marker(
+            let ended = sync_and_remove_marker(
                 &*self.location.storage,
                 &old.marker(&self.location.dir),
                 old.segment,

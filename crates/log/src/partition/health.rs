@@ -14,14 +14,13 @@ enum State {
     Open,
     /// A truncation is in progress. If it is interrupted, even by a panic, the files are in an unknown state.
     Truncating,
-    /// The last batch does not match the end offset of the clean shutdown. No write has failed.
+    /// The last batch does not end at the log end offset recorded by the clean shutdown. No write has failed.
     WrongEnd,
     /// The end of the log is unknown, or its disk is gone.
     Failed,
 }
 
 impl LogHealth {
-    /// Whether the log accepts modifications.
     pub(super) fn is_open(&self) -> bool {
         self.0 == State::Open
     }
@@ -42,7 +41,7 @@ impl LogHealth {
         }
     }
 
-    /// Fails the log unless `error` is a resource shortage. For operations that change nothing on a shortage.
+    /// Fails the log unless `error` is a resource shortage. Use it only if a shortage leaves the log unchanged.
     pub(super) fn fail_unless_shortage(&mut self, error: &(dyn Error + 'static)) {
         if Shortage::of(error).is_none() {
             self.fail();

@@ -1,8 +1,8 @@
 //! The log of one partition.
 //!
-//! The caller guards it with a lock. The log appends, reads, rolls, truncates and deletes, and returns jobs for the
-//! files that must be synced. It has no thread or timer, and keeps no file open while it is idle. The high watermark is
-//! passed as an argument where it is needed.
+//! The caller guards the log with a lock. Slow work, such as a flush, is returned as a job that runs without that lock.
+//! The log has no thread or timer, and keeps no file open while it is idle. The high watermark is passed as an argument
+//! where it is needed.
 
 mod append;
 mod close;
@@ -39,7 +39,7 @@ use crate::storage::{Storage, sync_dir_entries};
 
 pub use append::AppendInfo;
 pub(crate) use append::read_marker;
-pub(crate) use create::has_history;
+pub(crate) use create::shows_prior_use;
 pub use flush::FlushJob;
 use flush::FlushWork;
 pub(crate) use flush::sync_if_exists;
@@ -71,7 +71,7 @@ pub struct PartitionLog<S: Storage> {
     flushed: Offset,
     epochs: LeaderEpochs,
     /// While the disk is too full to write the leader epoch checkpoint: the offset up to which that file is valid.
-    epochs_written_to: Option<Offset>,
+    epochs_valid_to: Option<Offset>,
     producers: ProducerStateManager,
     /// Offsets of the snapshot files, ascending.
     snapshots: Vec<Offset>,
@@ -81,7 +81,7 @@ pub struct PartitionLog<S: Storage> {
     flushing: Vec<Arc<FlushWork>>,
     /// Whether the directory's entry in its parent, and its `partition.metadata`, have never been synced.
     is_new_dir: bool,
-    /// The log end offset when the log was last closed or cleanly opened, with complete files.
+    /// The log end offset at the last close or clean open, when all files were complete; `None` after a later change.
     closed_at: Option<Offset>,
     /// Whether the log end offset comes from a clean shutdown and has not been verified against the last batch yet.
     end_unverified: bool,
@@ -134,7 +134,7 @@ impl<S: Storage> PartitionLog<S> {
             end: parts.end,
             flushed: parts.flushed,
             epochs: parts.epochs,
-            epochs_written_to: None,
+            epochs_valid_to: None,
             producers: parts.producers,
             snapshots: parts.snapshots,
             dir_unsynced: parts.dir_unsynced,
@@ -199,9 +199,9 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// The value for [`Checkpoint::LogStarts`](crate::Checkpoint): the offset before which records were deleted by
-    /// retention or on request. It is below [`PartitionLog::log_start_offset`] if the first segment merely begins
-    /// later. Earlier records may then be in tiered storage, where Kafka deletes everything before the checkpointed
-    /// offset.
+    /// retention or DeleteRecords. It is below [`PartitionLog::log_start_offset`] if the first local segment starts
+    /// later, as with tiered storage. Checkpointing that higher offset would make Kafka delete the earlier records from
+    /// remote storage.
     pub fn requested_start(&self) -> Offset {
         self.requested_start
     }
@@ -219,7 +219,7 @@ impl<S: Storage> PartitionLog<S> {
     /// The value for [`Checkpoint::RecoveryPoints`](crate::Checkpoint). It is below [`PartitionLog::flushed_to`] while
     /// the disk is too full to write the leader epoch checkpoint.
     pub fn recovery_point(&self) -> Offset {
-        self.epochs_written_to.map_or(self.flushed, |written| written.min(self.flushed))
+        self.epochs_valid_to.map_or(self.flushed, |written| written.min(self.flushed))
     }
 
     /// First offset of the oldest open transaction, whether or not the high watermark has reached it.
@@ -274,8 +274,8 @@ impl<S: Storage> PartitionLog<S> {
         self.epochs.epoch_at(offset)
     }
 
-    /// The end offset of the largest epoch that is at most `epoch`; `None` if the log has no entry for it (Kafka's
-    /// OffsetForLeaderEpoch).
+    /// The largest epoch that is at most `epoch`, and its end offset, as for OffsetForLeaderEpoch. `None` if `epoch` is
+    /// above the log's latest epoch, or the log has no epochs.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.epochs.end_offset_for(epoch, self.end)
     }
@@ -306,9 +306,9 @@ impl<S: Storage> PartitionLog<S> {
         self.health.fail();
     }
 
-    /// Marks the partition for deletion by renaming its directory, and returns the new path. The caller deletes that
-    /// after `file.delete.delay.ms`, with [`Storage::remove_dir_all`]. `unique` distinguishes it from other deleted
-    /// directories of the same partition.
+    /// Marks the partition for deletion by renaming its directory, and returns the new path. The caller removes the
+    /// directory after `file.delete.delay.ms`, with [`Storage::remove_dir_all`]. `unique` goes into the name, to
+    /// distinguish it from other deleted directories of the same partition.
     ///
     /// # Errors
     /// The disk failed.
@@ -396,7 +396,7 @@ impl<S: Storage> PartitionLog<S> {
 
     fn check_invariants(&self) {
         assert!(!self.segments.is_empty(), "a log has at least one segment");
-        // Segments are only added and removed at the ends, or replaced by segments that cover the same range.
+        // Checking the last two is enough: segments are only added or removed at the ends, or replaced range for range.
         let is_ascending =
             |last: &[Segment<S::File>]| last.is_sorted_by(|a, b| a.base() < b.base());
         assert!(

@@ -18,8 +18,7 @@ use crate::window::{ReadBuffer, ReadWindow};
 /// The result of a read: contiguous batches of one segment.
 #[derive(Clone, Debug)]
 pub struct FetchSlice {
-    /// The batches, as a range of an open file if the storage supports it; `None` if there is
-    /// nothing to read yet.
+    /// The batches, as a range of an open file if the storage supports it; `None` if there is nothing to read yet.
     pub records: Option<Part>,
     /// Total size of the batches in bytes.
     pub len: usize,
@@ -39,7 +38,7 @@ pub(super) struct ReadCursors(Option<Box<CursorSlots>>);
 struct CursorSlots {
     slots: [Option<Cursor>; MAX_CURSORS],
     oldest: usize,
-    /// The latest results of `cold_range`, by segment.
+    /// The ranges that `cold_range` returned most recently, each with its segment's base offset.
     cold_ranges: [Option<(Offset, std::ops::Range<u64>)>; MAX_CURSORS],
 }
 
@@ -52,7 +51,7 @@ struct Cursor {
     next_batch: Option<LocatedBatch>,
 }
 
-// Few consumers of a partition read old records at different positions at the same time.
+// A few cursors are enough: consumers rarely read one partition at many different positions at once.
 const MAX_CURSORS: usize = 4;
 // This many bytes at the end of a log are assumed to be in the page cache.
 const CACHED_TAIL_BYTES: usize = 4 << 20;
@@ -84,7 +83,7 @@ impl ReadCursors {
 /// A range of a segment that consists of complete batches.
 #[derive(Debug)]
 pub(super) struct SegmentRange<F> {
-    /// Kept open from the first access to the last.
+    /// Keeps the segment file open for as long as the range exists.
     pub(super) file: Arc<F>,
     /// Index of the segment in the log.
     pub(super) segment: usize,
@@ -114,8 +113,8 @@ impl<S: Storage> PartitionLog<S> {
         self.read_into(None, from, max_bytes, upper_bound, min_one_batch)
     }
 
-    /// Like [`PartitionLog::read`], but if the batches fit in `buffer`, they are read into it together with the headers
-    /// and returned in it.
+    /// Like [`PartitionLog::read`], but batches that fit in `buffer` are returned in memory, not as a file range. They
+    /// are fetched by the same system call that reads their headers.
     ///
     /// # Errors
     /// See [`PartitionLog::read`].
@@ -162,10 +161,10 @@ impl<S: Storage> PartitionLog<S> {
         read_range(&*range.file, range.position, range.len)
     }
 
-    /// The approximate file range that a read from this offset would touch, if it is so far from the end of the log
-    /// that it may have been evicted from the page cache. Only the index is read, so the caller can wait for the disk
-    /// without holding the partition lock. A short read gets a longer range, and later reads within that range get
-    /// `None`.
+    /// The approximate file range that a read at `from` would touch, for the caller to prefetch without holding the
+    /// partition lock. Only the index is read. The range is extended to at least 1 MiB where the segment allows. `None`
+    /// if the data is probably in the page cache: it is near the end of the log, or within a range that was returned
+    /// recently.
     ///
     /// # Errors
     /// The disk failed.
@@ -240,7 +239,7 @@ impl<S: Storage> PartitionLog<S> {
         if upper_bound <= from {
             return Ok(None);
         }
-        // Keep the file open until the last access here; the storage may keep it longer.
+        // Hold the file open, so that the lookups below do not each reopen it.
         let first_index = self.segment_of(from);
         let opened = self.open_segment(first_index)?;
         let Some((index, start)) = self.locate_start(from, window)? else { return Ok(None) };
@@ -301,8 +300,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(found)
     }
 
-    /// Opens the file of a segment. The storage decides how long the files of closed segments stay
-    /// open.
+    /// Opens the file of a segment. The storage decides how long the files of closed segments stay open.
     fn open_segment(&mut self, index: usize) -> Result<Arc<S::File>, ReadError> {
         let segment = &mut self.segments[index];
         let file = segment.file(&self.location)?;

@@ -1,10 +1,9 @@
 //! Moves a log to another log directory (KIP-113): records are copied to a future log, which replaces the current log
 //! once it has caught up.
 //!
-//! The order of the steps makes the move crash-safe at every point: everything in the new directory is durable before
-//! the old directory is renamed, which in turn happens before the new one gets its final name. So there are never two
-//! current logs, and if there is none, the `-future` log is complete. The caller controls scheduling, throttling and
-//! threading.
+//! The move is crash-safe because of its order: first the future log is flushed, then the old directory is renamed to
+//! `-delete`, and only then does the `-future` directory get its final name. So there are never two current logs, and
+//! if there is none, the future log is complete. The caller controls scheduling, throttling and threading.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,8 +40,8 @@ pub struct Relocation<S: Storage> {
     future: Box<PartitionLog<S>>,
     /// Number of truncations of the current log that the future log has applied.
     truncations: u64,
-    /// An error in records that were read without the log's lock, and the truncation count when they were selected. It
-    /// is reported only if no truncation has happened since.
+    /// Corruption found in copied records, with the current log's truncation count when they were selected. The records
+    /// are read without the lock, so the error is reported only if no truncation since then can explain it.
     deferred_error: Option<Box<(u64, BatchError)>>,
 }
 
@@ -121,7 +120,7 @@ impl<S: Storage> Relocation<S> {
         future: PartitionLog<S>,
         source: &PartitionLog<S>,
     ) -> Result<Self, RelocateError> {
-        // The current log may have been truncated in any way; the first `plan` checks the rest.
+        // Use a truncation count that differs from the current log's, so that the first `plan` checks for truncations.
         let truncations = source.truncations.wrapping_sub(1);
         let mut relocation = Self { future: Box::new(future), truncations, deferred_error: None };
         relocation.truncate_to_divergence(source)?;
@@ -131,7 +130,7 @@ impl<S: Storage> Relocation<S> {
     fn truncate_to_divergence(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         while let Some(latest) = future.latest_epoch() {
-            // If the current log lacks that epoch, the logs agree at most up to the end of an earlier one (KIP-279).
+            // If the current log lacks epoch `latest`, the logs agree at most to the end of an earlier one (KIP-279).
             let source_end = source.end_offset_for_epoch(latest).and_then(|source_end| {
                 Some(
                     source_end
@@ -161,8 +160,8 @@ impl<S: Storage> Relocation<S> {
             return Ok(());
         }
         self.truncate_to_divergence(source)?;
-        // Start over if the epochs are not enough: the current log may now start before the first copied record, may
-        // have no records with an epoch, or may have fetched records again that are compacted further than the copies.
+        // Start over if leader epochs cannot reconcile the logs: the current log was emptied (and may have refetched
+        // records that are compacted differently), starts before the future log, or still ends before it.
         let was_emptied = self.truncations < source.last_full_truncation;
         if was_emptied || source.log_start < self.future.log_start || source.end < self.future.end {
             let start = source.first_batch_offset().map_err(source_read_error)?;
@@ -273,9 +272,9 @@ impl<S: Storage> Relocation<S> {
         self.future.flush().map(drop).map_err(RelocateError::Target)
     }
 
-    /// Copies the remaining records, flushes them and swaps the logs, after which `source` is the new log. Call it
-    /// under the lock of `source`, once few records are left. Returns the path of the old directory, which the caller
-    /// must delete.
+    /// Copies the remaining records, flushes them and swaps the logs, after which `source` is the log in the new
+    /// directory. Call it under the lock of `source`, once few records are left. Returns the path of the old directory,
+    /// which the caller must delete.
     ///
     /// # Errors
     /// The move failed, and `source` is unchanged. If the disk failed between the two renames, `source` rejects all
@@ -319,8 +318,7 @@ impl<S: Storage> Relocation<S> {
         }
         self.advance_log_start(source.log_start)?;
         assert!(self.future.end == source.end, "the future log must have caught up");
-        // Copy what cannot be derived from the batches: expired producers, and epochs without
-        // records.
+        // Copy what cannot be derived from the batches: expired producers, and epochs without records.
         self.future.producers = source.producers.clone();
         self.future.epochs = source.epochs.clone();
         self.future.epochs.set_changed(true);
@@ -356,7 +354,7 @@ impl<S: Storage> Relocation<S> {
         let renamed = self.future.rename_dir(target);
         match renamed.and_then(|()| self.future.sync_parent_dir()) {
             Ok(()) => {}
-            // The next startup would complete the move too, and the next flush syncs the rename.
+            // Only the sync failed. The next flush repeats it, and after a crash, startup would finish the move.
             Err(error) if self.future.location.dir != future && Shortage::of(&error).is_some() => {}
             Err(error) => {
                 self.future.restore_name(&future);
@@ -411,8 +409,8 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Ensures that the directory durably has the partition's name. A failed [`Relocation::take_over`] may have left it
-    /// named `-delete`, which startup would delete, so the future log must be kept until this call has succeeded.
+    /// Renames the directory back to the partition's name if a failed [`Relocation::take_over`] left it named
+    /// `-delete`, and syncs the rename. Keep the future log until this succeeds: startup removes `-delete` directories.
     ///
     /// # Errors
     /// The disk failed, or there is a [`Shortage`].
@@ -432,7 +430,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(next.map_or(segment_end, |next| next.header.base_offset.min(segment_end)))
     }
 
-    /// Fails if a read from `from` skipped the first batch of a later segment: that batch's base offset is too low.
+    /// Fails if a read at `from` skipped the first batch of a later segment: that batch's base offset is corrupt.
     fn ensure_no_segment_is_skipped(
         &mut self,
         from: Offset,
@@ -450,8 +448,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Returns the log end offset, after a read from `from` has returned nothing. Fails if a batch exists there anyway:
-    /// it must be corrupt, because it ends after the log end offset.
+    /// Confirms that a read at `from` was empty because no batch is left, and returns the log end offset. A remaining
+    /// batch is reported as corrupt: the read can only have omitted it because it ends after the log end offset.
     fn ensure_no_batch_from(&mut self, from: Offset) -> Result<Offset, LogError> {
         if from < self.end
             && let Some((_, located)) = self.locate(from, &mut ReadWindow::default())?
@@ -470,7 +468,7 @@ impl<S: Storage> PartitionLog<S> {
         LogError::Read(ReadError::Corrupt { segment, position, source })
     }
 
-    // The log start offset may be in the middle of a batch, which is copied in full.
+    // The offset at which copying starts: the base offset of the batch that contains the log start offset.
     fn first_batch_offset(&mut self) -> Result<Offset, ReadError> {
         let start = self.log_start;
         let first = self.locate(start, &mut ReadWindow::default())?;

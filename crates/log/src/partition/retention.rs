@@ -164,8 +164,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(Some(Expiry { segments, start }))
     }
 
-    /// Removes expired segments from the log. Their files are renamed, and the caller deletes them later. Returns
-    /// `None` if there are none left, or if the log is being compacted, in which case they expire again later.
+    /// Removes the segments of `expiry` from the log. Their files are renamed, and the caller deletes them later.
+    /// Returns `None` if they are already gone, or if the log is being compacted; in that case they expire again later.
     ///
     /// # Errors
     /// The disk failed: the log rejects all later changes.
@@ -209,7 +209,8 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Vec<Expired>, LogError> {
         self.reject_if_failed()?;
         let mut expired = self.first_expired(now, high_watermark, limit)?;
-        // As in Kafka, DeleteRecords keeps the active segment until it rolls, which never happens on a full disk.
+        // Also purge the active segment if DeleteRecords has deleted all its records. Normally it stays until it rolls,
+        // as in Kafka, but on a full disk it never rolls.
         let (base_offset, bytes) = (self.active_segment_base(), self.active().size());
         let active_is_next = expired.len() < limit && expired.len() + 1 == self.segments.len();
         if active_is_next && self.log_start == self.end && 0 < bytes {
@@ -249,8 +250,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Deletes the files of a segment below the recovery point. Recovery would not rebuild its transaction index, so
-    /// the log file is deleted durably first: otherwise a power loss could expose aborted records.
+    /// Deletes the files of a segment below the recovery point, the `.log` file durably first. If a power loss brought
+    /// that file back without its transaction index, recovery would not rebuild the index, exposing aborted records.
     pub(super) fn remove_flushed_segment(&self, segment: &Segment<S::File>) -> io::Result<()> {
         let (base, [_, _, txn_index_bytes]) = (segment.base(), segment.index_bytes());
         if 0 < txn_index_bytes {
@@ -261,8 +262,8 @@ impl<S: Storage> PartitionLog<S> {
         remove_segment(&self.location, base)
     }
 
-    /// Rolls a new segment without writing the indexes of the active one, which is about to be deleted. After a crash
-    /// before the deletion, recovery rebuilds them, because that segment holds the last records.
+    /// Rolls a new segment without writing the indexes of the old one, which is about to be deleted. If a crash comes
+    /// first, recovery rebuilds them, because it always checks the last non-empty segment.
     pub(super) fn roll_without_sealing(&mut self, now: WallTime) -> io::Result<()> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
@@ -295,8 +296,8 @@ impl<S: Storage> PartitionLog<S> {
             let target = self.location.dir.join(format!("{name}{DELETED_SUFFIX}"));
             let (storage, path) = (&self.location.storage, self.location.dir.join(name));
             match if_exists(storage.rename(&path, &target)) {
-                // The longer name may need a new directory block. Deleting is safe, as reads in progress have the file
-                // open.
+                // On a full disk there may be no space for the longer name, so delete the file now. Reads in progress
+                // are unaffected, because they have it open.
                 Err(error) if Shortage::of(&error).is_some() => storage.remove_file(&path)?,
                 moved => renamed.extend(moved?.map(|()| target)),
             }

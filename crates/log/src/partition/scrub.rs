@@ -26,9 +26,9 @@ use crate::verify::{Remedy, SegmentList, Verified, verify_segments};
 pub struct ScrubJob<S: Storage> {
     storage: Arc<S>,
     dir: PathBuf,
-    /// Base offsets and lengths.
+    /// The base offset and size in bytes of each segment to verify.
     segments: Vec<(Offset, u64)>,
-    /// Base offset of the next segment.
+    /// Base offset of the active segment.
     next_base: Offset,
     epochs: LeaderEpochs,
     bases: Vec<Offset>,
@@ -51,8 +51,7 @@ impl<S: Storage> ScrubJob<S> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Selects the segments to verify; `None` if no segment is closed and synced, or if the log has
-    /// failed.
+    /// Selects the segments to verify; `None` if no segment is closed and synced, or if the log has failed.
     pub fn prepare_scrub(&self) -> Option<ScrubJob<S>> {
         let segments: Vec<_> = self.scrubbable_segments().into_iter().collect();
         if !self.health.is_open() || segments.is_empty() {
@@ -90,13 +89,13 @@ impl<S: Storage> PartitionLog<S> {
         };
         verified.findings.retain(|finding| {
             let name = finding.path.file_name().unwrap_or_default().to_string_lossy();
-            // A transaction may have begun in an earlier segment that was compacted during the scrub.
+            // A transaction index finding also depends on all earlier segments, where the transaction may have begun.
             if let Some(base) = offset_in_name(&name, TXN_INDEX_SUFFIX) {
                 return is_unchanged(base)
                     && current.range(..base).all(|(it, _)| is_unchanged(*it));
             }
-            // Keep findings for files without an offset in their name; the leader epochs were compared with those in
-            // memory.
+            // Always keep findings for files without an offset in their name, such as the leader epoch checkpoint: the
+            // job compared the batches with its own copy of the epochs.
             base_in_name(&name).is_none_or(is_unchanged)
         });
         verified
@@ -174,7 +173,7 @@ impl<S: Storage> PartitionLog<S> {
         Ok(rebuilt)
     }
 
-    /// Rebuilds the transaction index of the closed segment at this index, from the last producer snapshot before it.
+    /// Rebuilds the transaction index of the closed segment `segments[at]`, replaying from the last snapshot before it.
     fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
         // A running compaction pass has a copy of the wrong entries.
         self.abort_compaction();
@@ -199,10 +198,10 @@ impl<S: Storage> PartitionLog<S> {
         replayed?;
         let mut content = Vec::new();
         rebuilt.aborted(location)?.iter().for_each(|txn| txn.encode(base, &mut content));
-        // Recovery would trust a partly written index.
+        // Replace the file atomically, because recovery would trust a partly written index.
         let path = location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
         let replaced = location.storage.replace_small(&path, &content);
-        // After an error, the file may have either content.
+        // After an error, the file may have the old or the new content, so fail the log.
         replaced.inspect_err(|_| self.health.fail())?;
         index_bytes[2] = content.len() as u64;
         self.segments[at] = Segment::existing(base, size, index_bytes, modified);

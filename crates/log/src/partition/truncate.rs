@@ -1,5 +1,4 @@
-//! Truncation: a follower removes records that its leader does not have (KIP-101), or restarts its
-//! log.
+//! Truncation: a follower removes records that its leader does not have (KIP-101), or restarts its log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +17,7 @@ use crate::segment::Segment;
 use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 use crate::window::ReadWindow;
 
-/// The removed segments that a truncation renames instead of deleting: their base offsets and new paths.
+/// The segments that a truncation quarantines instead of deleting: base offset to `.quarantine` path.
 type QuarantinePaths = BTreeMap<Offset, PathBuf>;
 
 impl<S: Storage> PartitionLog<S> {
@@ -56,7 +55,7 @@ impl<S: Storage> PartitionLog<S> {
     /// As for [`Self::truncate_to`].
     pub fn quarantine_from(&mut self, offset: Offset, now: WallTime) -> Result<Offset, LogError> {
         if offset <= self.log_start || offset < self.active_segment_base() {
-            // The end stays unverified, so the log fails again if the truncation does not happen.
+            // This is safe even if the truncation fails: the next append verifies the log end offset again.
             self.health.clear_wrong_end();
         }
         self.reject_if_failed()?;
@@ -96,8 +95,8 @@ impl<S: Storage> PartitionLog<S> {
         truncated.map(|()| self.end)
     }
 
-    // Stops everything that could write stale bytes or epochs after the truncation. If that fails, no record has
-    // changed.
+    // Stops everything that could write stale bytes or epochs after the truncation: compaction, flush jobs and journal
+    // replay. An error here leaves all records unchanged.
     fn begin_truncation(&mut self) -> io::Result<()> {
         self.abort_compaction();
         self.revoke_flushes()?;
@@ -106,8 +105,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
-    // as if they continued them.
+    // The truncation is synced before anything is appended: otherwise, after a power failure, the removed batches could
+    // reappear after newly appended ones and be taken for valid records.
     fn truncate_segments(
         &mut self,
         offset: Offset,
@@ -132,7 +131,7 @@ impl<S: Storage> PartitionLog<S> {
                 sync_file(&*segment.file(location)?)?;
             }
             active.truncate(location, located.position, end)?;
-            // Compaction may have left a gap before the removed batch, which recovery could not know about.
+            // Compaction may have left a gap before the removed batch. End at the last batch, as recovery would.
             end = active.end_on_disk(location)?;
             self.remove_snapshots(|at| at > end)?;
         }
@@ -143,7 +142,7 @@ impl<S: Storage> PartitionLog<S> {
         self.closed_at = None;
         self.journal_state.reset(self.active_segment_base());
         self.flushed = self.flushed.min(end);
-        self.epochs_written_to = self.epochs_written_to.map(|valid_to| valid_to.min(end));
+        self.epochs_valid_to = self.epochs_valid_to.map(|valid_to| valid_to.min(end));
         self.log_start = self.log_start.min(end);
         self.requested_start = self.requested_start.min(end);
         self.epochs.truncate_from_end(end);
@@ -161,8 +160,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    // Snapshots are removed before the segments, and the last segment first, so that a crash leaves
-    // no gap.
+    // Removes the snapshots that `snapshots` selects, and then the segments, newest first, so that a crash leaves no
+    // gap.
     fn remove_all(
         &mut self,
         removed_segments: &[Segment<S::File>],
@@ -180,9 +179,9 @@ impl<S: Storage> PartitionLog<S> {
         sync_dir_entries(&*self.location.storage, &self.location.dir)
     }
 
-    /// Deletes all records and durably restarts the log at offset `start`. If `start` is the log end offset, a crash
-    /// cannot leave a log that ends earlier. If it is lower, the caller must first set any checkpointed recovery point
-    /// to 0.
+    /// Deletes all records and durably restarts the log at offset `start`. If `start` is the log end offset, that
+    /// offset survives a crash during the call. If `start` is lower, the caller must first set any checkpointed
+    /// recovery point to 0.
     ///
     /// # Errors
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
@@ -240,7 +239,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.journal_state.reset(start);
         (self.log_start, self.end, self.flushed) = (start, start, start);
-        (self.requested_start, self.epochs_written_to) = (Offset::ZERO, None);
+        (self.requested_start, self.epochs_valid_to) = (Offset::ZERO, None);
         self.end_unverified = false;
         self.closed_at = None;
         self.epochs.clear();

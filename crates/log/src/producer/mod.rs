@@ -22,7 +22,7 @@ pub(crate) use snapshot::{decode, encode};
 use verification::Verifications;
 pub use verification::{TransactionGuard, TransactionalWrite};
 
-/// Number of batches retained per producer: as many as a client may have in flight.
+/// Number of batches retained per producer for duplicate detection: as many as a client may have in flight.
 const NUM_BATCHES_TO_RETAIN: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,8 +157,8 @@ impl ProducerStateManager {
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<BatchMetadata>, AppendError> {
         let Some((producer_id, epoch, first)) = producer_fields(header) else { return Ok(None) };
         let Some(entry) = self.entries.get(&producer_id) else {
-            // The state was lost through retention or expiration. Any sequence is then valid (KIP-360), unless the
-            // producer's epoch is bumped with each transaction.
+            // The producer is new, or its state was lost through retention or expiration. Any sequence is then valid
+            // (KIP-360), except that a producer whose epoch is bumped with each transaction must start at 0.
             let allowed = self.verifications.allows_sequence(producer_id, first, false);
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
@@ -253,8 +253,8 @@ impl ProducerStateManager {
         Ok(Some(self.verifications.start(write, bumps_epochs, now)))
     }
 
-    /// Validates a marker before it is written. With `bumps_epochs`, the marker's epoch must be higher than the
-    /// transaction's: an older one belongs to a transaction that has already ended (KIP-1228).
+    /// Validates a transaction marker before it is written. With `bumps_epochs`, its epoch must be higher than the open
+    /// transaction's: otherwise it is a late marker of a transaction that has already ended (KIP-1228).
     pub(crate) fn check_marker(
         &self,
         header: &BatchHeader,
@@ -334,7 +334,7 @@ impl ProducerStateManager {
         }
     }
 
-    /// Whether the log may contain more of a producer's batches than its state. Returns true only once.
+    /// Clears and returns the producer's [`ProducerEntry::partial`] flag, so that the log is searched only once.
     pub(crate) fn take_partial(&mut self, producer_id: ProducerId) -> bool {
         self.entries.get_mut(&producer_id).is_some_and(|entry| std::mem::take(&mut entry.partial))
     }
@@ -422,7 +422,7 @@ impl ProducerStateManager {
     }
 }
 
-// Batches with a producer id but without an epoch or sequence have already been rejected.
+// `None` if the batch has no producer id; validation has rejected those with an id but no epoch or sequence.
 fn producer_fields(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch, Sequence)> {
     Some((header.producer_id?, header.producer_epoch?, header.base_sequence?))
 }

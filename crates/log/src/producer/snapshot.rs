@@ -66,7 +66,7 @@ pub(crate) fn decode(file: Bytes) -> Result<ProducerStateManager, SnapshotError>
     }
     let mut producers = ProducerStateManager::default();
     for stored in snapshot.producer_entries {
-        // A negative id is invalid.
+        // Skip entries with a negative producer id.
         let Some(id) = ProducerId::from_wire(stored.producer_id) else { continue };
         let entry = from_stored_entry(&stored);
         if let Some(start) = entry.transaction_start {

@@ -79,7 +79,6 @@ impl Verifications {
         entry.guard
     }
 
-    /// Whether a guard is still valid.
     pub(crate) fn is_guard_valid(
         &self,
         producer: ProducerId,
@@ -88,7 +87,7 @@ impl Verifications {
         guard.is_some() && self.entries.get(&producer).map(|entry| entry.guard) == guard
     }
 
-    /// Whether the first batch of a transaction may have this sequence; `has_state` is false for an unknown producer.
+    /// Whether the pending verification, if any, allows sequence `first`. `has_state` is false for an unknown producer.
     pub(crate) fn allows_sequence(
         &self,
         producer: ProducerId,
@@ -106,8 +105,8 @@ impl Verifications {
         self.entries.remove(&producer);
     }
 
-    /// Invalidates the verification when a transaction ends, unless the epoch is bumped with each transaction and the
-    /// verification is for the next one.
+    /// Invalidates the pending verification when a marker with `epoch` ends a transaction. The exception is a producer
+    /// that bumps its epoch with each transaction: a verification with the marker's epoch is already for the next one.
     pub(crate) fn on_transaction_end(
         &mut self,
         producer: ProducerId,

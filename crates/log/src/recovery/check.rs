@@ -61,7 +61,7 @@ impl<S: Storage> SegmentCheck<S> {
         }
     }
 
-    /// The segment and the result of its check.
+    /// Runs the check if it has not run yet, and returns the segment with the result.
     pub(crate) fn finish(mut self) -> (Segment<S::File>, Result<CheckResult, OpenError>) {
         self.run();
         let path = self.path();

@@ -15,7 +15,7 @@ use crate::format::{
     SWAP_SUFFIX, TIME_ENTRY_LEN, TIME_INDEX_SUFFIX, TXN_ENTRY_LEN, TXN_INDEX_SUFFIX, file_name,
     offset_in_name,
 };
-use crate::journal::marked_segment;
+use crate::journal::segment_of_marker;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::{DirEntry, Storage, if_exists};
 
@@ -38,10 +38,10 @@ pub(super) fn classify_files<S: Storage>(
         location.storage.list(&location.dir).map_err(|e| disk_error(&location.dir, e))?;
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let marker = |entry: &DirEntry| {
-        let segment = marked_segment(&entry.name)?;
-        Some(RecoveryStep::EndIncarnation { marker: entry.path.clone(), segment })
+        let segment = segment_of_marker(&entry.name)?;
+        Some(RecoveryStep::RemoveJournalMarker { marker: entry.path.clone(), segment })
     };
-    // Remove the markers first: each step that modifies a segment syncs the directory before it does so.
+    // Remove the journal markers first. Each later step that modifies a segment begins by syncing the directory.
     let mut steps: Vec<_> = entries.iter().filter_map(marker).collect();
     steps.extend(finish_swaps(location, &mut entries)?);
     let mut files: BTreeMap<&str, BTreeMap<Offset, &DirEntry>> = BTreeMap::new();
@@ -71,7 +71,7 @@ pub(super) fn classify_files<S: Storage>(
         }
     }
     if txns.keys().any(|base| !logs.contains_key(base)) {
-        // The deletion of the log file may not be durable yet, and it must not reappear without its transaction index.
+        // Sync before removing an orphaned transaction index, so that its `.log` file cannot reappear without it.
         steps.push(RecoveryStep::SyncDir);
     }
     steps.extend(leftovers.values().map(|entry| RecoveryStep::Remove(entry.path.clone())));
@@ -110,7 +110,6 @@ pub(super) fn classify_files<S: Storage>(
     })
 }
 
-/// Whether a file still has its `.swap` suffix.
 fn is_swap(entry: &DirEntry) -> bool {
     entry.path.as_os_str().as_encoded_bytes().ends_with(SWAP_SUFFIX.as_bytes())
 }

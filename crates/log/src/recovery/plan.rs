@@ -11,7 +11,7 @@ use super::{RecoveryReport, disk_error, remove_segment};
 use crate::checkpoint::render_topic_id;
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, QUARANTINE_SUFFIX, file_name};
-use crate::journal::remove_marker;
+use crate::journal::sync_and_remove_marker;
 use crate::partition::LogParts;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::{
@@ -23,8 +23,8 @@ use crate::storage::{
 pub(super) enum RecoveryStep {
     /// Writes the id of the topic into a directory that has none.
     WriteTopicId(TopicId),
-    /// Syncs a segment, and removes the marker that lets the journal write to it.
-    EndIncarnation { marker: PathBuf, segment: Offset },
+    /// Syncs a segment and removes its journal marker, so that no journal entry is replayed into it.
+    RemoveJournalMarker { marker: PathBuf, segment: Offset },
     /// Removes a file.
     Remove(PathBuf),
     /// Renames a file of a compaction that was interrupted by a crash.
@@ -78,8 +78,10 @@ impl RecoveryStep {
                 let path = dir.join(PARTITION_METADATA_FILE);
                 storage.replace_small(&path, render_topic_id(*id).as_bytes())
             }
-            Self::EndIncarnation { marker, segment } => remove_marker(&**storage, marker, *segment),
-            // In a running process, the delayed deletion may already have removed the file.
+            Self::RemoveJournalMarker { marker, segment } => {
+                sync_and_remove_marker(&**storage, marker, *segment)
+            }
+            // If a failed log is recovered while the broker runs, a delayed deletion may already have removed the file.
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
             Self::Rename { from, to } => storage.rename(from, to),
             Self::SyncDir => sync_dir_entries(&**storage, dir),
@@ -117,7 +119,7 @@ impl RecoveryStep {
     /// The path to report if the step fails.
     fn error_path(&self, dir: &Path) -> PathBuf {
         match self {
-            Self::Remove(path) | Self::EndIncarnation { marker: path, .. } => path.clone(),
+            Self::Remove(path) | Self::RemoveJournalMarker { marker: path, .. } => path.clone(),
             Self::WriteIndexes(segment) | Self::Truncate { segment, .. } => {
                 dir.join(file_name(*segment, LOG_SUFFIX))
             }
@@ -164,7 +166,7 @@ pub(crate) fn quarantine<S: Storage>(
         sync_file(&target)?;
         sync_dir_entries(&*location.storage, &location.dir).map(|()| len)
     });
-    // The segment still has the bytes, and the next attempt copies them again.
+    // On error, remove the partial copy. The segment still has the bytes, and the next attempt copies them again.
     let len = copied.or_else(|error| location.storage.remove_file(&path).and(Err(error)))?;
     Ok((path, len))
 }

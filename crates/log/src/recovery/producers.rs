@@ -67,8 +67,8 @@ pub(crate) fn rebuild_producers<S: Storage>(
     Ok(producers)
 }
 
-/// Corrects a snapshot's last timestamps from the records. They are 0 or less if the batch header had no valid
-/// timestamp.
+/// For each producer whose last timestamp in the snapshot is 0 or less, reads the actual one from the records of its
+/// last batch. Such a value comes from a batch header without a valid timestamp.
 fn fix_missing_timestamps<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],

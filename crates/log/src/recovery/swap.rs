@@ -1,8 +1,8 @@
 //! Completes a compaction that was interrupted by a crash, as Kafka's `LogLoader` does.
 //!
 //! New segments are named `.cleaned` while they are written, and `.swap` once they are valid. A `.swap` file therefore
-//! replaces all segments in its range, unless a `.cleaned` file precedes it, which means that not all files were
-//! renamed.
+//! replaces all segments in its offset range. The exception is a `.cleaned` file at the same or a lower offset: the
+//! renaming was then interrupted, and the `.swap` file is deleted.
 
 use std::sync::Arc;
 
@@ -35,8 +35,8 @@ pub(super) fn finish_swaps<S: Storage>(
     let (swaps, files): (Vec<_>, Vec<_>) =
         all.partition(|entry| segment_base_of(entry, SWAP_SUFFIX).is_some());
     *entries = files;
-    // `.cleaned` files alone still need the sync below: an interrupted recovery may have removed `.swap` files
-    // unsynced.
+    // Continue even if there are only `.cleaned` files: an interrupted recovery may have removed `.swap` files without
+    // syncing the directory, so the sync below is still needed.
     if swaps.is_empty() && cleaned_from.is_none() {
         return Ok(Vec::new());
     }
@@ -80,7 +80,7 @@ fn segment_base_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
     SUFFIXES.iter().find_map(|kind| offset_in_name(name, kind))
 }
 
-/// Offset after the last batch of a segment, which was complete when it was renamed.
+/// The offset after the last batch of a `.swap` segment. Reads only headers: the file was synced before its rename.
 fn segment_end_offset<S: Storage>(
     location: &LogLocation<S>,
     base: Offset,

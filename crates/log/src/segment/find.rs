@@ -50,7 +50,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(found.filter(|found| found.position > start.position))
     }
 
-    /// Headers of the last batches: those in the last `bytes` of the segment, and a few before.
+    /// The headers of the batches in the last `bytes` of the segment, starting from the preceding index entry.
     pub(crate) fn last_headers<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -133,7 +133,8 @@ impl<F: StorageFile> Segment<F> {
         Ok(entry.map_or(0, |entry| u64::from(entry.position)).min(self.size))
     }
 
-    // Scans from the position given by the index, and falls back to the first batch if that position is wrong.
+    // Scans from `hint` for the first batch that `matches`. Restarts at position 0 if no valid batch is at `hint`, or
+    // if that batch is already past the target (`overshot`).
     fn search<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

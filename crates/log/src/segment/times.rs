@@ -2,8 +2,8 @@
 //!
 //! They come from the time index, which is built from batch headers. Earlier versions trusted the maximum timestamp
 //! that the client put in the header, but some clients leave it at 0 or `-1`, which makes recent records look old. An
-//! index written by an earlier process is therefore verified before it is used for a decision that is inconsistent with
-//! the file's modification time.
+//! index written by an earlier process is therefore verified against the batches when its largest timestamp is
+//! implausible given the file's modification time.
 
 use std::io;
 use std::sync::Arc;
@@ -17,16 +17,15 @@ use crate::storage::{Storage, StorageFile};
 use crate::walk::{HeaderScanner, with_true_time};
 use crate::window::ReadWindow;
 
-/// Records are usually written soon after their timestamp. A delay below this does not justify reading a large segment.
+/// A large segment is not verified if its largest indexed timestamp is at most this far below the cutoff `since`.
 const WRITE_DELAY_TOLERANCE_MS: i64 = 60_000;
-/// Records may have timestamps in the future, but rarely by more than this.
+/// A segment is verified if its largest indexed timestamp is more than this after its modification time.
 const FUTURE_TOLERANCE_MS: i64 = 24 * 3600 * 1000;
-/// Segments up to this size are always verified, because that is quick.
+/// Segments up to this size are quick to verify, so [`WRITE_DELAY_TOLERANCE_MS`] does not apply to them.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
 
 impl<F: StorageFile> Segment<F> {
-    /// Largest timestamp in the segment and the last offset of its batch, according to the time
-    /// index.
+    /// Largest timestamp in the segment and the last offset of its batch, according to the time index.
     pub(crate) fn max_timestamp<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -39,13 +38,12 @@ impl<F: StorageFile> Segment<F> {
         Ok(last)
     }
 
-    /// Marks the time index as correct.
     pub(crate) fn with_verified_times(self) -> Self {
         Self { times_verified: true, ..self }
     }
 
-    /// The largest timestamp in the segment and the last offset of its batch. The time index is verified if needed, so
-    /// that comparing the result with `since` is reliable (to within a minute for large segments).
+    /// Like [`Segment::max_timestamp`], for comparison with the cutoff `since`. First verifies the time index if it
+    /// puts all records before `since` although the file was modified later, or if its timestamp is far in the future.
     pub(crate) fn verified_max_timestamp<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -113,8 +111,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(first)
     }
 
-    /// Updates the largest timestamp after a truncation: batches after the last time index entry
-    /// may be newer.
+    /// Updates the largest timestamp after a truncation: batches after the last time index entry may be newer.
     pub(super) fn refresh_max_timestamp<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

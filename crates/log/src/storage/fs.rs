@@ -83,7 +83,7 @@ impl FsStorage {
     }
 }
 
-/// Like [`Path::starts_with`], without parsing, for paths that were joined from the same components.
+/// A faster [`Path::starts_with`] that compares raw bytes, so both paths must be spelled the same way.
 fn is_within(path: &Path, parent: &Path) -> bool {
     let rest =
         path.as_os_str().as_encoded_bytes().strip_prefix(parent.as_os_str().as_encoded_bytes());
@@ -134,8 +134,7 @@ impl Storage for FsStorage {
         let mut entries = Vec::new();
         for entry in self.with_descriptor(|| fs::read_dir(path))? {
             let entry = entry?;
-            // The file may have been removed since the directory was listed, for example a
-            // `.deleted` one.
+            // The file may have been removed since the directory was listed, for example a `.deleted` one.
             let Some(mut metadata) = if_exists(entry.metadata())? else { continue };
             if metadata.is_symlink() {
                 // A link whose target is unreachable stays in the list, so that its name is not reused.

@@ -59,8 +59,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
 
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Self::File>;
-    /// Opens an existing file for aligned writes of whole blocks, with direct I/O if the system
-    /// supports it.
+    /// Opens an existing file for aligned writes of whole blocks, with direct I/O if the system supports it.
     fn open_for_blocks(&self, path: &Path) -> io::Result<Self::File> {
         self.open(path)
     }
@@ -141,9 +140,9 @@ pub trait Storage: Debug + Send + Sync + 'static {
     }
 }
 
-/// Like [`Storage::sync_dir`], but a failed sync is never reported as a [`Shortage`]: whatever the cause, the state of
-/// the directory entries is then unknown. Only opening the directory can run out of file descriptors, and in that case
-/// nothing was synced.
+/// Like [`Storage::sync_dir`], but a failed sync is never reported as a retryable [`Shortage`], because the state of
+/// the directory entries is then unknown. The exception is a lack of file descriptors: that fails while opening the
+/// directory, before anything is synced.
 #[track_caller]
 pub(crate) fn sync_dir_entries<S: Storage + ?Sized>(storage: &S, path: &Path) -> io::Result<()> {
     storage.sync_dir(path).map_err(|error| match Shortage::of(&error) {
@@ -161,7 +160,7 @@ pub(crate) fn sync_file<F: StorageFile>(file: &F) -> io::Result<()> {
     })
 }
 
-// Maximum size of a checkpoint or snapshot; a million producers take 46 MB.
+// Maximum file size for `read_small`. A producer snapshot with a million producers takes 46 MB.
 const SMALL_FILE_MAX: usize = 256 << 20;
 
 /// An open file; its methods may be called from several threads.
@@ -172,8 +171,7 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Extends the file to `len` bytes, all of which occupy space on the disk. The new content is
-    /// unspecified.
+    /// Extends the file to `len` bytes, all of which occupy space on the disk. The new content is unspecified.
     fn allocate(&self, len: u64) -> io::Result<()> {
         fill_with_noise(self, len)
     }

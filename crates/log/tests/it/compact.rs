@@ -237,7 +237,7 @@ fn aborted_records_are_removed_before_their_markers() {
          aborted 1
          segment 7",
     );
-    // This pass removes the transactions' records, so the next pass finds their markers without data.
+    // The pass at 2000 removes the transactions' last batches, so the next one sets a delete horizon on their markers.
     let script = format!("{script}\n#1 y=1\n#2 c=3\nroll\ncompact 2000\nz=1\nroll");
     check(
         &format!("{script}\ncompact 2100"),
@@ -466,7 +466,7 @@ fn offset_gaps_stay_valid_after_compaction_is_disabled() {
     assert_eq!(segments, 3, "{}", scripted.dump());
     let delete_only = Arc::new(LogConfig { compact: false, ..**scripted.log.config() });
     let end = scripted.log.end_offset();
-    // A pass only covers flushed records, so the recovery point written after it is above the gaps.
+    // With the recovery point above the gaps, as it is after a pass, the log opens. With 0 they look like lost writes.
     let (log, _) = reopen(&scripted.storage, &delete_only, false, end.0);
     assert_eq!(log.end_offset(), end);
     let rejected = try_open(&scripted.storage, &delete_only, false, 0, false).unwrap_err();

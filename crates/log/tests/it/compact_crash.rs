@@ -71,7 +71,7 @@ fn check(disk: &SimStorage, before: &Records, end: Offset, context: &str) {
         .unwrap_or_else(|error| panic!("{error}: {context}"));
     assert_eq!(log.end_offset(), end, "{context}");
     let after = data_records(disk);
-    // A `read_committed` consumer does not see the aborted records.
+    // Ignore offsets 5 and 6, which belong to the aborted transaction.
     let committed = |records: &Records| {
         let is_committed =
             |&&(offset, ..): &&(u64, String, Option<String>)| !(5..7).contains(&offset);
@@ -235,14 +235,14 @@ fn interrupted_swap_is_completed_or_rolled_back() {
     check(&[(zero, "00000000000000000000.log.deleted")], &all);
     // A `.swap` file that replaces only the first segment.
     check(&[(zero, "00000000000000000000.log.swap")], &all);
-    // A later file was renamed, but the first was not.
+    // A `.cleaned` file remains at the first offset, so both `.swap` files are discarded.
     let undone = [
         (zero, "00000000000000000000.log.cleaned"),
         (zero, "00000000000000000000.log.swap"),
         (two, "00000000000000000002.log.swap"),
     ];
     check(&undone, &all);
-    // The second segment's records end at 3, so the first segment stays.
+    // The `.swap` file covers only offsets 2..3, so it replaces the second segment and its snapshot, not the first.
     check(
         &[(two, "00000000000000000002.log.swap")],
         &[zero, two, three, at_three.as_str(), at_four.as_str()],

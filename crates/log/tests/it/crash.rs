@@ -172,5 +172,5 @@ fn random_workloads_survive_power_loss_at_every_step() {
     assert!(target_images < 100_000 || total.covers_all_outcomes(), "{total:?}");
 }
 
-/// Number of images between two progress messages.
+/// Number of disk images (simulated states after a crash) between two progress messages.
 const PROGRESS_INTERVAL: u64 = 100_000;

@@ -110,7 +110,7 @@ fn partition_dirs_are_classified_by_name() {
             PartitionDirKind::Live(partition("b-c-12")),
         ]
     );
-    // Kafka does not start if a directory's name has no partition number.
+    // A stray directory's name keeps the partition number, without which Kafka refuses to start.
     let path = directory.partition_path(&partition("a-0"));
     let unique = Uuid([0xab; 16]);
     let stray = directory.set_stray(&partition("a-0"), &path, unique).unwrap();

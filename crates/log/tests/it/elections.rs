@@ -269,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// Stops one replica, and elects another leader if necessary.
+    /// Removes a replica from the ISR, electing another leader if necessary. Returns false for the last ISR member.
     fn stop(&mut self, replica: usize, random: &mut Random) -> bool {
         let others: Vec<_> = self.isr.iter().copied().filter(|one| *one != replica).collect();
         if others.is_empty() {

@@ -82,9 +82,9 @@ fn transaction_starts_only_with_a_valid_guard() {
 
 #[test]
 fn markers_with_stale_epochs_are_fenced() {
-    // The rows give the marker's epochs. The transaction has producer epoch 5 and coordinator epoch 3.
+    // Each row appends a marker to a log whose producer has epoch 5 and coordinator epoch 3.
     let table = [
-        // bumps epochs, open, epoch, coordinator -> outcome
+        // (bumps_epochs, transaction is open, marker's producer epoch, marker's coordinator epoch, expected)
         (false, true, 5, 3, "ok"),
         (false, true, 4, 3, "fenced"),
         (false, true, 5, 2, "old coordinator"),

@@ -303,8 +303,7 @@ fn journal_of_another_directory_or_newer_release_is_rejected() {
     let error = open(&storage).unwrap_err().to_string();
     assert!(error.contains("unsupported journal version 9") && error.contains("newer"), "{error}");
     overwrite(&storage, &file, 4, &[0, 2]);
-    // `meta.properties` was removed in order to format the directory again: the records must
-    // remain.
+    // `meta.properties` was removed in order to format the directory again: the records must remain.
     storage.remove_file(&meta).unwrap();
     let directory = open(&storage).unwrap();
     assert!(directory.read_checkpoint(Checkpoint::LogStarts).unwrap().is_empty());

@@ -293,7 +293,7 @@ fn batch_is_recompressed_with_the_topic_codec() {
 fn recompression_reassigns_offset_deltas() {
     let (_, mut log) = create(LogConfig { compression: Some(Compression::Lz4.into()), ..config() });
     let mut bytes_with_bad_delta = batch(&["a", "b"]).to_vec();
-    // The producer gives its first record the offset delta 5.
+    // Set the first record's offset delta to 5, which is 10 as a zigzag varint.
     bytes_with_bad_delta[64] = 10;
     let crc = ottla_record::crc32c(&bytes_with_bad_delta[21..]);
     bytes_with_bad_delta[17..21].copy_from_slice(&crc.to_be_bytes());

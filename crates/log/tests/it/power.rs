@@ -156,7 +156,7 @@ fn truncated_records_do_not_reappear_after_newer_ones() {
     log.flush().unwrap();
     log.truncate_to(Offset(1)).unwrap();
     log.append(&client_batch(&log, &["x"]), LeaderEpoch(2), at(5)).unwrap();
-    // The new batch reaches the disk, but the file's new length does not.
+    // In some of these crashes the new batch reaches the disk, but the file's new length does not.
     for seed in 0..200 {
         let found = storage.crash(CrashMode::Blocks { seed, size: 64 });
         let (mut log, _) = reopen(&found, log.config(), false, 0);

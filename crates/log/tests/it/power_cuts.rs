@@ -90,8 +90,8 @@ fn run_until_cut(disk: &PowerCutDisk, dir: &Path, random: &mut Random) -> [Offse
     [acked, ends[1].load(Ordering::Acquire)].map(Offset)
 }
 
-/// Cuts the power while a thread runs `write`, which signals when it has started. `read_acked` returns the acknowledged
-/// offsets just before the cut.
+/// Runs `write` on a thread, and cuts the power shortly after it signals that it has started. Returns the result of
+/// `read_acked`, which is called just before the cut.
 fn cut_while<T>(
     disk: &PowerCutDisk,
     random: &mut Random,
@@ -140,7 +140,7 @@ fn append_until_it_fails(
             );
             batch.push_pair(Timestamp(1), None, Some(value.as_bytes()));
             let batch = batch.build().expect("builds");
-            let prepared = log.config().prepare(batch, AppendOrigin::Client, NOW).expect("good");
+            let prepared = log.config().prepare(batch, AppendOrigin::Client, NOW).expect("valid");
             if log.append(&prepared, LeaderEpoch(1), NOW).is_err() {
                 return;
             }

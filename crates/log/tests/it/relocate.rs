@@ -180,7 +180,7 @@ fn move_survives_any_io_error() {
     );
 }
 
-/// A switch that fails for lack of file descriptors leaves the log durably in its old directory.
+/// If `take_over` fails for lack of file descriptors, `secure_name` leaves the log durably in its old directory.
 #[test]
 fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
     for nth in 1.. {

@@ -59,7 +59,7 @@ fn sizes_outlive_the_clean_shutdown_marker_until_removed() {
 }
 
 #[test]
-fn another_clean_shutdown_discards_all_sizes() {
+fn clean_shutdown_marker_with_another_epoch_discards_all_sizes() {
     let directory = cleanly_shut_down_dir();
     write_marker(&directory, 8);
     directory.take_clean_mark().unwrap();
@@ -79,7 +79,7 @@ fn changed_checkpoint_permanently_discards_the_partition_size() {
 }
 
 #[test]
-fn corrupt_or_unknown_version_file_is_discarded() {
+fn sizes_file_is_discarded_if_corrupt_or_of_unknown_version() {
     for text in ["2 7\nt-0 0 0 0 0\n", "1 7\nt-0 0 0\n", "\0\0"] {
         let (directory, path) = (cleanly_shut_down_dir(), Path::new("/data/ottla-log-sizes"));
         directory.storage().replace_small(path, text.as_bytes()).unwrap();

@@ -47,8 +47,8 @@ fn append(log: &mut Log, batch: Bytes) -> Result<Timestamp, AppendError> {
     log.append(&prepared, EPOCH, at(NOW)).map(|info| info.max_timestamp)
 }
 
-/// The results that depend on timestamps: whether retention keeps every segment, the offset with the max timestamp, and
-/// the first offset at or after `NOW`.
+/// Returns (whether retention keeps every segment, the offset of the record with the max timestamp, the offset of the
+/// first record with a timestamp of `NOW` or later).
 fn timestamp_results(log: &mut Log) -> (bool, Option<u64>, Option<u64>) {
     let kept = log.expired_segments(at(NOW), log.end_offset()).expect("decides").is_empty();
     let max_timestamp_offset =
@@ -141,7 +141,9 @@ fn log_with_wrong_headers(codec: Compression, clean: bool) -> (SimStorage, Arc<L
     }
     let config = Arc::clone(log.config());
     if !clean {
-        storage.remove_file(&Path::new(DIR).join("00000000000000000002.timeindex")).expect("goes");
+        storage
+            .remove_file(&Path::new(DIR).join("00000000000000000002.timeindex"))
+            .expect("removes");
     }
     (SimStorage::clone(&storage), config)
 }
@@ -198,7 +200,7 @@ fn time_based_roll_uses_record_timestamps() {
 }
 
 #[test]
-fn max_timestamp_offset_is_the_first_record_without_timestamps() {
+fn max_timestamp_offset_is_the_first_record_if_none_has_a_timestamp() {
     for header_max in [0, -1] {
         let (_, mut log) = create(config());
         assert_eq!(timestamp_results(&mut log), (true, None, None));

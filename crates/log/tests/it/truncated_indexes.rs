@@ -1,5 +1,4 @@
-//! Index files are truncated or overwritten while they are mapped: reads must still return the same
-//! records.
+//! Index files are truncated or overwritten while they are mapped: reads must still return the same records.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -63,7 +62,7 @@ fn open(temp_dir: &TempDir) -> PartitionLog<FsStorage> {
 fn assert_lookups_succeed(log: &mut PartitionLog<FsStorage>) {
     for number in (0..RECORDS).step_by(97) {
         let bytes = log.read_bytes(Offset(number), 1, log.end_offset()).expect("reads");
-        let batch = Batches::new(bytes).next().expect("one").expect("whole");
+        let batch = Batches::new(bytes).next().expect("one batch").expect("valid batch");
         assert_eq!(batch.header().base_offset, Offset(number));
         let millis = i64::try_from(number).expect("small");
         let found = log
@@ -103,7 +102,7 @@ fn lookups_stay_correct_with_a_corrupt_mapped_index() {
         assert!(indexes.len() > 6);
         for path in indexes {
             let file = std::fs::File::options().write(true).open(&path).expect("opens");
-            let len = file.metadata().expect("there").len();
+            let len = file.metadata().expect("file metadata").len();
             corrupt(&file, len);
         }
         assert_lookups_succeed(&mut log);

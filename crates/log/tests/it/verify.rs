@@ -166,7 +166,7 @@ fn wrong_base_offset_is_reported_at_its_own_batch() {
 fn derived_files_are_checked_against_the_batches() {
     let (storage, _) = closed_log();
     let first = |suffix: &str| files(&storage, suffix).swap_remove(0);
-    // Changed bytes: a position, a timestamp, the checksum of a snapshot, and the first epoch's offset.
+    // Corrupt an index position, a time index timestamp, a snapshot's checksum, and the last epoch's start offset.
     let epochs = PathBuf::from(DIR).join("leader-epoch-checkpoint");
     let text = storage.read_small(&epochs).expect("reads").expect("file exists");
     let corruptions = [
@@ -201,7 +201,7 @@ fn indexes_and_leader_epochs_are_rebuilt() {
     let verified = verify_log(&storage);
     assert!(!verified.findings.is_empty() && verified.lost_from().is_none(), "{verified:?}");
     assert_eq!(
-        log.rebuild_indexes(&verified).expect("mends"),
+        log.rebuild_indexes(&verified).expect("rebuilds"),
         1,
         "both indexes belong to one segment"
     );

@@ -11,9 +11,9 @@ use super::disk::{DirEntries, DirNode, Disk, FileChange, FileNode, Node, NodeId,
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrashMode {
-    /// Nothing.
+    /// No unsynced change survives.
     Nothing,
-    /// Everything, as when only the process was killed.
+    /// Every unsynced change survives, as when only the process was killed.
     Everything,
     /// A random prefix of each file's writes, the last of which may be torn, and a random prefix of each directory's
     /// changes.
@@ -55,7 +55,7 @@ struct Crash<'a> {
     disk: &'a Disk,
     mode: CrashMode,
     random: Random,
-    // A file may have two names, if a rename survived and earlier changes did not.
+    // Old to new node ids. A file can be reached under two names, if a rename survived and earlier changes did not.
     copied: HashMap<NodeId, NodeId>,
 }
 

@@ -268,7 +268,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Checks that there is space for a directory to grow by `bytes` of entries, plus `extra` bytes.
+    /// Checks that there is space to add `bytes` of entries to `dir`, and to allocate `extra` bytes for the new node.
     fn check_entry_fits(&mut self, dir: &Path, bytes: usize, extra: usize) -> io::Result<()> {
         if self.block.is_none() {
             return Ok(());
@@ -320,7 +320,6 @@ impl Disk {
         len.next_multiple_of(self.block.unwrap_or(1))
     }
 
-    /// Whether all file descriptors are in use.
     pub(super) fn is_out_of_descriptors(&self) -> bool {
         self.descriptors_max.is_some_and(|max| max <= self.open.values().sum())
     }
@@ -330,7 +329,6 @@ fn entry_bytes(dir: &DirNode) -> usize {
     ENTRY_BYTES + dir.names.keys().map(|name| name.len() + ENTRY_BYTES).sum::<usize>()
 }
 
-/// The normal components of a path.
 fn path_components(path: &Path) -> impl Iterator<Item = &OsStr> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name),

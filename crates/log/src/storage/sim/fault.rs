@@ -167,7 +167,7 @@ impl Faults {
         self.sites.clone().unwrap_or_default()
     }
 
-    /// Checks whether a call may proceed; the inner error is an injected one.
+    /// Checks whether a call may proceed. The outer error is a power failure or kill; the inner an injected fault.
     #[track_caller]
     pub(super) fn enter(
         &mut self,

@@ -61,8 +61,8 @@ impl SimStorage {
         self.guard().faults.power_lost_at_sync = Some(number);
     }
 
-    /// Like [`SimStorage::lose_power_at_sync`], at one of the [`SimStorage::steps`]. That step's changes may survive,
-    /// like any unsynced change.
+    /// Simulates a power failure at the `number`-th call counted by [`SimStorage::steps`]. That call's changes may
+    /// survive, like any unsynced change.
     pub fn lose_power_at_step(&self, number: usize) {
         self.guard().faults.power_lost_at_step = Some(number);
     }
@@ -136,7 +136,7 @@ impl SimStorage {
         guard(&self.disk)
     }
 
-    // A call with an injected failure changes nothing, unless it is a sync.
+    // Starts a call, or returns its injected failure. After a failed directory sync, later ones make nothing durable.
     #[track_caller]
     fn enter(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, Disk>> {
         let mut disk = self.guard();

@@ -1,5 +1,4 @@
-//! Bit rot: bytes that differ from what was written, because of a bad sector or a misdirected
-//! write.
+//! Bit rot: bytes that differ from what was written, because of a bad sector or a misdirected write.
 
 use std::io;
 use std::path::Path;

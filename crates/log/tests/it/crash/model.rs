@@ -86,7 +86,7 @@ pub(crate) struct Model {
     pub(crate) durable: u64,
     /// Offset up to which records may be missing, because they were deleted or are being deleted.
     pub(crate) deleted_to: u64,
-    /// The log start offset, as set in the log.
+    /// The log start offset in memory, which may not be checkpointed yet.
     pub(crate) log_start: u64,
     /// The offset at which the log starts if it has no batches.
     pub(crate) base_offset: u64,

@@ -53,7 +53,7 @@ struct RecoveredState {
     aborted: Vec<AbortedTxn>,
 }
 
-/// Checks one disk image, and images of crashes during its recovery. `seed` selects the crash point.
+/// Checks one disk image, then crashes again during its recovery and checks that. `seed` selects the crash point.
 pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u64) -> CrashStats {
     let mut stats = CrashStats { images: 1, ..CrashStats::default() };
     let disk = Arc::new(image.crash(CrashMode::Everything));
@@ -225,7 +225,7 @@ fn compare(recovered: &RecoveredState, log: &mut Log, model: &Model) {
     let latest_epoch = log.latest_epoch().map(|epoch| epoch.0);
     let appended_epochs =
         history.iter().filter(|batch| batch.base < recovered.end).map(|batch| batch.epoch);
-    // A full truncation removes the leader epochs last.
+    // An empty log is exempt: an interrupted full truncation may leave old leader epochs behind.
     let empty = recovered.batches.is_empty();
     assert!(
         empty || latest_epoch <= appended_epochs.max(),
@@ -246,7 +246,7 @@ fn compare_producers(recovered: &RecoveredState, history: &[Batch], model: &Mode
     let (producers, aborted) = replay(history, recovered.end);
     for (id, expected) in &producers {
         let got = recovered.producers.get(id).copied();
-        // A producer whose records were deleted may be known from a snapshot.
+        // Skip producers whose batches were all deleted: they may or may not be known from a snapshot.
         if expected.last_batch_offset >= first_offset {
             let (last, start) = got.unwrap_or_default();
             assert_eq!(last, expected.last_sequence, "producer {id}: {recovered:?} {model:?}");

@@ -36,7 +36,7 @@ pub(crate) enum Step {
         producer: u64,
         aborts: bool,
     },
-    /// Flushes the log, with this many concurrent appends.
+    /// Flushes the log, appending this many batches between preparing the flush job and running it.
     Flush {
         concurrent_appends: u64,
     },
@@ -375,7 +375,7 @@ impl WorkloadRunner {
         self.model.durable = self.model.durable.min(end);
         let got = log.truncate_to(Offset(to)).ok()?;
         self.model.before_truncation = None;
-        // The checkpointed log start offset may be inside the truncated batch.
+        // The truncation may lower the log start offset, but the checkpoint may still hold the old one.
         self.model.deleted_to = self.model.deleted_to.max(start);
         assert_eq!(got.0, self.model.end(), "log end offset after truncation");
         self.model.log_start = log.log_start_offset().0;

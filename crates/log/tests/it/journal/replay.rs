@@ -52,7 +52,7 @@ fn crashed_v1(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
 }
 
 #[test]
-fn version_1_is_replayed_except_for_voided_entries() {
+fn version_1_journal_is_replayed_except_for_voided_entries() {
     let (first, old) = (segment_with(&[]), segment_with(&["truncated"]));
     let new = segment_with(&["second", "third"]);
     let at = first.len();
@@ -83,7 +83,7 @@ fn entry_overlapping_the_next_segment_is_quarantined() {
 }
 
 #[test]
-fn version_1_does_not_extend_a_segment_that_was_synced_and_compacted() {
+fn version_1_entry_does_not_extend_a_segment_that_was_synced_and_compacted() {
     let (first, complete) = (segment_with(&[]), segment_with(&["superseded"]));
     let storage = crashed_v1(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
     storage.create(Path::new("data/t-0/00000000000000000005.log")).unwrap();
@@ -112,7 +112,7 @@ fn replay_on_full_disk_removes_deleted_partitions_and_partial_copies() {
 }
 
 #[test]
-fn a_marker_identifies_a_segment_whose_topic_id_is_unreadable() {
+fn replay_relies_on_the_journal_marker_if_the_topic_id_is_missing() {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
@@ -125,7 +125,7 @@ fn a_marker_identifies_a_segment_whose_topic_id_is_unreadable() {
 
 /// Replays entries from a divergent log, at arbitrary batch boundaries, onto a segment with a gap of lost pages.
 #[test]
-fn no_entry_ever_changes_an_intact_batch() {
+fn replay_never_changes_an_intact_batch() {
     for case in 0..cases(2000) {
         let mut random = Random::new(seed(1) + case);
         let mut random_segment = |letter: &str| {
@@ -152,7 +152,7 @@ fn no_entry_ever_changes_an_intact_batch() {
 }
 
 #[test]
-fn a_gap_of_lost_pages_is_filled() {
+fn replay_fills_a_gap_of_lost_pages() {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     for value in ["second", "third"] {

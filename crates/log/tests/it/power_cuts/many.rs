@@ -137,7 +137,7 @@ fn append(log: &mut Log, len: usize) -> Option<()> {
     let value = format!("record {} {}", log.end_offset(), "x".repeat(len));
     batch.push_pair(Timestamp(1), None, Some(value.as_bytes()));
     let batch = batch.build().expect("builds");
-    let prepared = log.config().prepare(batch, AppendOrigin::Client, NOW).expect("good");
+    let prepared = log.config().prepare(batch, AppendOrigin::Client, NOW).expect("valid");
     log.append(&prepared, LeaderEpoch(1), NOW).ok().map(drop)
 }
 
