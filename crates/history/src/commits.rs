@@ -1,7 +1,7 @@
 //! Checks that a group's committed offsets are not lost.
 //!
-//! Group members commit increasing offsets. A fetched offset may therefore be lower than an earlier acknowledged commit
-//! only if a commit of exactly that offset has taken effect since.
+//! Commits may lower an offset, so a fetched offset below an earlier acknowledged commit is an anomaly only if no
+//! commit of exactly that lower offset can have taken effect since.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,4 @@
-//! Checks whether a correct cluster could have produced the history of sends and reads that clients observed on one
-//! topic.
+//! Checks the sends and reads that clients observed on one topic for anomalies that a correct cluster cannot produce.
 //!
 //! A test records [`Operation`]s as JSON lines while it runs and passes them to [`check`], which returns a [`Report`]
 //! of every [`Anomaly`]. The test decides which anomalies matter: without idempotence, for example, duplicates are
@@ -29,7 +28,7 @@ pub fn check(operations: &[Operation]) -> Report {
     report
 }
 
-/// Deprecated alias of [`OperationKind`]; a re-export, so that its variants can still be imported.
+/// Deprecated name of [`OperationKind`]. A re-export, because variants cannot be imported through a type alias.
 #[deprecated(since = "0.1.2", note = "renamed to `OperationKind`")]
 #[doc(hidden)]
 pub use OperationKind as Deed;

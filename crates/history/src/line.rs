@@ -110,7 +110,7 @@ fn outcome_name(outcome: Outcome) -> &'static str {
     }
 }
 
-/// The numbers in a row, and their count; `null` is `None`.
+/// One inner JSON array, such as `[0,7,null]`: up to three numbers (`null` is `None`), and how many there are.
 type Row = ([Option<u64>; 3], usize);
 
 fn parse(line: &str) -> Result<Operation, &'static str> {

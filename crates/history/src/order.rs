@@ -78,7 +78,7 @@ fn finding(
     Finding { anomaly, client, partition, offset: Some(offset), value: Some(value) }
 }
 
-/// Whether there is a record between two offsets. Most reads continue where the last one ended and need no search.
+/// Whether any client observed a record strictly between the offsets `last` and `next`.
 fn has_record_between(
     observed_offsets: &ObservedOffsets,
     partition: PartitionIndex,

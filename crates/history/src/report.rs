@@ -12,19 +12,19 @@ const MAX_EXAMPLES: usize = 20;
 
 /// Anomalies that a correct cluster does not exhibit, named as in Jepsen's checker where it has an equivalent.
 ///
-/// "Int" means within one operation, where a rebalance cannot explain the anomaly.
+/// The prefix `Int` (internal) means within a single operation, where a rebalance cannot explain the anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Anomaly {
     /// An acknowledged record was never read, although a later one in its partition was.
     LostWrite,
-    /// An acknowledged record was never read.
+    /// An acknowledged record was never read, and no later one in its partition is known to have been read.
     Unseen,
-    /// One value at two offsets.
+    /// The same value was observed at two offsets.
     Duplicate,
-    /// One offset with two values.
+    /// Two different values were observed at the same offset.
     InconsistentOffsets,
-    /// A value was read although its send definitely failed (G1a).
+    /// A value was read although its send definitely failed (Adya's anomaly G1a).
     AbortedRead,
     /// A value was read that was never sent.
     Phantom,
@@ -90,7 +90,7 @@ pub struct Report {
     pub failed: u64,
     /// Number of records with an unknown outcome.
     pub unknown: u64,
-    /// Histogram of read counts: how many values were read n times. Shows whether delivery was exactly once.
+    /// Maps n to the number of values that were read n times. With exactly-once delivery, the only key is 1.
     pub read_times: BTreeMap<u32, u64>,
     counts: BTreeMap<Anomaly, u64>,
     examples: Vec<Finding>,

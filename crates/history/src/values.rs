@@ -115,7 +115,7 @@ fn record_read(
     let state = states.entry(read.value).or_insert(INITIAL_STATE);
     let location = (read.partition, read.offset);
     let anomaly = match state.outcome {
-        // Reported once for each value.
+        // Each of these anomalies is reported at most once per value.
         None if state.read_times == 0 => Some(Anomaly::Phantom),
         Some(Outcome::Failed) if state.read_times == 0 => Some(Anomaly::AbortedRead),
         _ if !state.is_duplicate && state.location.is_some_and(|first| first != location) => {
@@ -138,7 +138,7 @@ fn check_offsets(
     mut observations: Vec<Observation>,
     report: &mut Report,
 ) -> Vec<Offset> {
-    // Each client reports its offsets in order, so this merges a few sorted runs.
+    // This sort is cheap: each client's observations are already in offset order.
     observations.sort_by_key(|observation| observation.offset);
     let mut offsets: Vec<Offset> = Vec::new();
     let mut first: Option<&Observation> = None;

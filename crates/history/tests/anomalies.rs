@@ -107,7 +107,7 @@ fn a_report_counts_and_shows_examples() {
     assert!(report.is_clean_but_for(&[ottla_history::Anomaly::LostWrite]));
 }
 
-/// A quadratic algorithm would not finish.
+/// The history is so large that a quadratic check would not finish.
 #[test]
 fn check_scales_to_millions_of_records() {
     use ottla_history::{ClientId, OperationKind, Outcome, Read, Sent, Value};

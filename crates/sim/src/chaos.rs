@@ -36,7 +36,7 @@ pub fn cluster_plan(seed: u64) -> RunPlan {
     let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
     let rules = Rules { min_isr: 2, lag_max };
     let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
-    // With lazy syncs, neither followers nor producers wait for syncs.
+    // Syncs may be lazy only with `ottla.durability=os`, where neither followers nor producers wait for them.
     let syncs_lazily = durability == Durability::Os && seed.is_multiple_of(2);
     let conditions = NetworkConditions {
         loss: *random.choose(&[0, 5, 50]),
@@ -76,7 +76,7 @@ pub fn group_plan(seed: u64) -> RunPlan {
     RunPlan { brokers, arguments: " --groups", ..plan }
 }
 
-/// The plan for a seed, with a sole voter whose directory Kafka occasionally takes over.
+/// The plan for a seed, with a sole voter that Kafka occasionally replaces for a while, using the same directory.
 pub fn adoption_plan(seed: u64) -> RunPlan {
     let voter_mode =
         if seed.is_multiple_of(2) { VoterMode::Static } else { VoterMode::Dynamic { spares: 0 } };
@@ -132,7 +132,7 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
         return Err(world.violation("no progress after the faults stopped".to_owned()));
     }
     world.check_voters_caught_up()?;
-    match world.cluster.as_mut().and_then(Cluster::find_unrecovered) {
+    match world.cluster.as_mut().and_then(Cluster::find_recovery_problem) {
         Some(problem) => Err(world.violation(problem)),
         None => world.check_groups_catch_up(until),
     }
@@ -168,7 +168,7 @@ impl World {
             if self.log_end(node) + 200 < leader_end {
                 let (name, log_end) = (node + 1, self.log_end(node));
                 return Err(self.violation(format!(
-                    "node {name} has not caught up: its log ends at {log_end}, the leader's at {leader_end}"
+                    "node {name} has not caught up: its log ends at offset {log_end}, the leader's at {leader_end}"
                 )));
             }
         }
@@ -202,11 +202,10 @@ impl World {
             }
             4 => self.network.isolate(node_index, nodes),
             5 => {
-                // Isolate the leader instead of a random node.
                 let leader = self.leader().unwrap_or(node_index);
                 self.network.isolate(leader, nodes);
             }
-            // A single node gets a Kafka takeover in place of the faults that need several nodes.
+            // With only one node, a Kafka takeover replaces the faults that need several nodes.
             6 | 10 | 11 if nodes == 1 => self.run_kafka_takeover(node_index)?,
             6 if node_index != other => self.network.cut_links(node_index, other),
             7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(node_index),
@@ -267,7 +266,7 @@ impl World {
         self.change_voters(change).map(|_| ())
     }
 
-    // Wipes a disk only if no voter's disk is already lost and a majority of voters remains.
+    // Wipes a disk only in a dynamic quorum of at least three voters, with all nodes up and no voter's disk lost yet.
     fn maybe_wipe_disk(&mut self, chaos: &mut FaultState, node_index: usize) {
         let is_dynamic = self.nodes[node_index].static_voters.is_empty();
         let voter_sets: Vec<_> = (0..self.len()).filter_map(|node| self.voters_at(node)).collect();

@@ -1,5 +1,4 @@
-//! The `sim` command. It runs seeds and prints violations or the log of a run, or simulates a cluster for a number of
-//! hours, one seed after another.
+//! The `sim` command: runs a range of seeds, or enough seeds to fill `--hours`, and prints any violations.
 #![allow(clippy::print_stdout, reason = "the command prints its results")]
 
 use std::ffi::OsString;

@@ -57,7 +57,7 @@ pub struct ClusterSettings {
     pub durability: Durability,
     /// Whether partitions are reassigned while they are in use.
     pub has_reassignments: bool,
-    /// Whether data stays unsynced for a long time, as it does when no client waits for a sync.
+    /// Whether a sync takes up to 20 seconds. This models `ottla.durability=os`, where nothing waits for syncs.
     pub syncs_lazily: bool,
     /// Whether the run has transactional clients.
     pub has_transactions: bool,
@@ -65,8 +65,7 @@ pub struct ClusterSettings {
     pub groups: Option<GroupSettings>,
 }
 
-/// A scheduled action of a broker or client. `generation` identifies a broker process; steps for an earlier process are
-/// dropped.
+/// A scheduled action of a broker or client. It is dropped if `generation` is not the broker's current process.
 #[derive(Debug)]
 pub(crate) enum Step {
     Deliver {
@@ -165,8 +164,7 @@ impl StepOutput {
     }
 }
 
-/// Pending controller requests, keyed by the controller's node, incarnation and token. The value holds the requesting
-/// broker, its generation and the request's purpose.
+/// Maps (controller's node index, its incarnation, request token) to (broker's node index, its generation, purpose).
 type PendingCalls = BTreeMap<(usize, u64, Token), (usize, u64, CallPurpose)>;
 
 /// All brokers and clients.
@@ -182,11 +180,11 @@ pub(crate) struct Cluster {
     is_publish_scheduled: Vec<bool>,
     /// The wall clock skew of each node, in milliseconds.
     clock_skews_ms: Vec<i64>,
-    /// The last process to lose power while its unsynced data existed only in the memory of other brokers.
+    /// With `ottla.durability=os`, the last broker process that lost its unsynced data in a power loss.
     last_power_loss: Option<(NodeId, IncarnationId)>,
     /// The high watermarks at the start of the recovery phase.
     recovery_start_offsets: BTreeMap<Partition, Offset>,
-    /// The copy positions at the start of the recovery phase.
+    /// The copiers' committed position in each input at the start of the recovery phase.
     recovery_start_copy_positions: Vec<u64>,
 }
 
@@ -289,7 +287,7 @@ impl Cluster {
     ) -> Option<()> {
         let now = self.now(to, now);
         match message {
-            // The world delivers controller requests itself.
+            // Already handled by `World::run_cluster_step`.
             Message::ControllerRequest(_) => {}
             Message::ControllerResponse { generation, purpose, response } => {
                 let broker = self.broker(to, generation)?;
@@ -331,7 +329,7 @@ impl Cluster {
             Message::GroupResponse { request_id, response } if FIRST_ADDRESS <= to => {
                 self.group_clients.handle_group_response(to, request_id, *response, now.mono);
             }
-            // The response to a broker's report that share-partitions are initialized.
+            // Ignore the group coordinator's response to a broker's own `CompleteInitialization` request.
             Message::GroupResponse { .. } if to < self.brokers.len() => {}
             Message::GroupResponse { request_id, response } => {
                 self.clients.handle_response(
@@ -393,7 +391,7 @@ impl Cluster {
         Some(())
     }
 
-    /// Records newly committed metadata and reports it to the invariants, as soon as the first node has applied it.
+    /// If `image` is the newest that any node has applied, stores it and emits its changes as events.
     fn record_committed_image(&mut self, image: &ClusterImage, out: &mut StepOutput) {
         if image.end() <= self.committed_image.end() {
             return;
@@ -474,7 +472,7 @@ impl World {
                     .as_ref()
                     .is_some_and(|running| running.leader_epoch.is_some())
             };
-            // This includes a deposed controller that has not yet learned of its successor.
+            // There may be several: a deposed controller stays active until it learns of its successor.
             let controllers: Vec<usize> =
                 (0..self.nodes.len()).filter(is_active_controller).collect();
             if !controllers.is_empty() {
@@ -486,7 +484,10 @@ impl World {
             self.send(from, to, message);
         }
         for (delay, step) in out.steps {
-            self.schedule(u64::try_from(delay.as_nanos()).expect("soon"), Action::Cluster(step));
+            self.schedule(
+                u64::try_from(delay.as_nanos()).expect("delay fits in u64"),
+                Action::Cluster(step),
+            );
         }
         let syncs_lazily =
             self.cluster.as_ref().is_some_and(|cluster| cluster.settings.syncs_lazily);
@@ -533,8 +534,7 @@ impl World {
         self.process_effects(node_index, effects)
     }
 
-    /// Runs after each quorum step of a node: sends its controller's responses and schedules the publication of new
-    /// metadata to its broker.
+    /// After each quorum step, sends the controller's responses and schedules new metadata for the node's broker.
     pub(crate) fn handle_metadata_progress(&mut self, node_index: usize) -> Result<(), Violation> {
         let incarnation = self.nodes[node_index].incarnation;
         let (Some(cluster), Some(running)) =
@@ -587,8 +587,8 @@ impl World {
             2 => CrashMode::Subset(seed),
             _ => CrashMode::Blocks { seed, size: 512 },
         };
-        // With `ottla.durability=os`, data destroyed by a power loss must survive in the memory of other brokers, so
-        // power is lost only while all replicas are in sync.
+        // With `ottla.durability=os`, unsynced records survive a power loss only on other brokers. So unless all
+        // replicas are in sync, only the process is killed.
         let is_os_durability = cluster.settings.durability == Durability::Os;
         let keeps_power = is_os_durability && !cluster.is_healthy();
         let mode = if killed || keeps_power { CrashMode::Everything } else { power_loss_mode };

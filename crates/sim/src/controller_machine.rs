@@ -1,8 +1,7 @@
 //! The real controller as the state machine on top of the simulated quorum.
 //!
-//! Clients are simulated here too: the leader receives random requests, with recurring names, from brokers that may be
-//! stale. The driver around the controller behaves like the real one: after a rejected proposal it reactivates the
-//! controller once the entire log is committed.
+//! In runs without brokers, the leader also generates its own requests with `random_requests`. As in a real node, a
+//! rejected proposal deactivates the controller until the entire log is committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -246,7 +245,6 @@ fn records(batch: &Batch) -> Vec<Record> {
     records.map(record).collect()
 }
 
-/// Extracts the results that a response acknowledges to its client.
 impl random_requests::ResponseCheck {
     fn acknowledged_results(self, response: &Response) -> Vec<AcknowledgedResult> {
         match (self, response) {

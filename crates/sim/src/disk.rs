@@ -77,8 +77,8 @@ impl SimDisk {
         Snapshot::read(id, bytes).expect("snapshots are complete")
     }
 
-    /// Loads a state machine from the latest snapshot and the log after it. Returns false if records are missing
-    /// between the two; they are then in a snapshot beyond the log end, which is installed next.
+    /// Loads a state machine from the latest snapshot and the log after it. Returns false, loading nothing, if there is
+    /// a gap between the two; the node then installs a fetched snapshot that is ahead of its log.
     pub fn load(&self, machine: &mut dyn StateMachine) -> bool {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
@@ -162,8 +162,7 @@ impl SimDisk {
         self.log_start = id.end;
     }
 
-    /// Deletes the prefix of the metadata log that a snapshot covers; returns the new log start offset. As in Kafka,
-    /// only synced batches are deleted.
+    /// Deletes the synced batches that a snapshot covers, as Kafka does; returns the new log start offset.
     pub fn delete_log_prefix(&mut self) -> Offset {
         // Ignore a fetched snapshot that is not installed yet: it is ahead of this log.
         let (covered, _) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
@@ -208,7 +207,7 @@ impl SimDisk {
     }
 }
 
-/// A metadata log batch in the form in which the quorum emits it.
+/// Converts a metadata log batch to the `Committed` value that the quorum would emit for it.
 pub(crate) fn committed(bytes: &Bytes) -> Committed {
     let batch = batch(bytes);
     let header = batch.header();

@@ -80,7 +80,7 @@ pub enum MachineEvent {
 pub enum DestructiveRequest {
     /// Deletes this topic.
     DeleteTopic(Uuid),
-    /// Unregisters a broker, covering every registration up to this epoch.
+    /// Unregisters a broker. This may undo any of its registrations with a broker epoch up to `epoch`.
     Unregister {
         /// The broker.
         node: u32,
@@ -122,7 +122,7 @@ pub enum AcknowledgedResult {
 /// A controller's state at the moment it becomes active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerView {
-    /// The topics, each with the value of the config that clients set.
+    /// The topics, each with its `retention.ms`, which the simulated clients set to increasing values.
     pub topics: BTreeMap<Uuid, Option<u64>>,
     /// Brokers and their epochs.
     pub brokers: BTreeMap<u32, u64>,
@@ -140,14 +140,14 @@ impl fmt::Debug for Partition {
     }
 }
 
-/// A number that was copied from one of several inputs.
+/// The value of a record that a copier (a simulated transactional client) writes: one number from its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopiedRecord {
-    /// The transaction's id, as assigned by its client.
+    /// A unique number that the copier gave the transaction; not the `transactional.id`.
     pub attempt: u64,
-    /// The input.
+    /// The index of the copier's input.
     pub input: u32,
-    /// The number.
+    /// The copied number, which is also its position in the input.
     pub number: u64,
 }
 
@@ -272,7 +272,7 @@ pub enum BrokerEvent {
         partition_index: u32,
         /// The offset.
         offset: u64,
-        /// The member's client.
+        /// The member's address on the simulated network.
         client: usize,
         /// The member epoch.
         epoch: u32,
@@ -304,14 +304,14 @@ pub enum Event {
         /// The end offset of its latest snapshot.
         snapshot: Option<u64>,
     },
-    /// A process saw an epoch.
+    /// A process learned of a new quorum epoch or leader.
     EpochSeen {
         /// Its disk.
         disk: DiskId,
         /// The epoch.
         epoch: u32,
     },
-    /// An epoch was persisted.
+    /// A quorum epoch was persisted.
     EpochStored {
         /// The disk.
         disk: DiskId,
@@ -395,7 +395,7 @@ pub enum Event {
     },
     /// A client is about to request a transaction commit.
     CommitRequested {
-        /// The transaction's id, as assigned by the client.
+        /// The transaction's [`CopiedRecord::attempt`].
         attempt: u64,
     },
     /// A new incarnation of a broker is registered in the committed metadata.

@@ -13,9 +13,9 @@ pub enum ShareEvent {
     Initialized(StateEpoch),
     /// The group coordinator assigned the partition to a member.
     Assigned,
-    /// An event of the share-partition leader that loaded the state in this epoch.
+    /// An event of the share-partition leader that was created in this leader epoch.
     Leader(LeaderEpoch, LeaderEvent),
-    /// The dead-letter topic committed these records.
+    /// The records at these offsets were written to the dead-letter topic and committed there.
     DeadLettered(Range<Offset>),
     /// The run ends. The start offset must have reached this offset by now.
     RunEnded(Offset),
@@ -35,7 +35,7 @@ pub enum LeaderEvent {
         /// Their delivery count, including this delivery.
         delivery_count: u16,
     },
-    /// It applied an acknowledgement in memory.
+    /// It applied an acknowledgement in memory; the share coordinator may not have stored it yet.
     Acknowledged {
         /// The member.
         member: Member,
@@ -44,7 +44,7 @@ pub enum LeaderEvent {
         /// The acknowledge type.
         ack: Ack,
     },
-    /// It confirmed an acknowledgement to the member.
+    /// It confirmed an acknowledgement to the member, once any resulting state change was stored.
     Confirmed {
         /// The records.
         offsets: Range<Offset>,
@@ -58,11 +58,11 @@ pub enum LeaderEvent {
 /// An event of the streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamsEvent {
-    /// The committed metadata has this leader epoch for the group's partition of `__consumer_offsets`.
+    /// The committed metadata of the `__consumer_offsets` partition changed, and now has this leader epoch.
     CoordinatorElected(LeaderEpoch),
     /// A member sent a heartbeat.
     HeartbeatSent {
-        /// The member and its tasks, whether or not the heartbeat lists them.
+        /// The member and the tasks that it runs, even if the heartbeat omits them as unchanged.
         owner: TaskOwner,
         /// The request id.
         request: u64,

@@ -27,8 +27,7 @@ struct KafkaRun<'a> {
 }
 
 impl World {
-    /// Shuts a node down cleanly, runs Kafka on its directory and restarts the node. Half of the time the node crashes
-    /// soon afterwards.
+    /// Shuts a node down cleanly, runs Kafka on its directory, and schedules a restart and, half of the time, a crash.
     pub(crate) fn run_kafka_takeover(&mut self, node_index: usize) -> Result<(), Violation> {
         if self.nodes[node_index].running.is_none() {
             // Skip a crashed node, whose Ottla files may hold entries that are not in Kafka's files.
@@ -116,14 +115,14 @@ impl KafkaRun<'_> {
             voters: vec![voter.clone()],
             granting_voters: vec![voter],
         };
-        let value = encode_to_bytes(&change, 0).expect("small");
+        let value = encode_to_bytes(&change, 0).expect("the message is valid in version 0");
         let mut batch = BatchBuilder::new(Compression::None)
             .base_offset(self.disk.log_end())
             .leader_epoch(self.epoch)
             .control();
         let key = ControlType::LeaderChange.key();
         batch.push_pair(now.wall.timestamp(), Some(&key), Some(&value));
-        batch.build().expect("small")
+        batch.build().expect("the batch is small")
     }
 
     fn append(&mut self, bytes: Bytes) {

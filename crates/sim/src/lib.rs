@@ -1,4 +1,4 @@
-//! Deterministic simulation of the metadata quorum and its controller.
+//! Deterministic simulation of the metadata quorum, its controller, and optionally brokers and their clients.
 //!
 //! A [`World`] is a single-threaded cluster: real [`ottla_quorum::Quorum`]s on a simulated network and simulated disks,
 //! with one clock and one seed. [`run_seed`] injects faults and checks the [`invariants`] after every step; the same

@@ -1,4 +1,4 @@
-//! The state machine on top of the quorum: the interface through which the controller joins the simulation.
+//! The interface between the simulated quorum and the state machine that applies its log, such as the controller.
 //!
 //! Quorum-only runs use [`HashChain`], whose state is a digest of all applied batches, so two replicas that applied
 //! different batches never converge.

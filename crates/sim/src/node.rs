@@ -86,7 +86,7 @@ impl SimNode {
     ) -> Result<Effects, OpenError> {
         self.incarnation += 1;
         let mut config = QuorumConfig::new("sim", self.key(), self.static_voters.clone(), seed);
-        // Small limits, so that trimming and snapshots happen frequently.
+        // Small limits, so that the write-ahead log is trimmed often and lagging peers need snapshots.
         config.trim_from = 4 << 10;
         config.keep_for_peers = 16 << 10;
         config.election_backoff_max = Duration::from_millis(1000);
@@ -171,7 +171,7 @@ impl SimNode {
             };
             let Some(output) = output else { return };
             let must_wait = matches!(output, Output::Append(_) | Output::InstallSnapshot(_));
-            // A new leader must have applied everything that was committed before.
+            // Role changes queue behind blocked appends, because a new leader must first apply all committed batches.
             let is_role_change =
                 matches!(output, Output::BecameLeader { .. } | Output::LostLeadership { .. });
             if is_writing && (must_wait || is_role_change && !running.blocked.is_empty()) {

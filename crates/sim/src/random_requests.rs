@@ -18,7 +18,7 @@ use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, NodeId, To
 use crate::controller_machine::CLUSTER_ID;
 use crate::event::DestructiveRequest;
 
-/// The topic config that clients set, to increasing values.
+/// The topic config that clients set to ever larger values, so that a lost update can be detected.
 pub(crate) const TRACKED_CONFIG: &str = "retention.ms";
 
 const BROKERS: u64 = 4;

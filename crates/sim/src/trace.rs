@@ -54,8 +54,8 @@ impl Trace {
         }
     }
 
-    /// Logs an invariant event if messages are logged. Share and streams group events are always included in the
-    /// digest, because no log line shows their assignments.
+    /// Logs an event if the detail is `Messages`. Share and streams group events are added to the digest at every
+    /// detail level, because no other log line covers them.
     pub(crate) fn event(&mut self, step: u64, event: &Event) {
         let group_line = match event {
             Event::Share { key, event, .. } => Some(format!("{step:6}   {key} {event:?}")),

@@ -165,7 +165,7 @@ impl World {
         world
     }
 
-    // Allocates a directory id and a disk id.
+    // Registers a new disk for a node; returns the replica key with the disk's new directory id.
     fn new_disk(&mut self, node: NodeId) -> ReplicaKey {
         let number = u32::try_from(self.disks.len()).expect("the number of disks is small") + 1;
         let directory = DirectoryId(Uuid::from_parts(u64::from(number) << 32, self.random.bits()));
@@ -456,7 +456,7 @@ impl World {
         self.crash_broker(node_index);
     }
 
-    /// Notifies the other nodes that a node's process has exited, as their closed connections to it would.
+    /// Notifies the other nodes that a node's process has exited. Real nodes learn this when its connections close.
     ///
     /// # Errors
     /// Fails if an invariant is violated.
@@ -526,7 +526,7 @@ impl World {
         self.process_effects(leader, Effects::default())
     }
 
-    /// Sends a voter a vote request from `candidate` for `term`, claiming a log longer than any other.
+    /// Sends node `to` a vote request from `candidate` for `term`. The request claims a log longer than any other.
     pub fn send_vote_request(&mut self, to: usize, candidate: usize, term: u64) {
         let key = self.key(candidate);
         let directory = key.directory.expect("every disk has an id");
@@ -572,7 +572,7 @@ impl World {
         self.nodes[node_index].running.as_ref().map(|running| running.quorum.voters().clone())
     }
 
-    /// The key of a node's replica.
+    /// A node's id and the directory id of its current disk.
     pub fn key(&self, node_index: usize) -> ReplicaKey {
         self.nodes[node_index].key()
     }
@@ -582,7 +582,7 @@ impl World {
         self.nodes.len()
     }
 
-    /// Always false.
+    /// Whether there are no nodes, which is never the case.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -624,7 +624,7 @@ impl World {
 
 fn find_disk(disks: &BTreeMap<ReplicaKey, DiskId>, key: ReplicaKey) -> DiskId {
     let exact = disks.get(&key);
-    // Static voters have no directory id; their disks are never replaced in a simulation.
+    // A static voter's key has no directory id. Matching by node id is safe, because its disk is never replaced.
     let by_node = || disks.iter().find(|(disk_key, _)| disk_key.matches(key)).map(|(_, id)| id);
     *exact.or_else(by_node).expect("every replica has a disk")
 }

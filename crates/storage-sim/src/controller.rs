@@ -44,7 +44,7 @@ impl ActiveController {
         self.core.resign();
         self.epoch = LeaderEpoch(self.epoch.0 + 1);
         let mut image = (*self.image).clone();
-        // The first batch of an epoch occupies one offset.
+        // Skip one offset for the control batch that a real quorum writes at the start of an epoch.
         let next_offset = image.end().next();
         image.advance(next_offset, self.epoch);
         self.image = image.clone().into();

@@ -11,13 +11,13 @@ use ottla_log::{Storage, StorageFile};
 
 use crate::scheduler::{Signal, pause, preempt, random};
 
-/// Triggers a fault between two specific disk calls of a broker, which a random delay would rarely hit.
+/// Times a fault to strike just before a chosen disk call of a broker; a random delay would rarely hit that moment.
 #[derive(Debug)]
 pub(crate) struct Tripwire {
     /// Number of mutating disk calls until it trips; 0 if it is not armed.
     calls_left: AtomicU64,
-    /// Whether only renames and removals decrement `calls_left`.
-    names_only: AtomicBool,
+    /// Whether only structural calls count towards `calls_left`: directory creation, renames, removals and `set_len`.
+    structural: AtomicBool,
     tripped: Signal,
 }
 
@@ -25,29 +25,29 @@ impl Tripwire {
     pub(crate) fn new() -> Self {
         Self {
             calls_left: AtomicU64::new(0),
-            names_only: AtomicBool::new(false),
+            structural: AtomicBool::new(false),
             tripped: Signal::new(),
         }
     }
 
     /// Blocks until the broker is about to make a randomly chosen upcoming call, or until `timeout` elapses.
     pub(crate) fn wait(&self, timeout: Duration) {
-        let names_only = random(|random| random.once_in(2));
-        self.names_only.store(names_only, Relaxed);
-        self.calls_left.store(1 + random(|it| it.below(if names_only { 12 } else { 60 })), Relaxed);
+        let structural = random(|random| random.once_in(2));
+        self.structural.store(structural, Relaxed);
+        self.calls_left.store(1 + random(|it| it.below(if structural { 12 } else { 60 })), Relaxed);
         self.tripped.wait(timeout);
         self.calls_left.store(0, Relaxed);
     }
 
-    fn on_disk_call(&self, changes_name: bool) {
+    fn on_disk_call(&self, is_structural: bool) {
         preempt();
-        let counts = changes_name || !self.names_only.load(Relaxed);
+        let counts = is_structural || !self.structural.load(Relaxed);
         if counts
             && self.calls_left.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1))
                 == Ok(1)
         {
             self.tripped.notify();
-            // Simulated time advances only after the waiting thread has run.
+            // Let the waiting thread inject its fault first: this pause ends only once all other threads are blocked.
             pause(Duration::from_micros(1));
         }
     }
@@ -59,12 +59,12 @@ pub(crate) struct Device {
     pub(crate) tripwire: Arc<Tripwire>,
     /// Upper bound on the typical duration of a sync, in microseconds.
     pub(crate) sync_micros: u64,
-    /// Size of the file system. The simulated capacity is lower while another program uses space.
+    /// The reported size of the file system. Unlike `Volume::capacity`, it does not shrink during a `FullDisk` fault.
     pub(crate) total_bytes: u64,
 }
 
 impl Device {
-    /// Simulates a sync, which covers the data written before some instant during its duration.
+    /// Simulates a slow sync. It takes effect at a random moment during the call, so later writes stay unsynced.
     fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.tripwire.on_disk_call(false);
         let max_micros =
@@ -133,7 +133,7 @@ impl Storage for Disk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // Checkpoints are replaced constantly, and would otherwise attract most of the faults.
+        // Renames of `.tmp` files do not count as structural, or the frequent checkpoint writes would get most faults.
         self.device.tripwire.on_disk_call(from.extension().is_none_or(|suffix| suffix != "tmp"));
         log_call(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
     }

@@ -1,6 +1,6 @@
-//! Checks what a broker considers durable against a copy of its disk that has lost power.
+//! Checks that the records a broker considers durable survive a simulated power cut on a copy of its disk.
 //!
-//! A real power cut kills the process, so a run can have only a few. A copy of the disk can be checked at any time.
+//! Cutting power to the disk itself kills the broker, so a run can do that only rarely. A copy can be cut at any time.
 
 use std::error::Error;
 use std::path::Path;
@@ -34,17 +34,17 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
         });
         disks.sort_by_key(|(path, _)| !log.dir().starts_with(path));
         world.count("power cuts on disk copies", 1);
-        // Try the log's own disk first. Startup completes a move that was interrupted between its two renames.
+        // Try the log's own disk first, then the others: startup would complete an interrupted move to another disk.
         let end = disks.iter().find_map(|(path, disk)| {
             recovered_end(disk.crash(crash_mode()), Path::new(path), log, now).transpose()
         });
         match end.unwrap_or(Ok(Offset::ZERO)) {
             Ok(end) if flushed <= end => None,
-            Ok(end) => Some(format!("is durable up to {flushed}, but would end at {end}")),
+            Ok(end) => Some(format!("was flushed to offset {flushed}, but ends at {end}")),
             Err(error) => Some(format!("could not be opened: {error}")),
         }
     };
-    // A partition's checkpoint entries are removed as soon as its deletion begins.
+    // Skip a partition that is being deleted, because its checkpoint entries are removed first.
     let is_served = || {
         broker
             .replicas
@@ -52,7 +52,7 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             .by_id(partition.id())
             .is_some_and(|it| std::ptr::eq(&*it, partition))
     };
-    // Before a repair truncates a log, it lowers the recovery point, and recovery may then stop at a compaction gap.
+    // Skip a replica that awaits repair: with its lowered recovery point, recovery may stop at a compaction gap.
     let awaits_repair = world
         .with(|it| it.partition(partition.id()))
         .is_some_and(|state| broker.replicas.directories.awaits_repair(partition.id(), &state));
@@ -94,7 +94,7 @@ fn recovered_end(
     }
     let recover = |info| open(info)?.after_power_loss().recover();
     let (recovered, _) = match recover(info.clone()) {
-        // Unsynced pages reach the disk in any order.
+        // Corruption after the recovery point is expected, because unsynced pages reach the disk in any order.
         Err(OpenError::Corrupt { detail, .. }) if detail != CorruptDetail::BeforeRecoveryPoint => {
             recover(OpenInfo { accept_damage: true, ..info })
         }
@@ -103,8 +103,7 @@ fn recovered_end(
     Ok(Some(recovered.end_offset()))
 }
 
-/// Checks that no segment in a directory with a clean-shutdown marker has unsynced records, since the next startup will
-/// not check them.
+/// Checks that a directory with a clean-shutdown marker has no unsynced records, as the next startup skips recovery.
 pub(crate) fn check_clean_shutdown_markers(world: &World, id: NodeId) {
     let copy = |it: &Volume| {
         (
@@ -120,7 +119,9 @@ pub(crate) fn check_clean_shutdown_markers(world: &World, id: NodeId) {
             Ok(Some(segment)) => world.report_violation(format_args!(
                 "broker {id} wrote a clean-shutdown marker, but {segment} is not synced"
             )),
-            Err(error) => world.report_violation(format_args!("{path} of broker {id}: {error}")),
+            Err(error) => {
+                world.report_violation(format_args!("broker {id}, reading {path}: {error}"))
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::plan::FaultKind;
 use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
-/// Injects faults until the fault stage is over, and returns once all of them have ended.
+/// Injects faults until the fault stage is over, then waits for the active faults to end.
 pub(crate) fn run_fault_injector(world: &Arc<World>) {
     let (kinds, mut running) = (&world.plan.faults, Vec::new());
     while !kinds.is_empty()
@@ -85,7 +85,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
                 host.has_io_error = true;
                 any_disk(host).inject(fault.nth(1 + random(|random| random.index(10))));
             });
-            // An ignored error becomes visible only if the machine goes down before a later sync.
+            // Sometimes cut the power soon afterwards: an ignored I/O error loses data only if no later sync succeeds.
             if random(|random| random.once_in(2)) && hold_fault(&[300, 1_000]) {
                 crash(world, id, true);
             }
@@ -123,8 +123,8 @@ fn limit_descriptors(host: &mut Host, limit: Option<usize>) {
     host.apply_limits();
 }
 
-/// A broker's replicas that are not being reassigned, with their directory names, in random order. `fits` filters them
-/// by replication factor and `min.insync.replicas`.
+/// A broker's replicas that are not being reassigned, with their directory names, in random order. Only those are
+/// returned for which `fits(replication factor, min.insync.replicas)` is true.
 fn stable_replicas(
     world: &World,
     id: NodeId,
@@ -148,7 +148,7 @@ fn is_redundant(replicas: usize, min_isr: &str) -> bool {
     1 < replicas && min_isr == "2"
 }
 
-/// Starts the repair of a broker's replicas, except where another broker's replica has been removed or repaired.
+/// Reports a broker's replicas as corrupt, as the scrubber would. Skips partitions that lost another broker's replica.
 fn report_corruption(world: &World, id: NodeId) -> Option<()> {
     let broker = world.broker(id).filter(|it| it.process.is_serving())?;
     let _request = broker.process.begin_request()?;
@@ -161,7 +161,7 @@ fn report_corruption(world: &World, id: NodeId) -> Option<()> {
         };
         let is_only_loss = world.with(|state| {
             let history = state.history.partition_mut(partition);
-            let is_only_loss = *history.removed_from.get_or_insert(id) == id;
+            let is_only_loss = *history.lost_on.get_or_insert(id) == id;
             history.is_repaired |= is_only_loss;
             is_only_loss
         });
@@ -173,7 +173,7 @@ fn report_corruption(world: &World, id: NodeId) -> Option<()> {
     Some(())
 }
 
-/// Kills a broker and returns the directory of one of its [`stable_replicas`].
+/// Kills a broker and returns the partition, disk and directory of one of its [`stable_replicas`].
 fn kill_and_choose_replica(
     world: &World,
     id: NodeId,
@@ -183,7 +183,7 @@ fn kill_and_choose_replica(
     crash(world, id, false);
     world.with(|state| {
         let history = state.history.partition_mut(partition);
-        (history.removed_from.is_none() && history.offloaded.is_none()).then_some(())?;
+        (history.lost_on.is_none() && history.offloaded.is_none()).then_some(())?;
         state.host(id).volumes.iter().find_map(|volume| {
             let path = Path::new(&volume.path).join(&name);
             let text = volume.storage.read_small(&path.join("partition.metadata")).ok()??;
@@ -210,17 +210,17 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
         shut_down_all(world);
     }
     let (partition, disk, path) = kill_and_choose_replica(world, id, is_redundant)?;
-    tracing::warn!(path = %path.display(), "removing");
+    tracing::warn!(path = %path.display(), "removing or shortening a replica");
     world.with(|state| {
         let history = state.history.partition_mut(partition);
-        history.removed_from = Some(id);
+        history.lost_on = Some(id);
         history.reported_durable.remove(&id);
         state.history.has_lost_replicas = true;
     });
     let has_sizes = matches!(disk.read_small(&path.with_file_name("ottla-log-sizes")), Ok(Some(_)));
     let is_clean =
         matches!(disk.read_small(&path.with_file_name(".kafka_cleanshutdown")), Ok(Some(_)));
-    // Corrupting the last leader forces an unclean election. With three replicas, that could elect a lagging replica.
+    // Shorten only one of two replicas: that may force an unclean election, which with three could elect a lagging one.
     let is_pair =
         world.with(|state| state.partition(partition)).is_some_and(|it| it.replicas.len() == 2);
     if has_sizes && is_clean && is_pair && random(|random| random.once_in(2)) {
@@ -240,7 +240,7 @@ fn shorten_segment(disk: &SimStorage, partition: &Path) -> Option<()> {
     segments.sort_by(|one, other| one.name.cmp(&other.name));
     let segment = segments.get(random(|random| random.index(segments.len().max(1))))?;
     let (file, len) = (disk.open(&segment.path).ok()?, random(|it| it.below(2)) * segment.len / 2);
-    tracing::warn!(path = %segment.path.display(), len, "shortening");
+    tracing::warn!(path = %segment.path.display(), len, "shortening a segment");
     file.set_len(len).and_then(|()| file.sync()).ok()
 }
 
@@ -256,7 +256,7 @@ fn offload_segments(world: &World, id: NodeId) -> Option<()> {
     files.iter().try_for_each(|file| disk.open(&file.path)?.sync()).ok()?;
     (second < world.with(|state| state.history.partition_mut(partition).committed_end()))
         .then_some(())?;
-    tracing::warn!(path = %path.display(), %second, "offloading");
+    tracing::warn!(path = %path.display(), %second, "offloading the first segment");
     world.with(|state| state.history.partition_mut(partition).offloaded = Some((id, second)));
     files
         .iter()

@@ -53,8 +53,7 @@ pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     }
 }
 
-/// Asks the leader of each corrupt replica whether it serves the partition, as `send_leader_checks` does over the
-/// network.
+/// For each corrupt replica, asks its leader whether it serves the partition. Mirrors `send_leader_checks`.
 pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
     let directories = &broker.replicas.directories;
     while broker.process.is_serving() {
@@ -71,7 +70,7 @@ pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
     }
 }
 
-/// Must precede a fetch, because a fetch offset implies that all earlier records are durable.
+/// Waits until the logs are durable, because the leader treats all records below a fetch offset as durable.
 fn block_until_durable(broker: &Broker, followed: &[FollowedPartition]) {
     let partitions: Vec<_> = followed.iter().map(|(partition, _)| partition.clone()).collect();
     let mut durable = pin!(wait_until_durable(&partitions));

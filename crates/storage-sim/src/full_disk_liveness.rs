@@ -1,5 +1,4 @@
-//! Liveness checks for a broker with a full disk: it must promptly free the space that it can, and hand over
-//! leadership.
+//! Liveness checks: a broker with a full disk must promptly free what space it can, and hand over leadership.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,8 +30,8 @@ pub(crate) fn run_overdue_checker(world: &World) {
     }
 }
 
-/// A broker's log directories that are marked as full or have less than 1/16 free, with their indexes. Returns `None`
-/// if the broker has any other problem.
+/// The index, path and disk of each log directory that is marked as full or has less than 1/16 of its space free.
+/// Returns `None` if the broker is inactive or isolated, or may have I/O errors or no file descriptors.
 fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimStorage)>> {
     let is_active = broker.replicas.node.image.load().is_active(broker.id())
         && world.image().is_active(broker.id());
@@ -53,7 +52,7 @@ fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimS
 fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
     let (id, node, mut pending_actions) = (broker.id(), &broker.replicas.node, Vec::new());
     let Some(_request) = broker.process.begin_request() else { return pending_actions };
-    // Including the epoch restarts the count for each new process.
+    // Pending actions are tracked by their text, so including the broker epoch resets their age after a restart.
     let broker_label = format!("broker {id} (epoch {})", node.registration.raw_epoch());
     for (dir_index, path, disk) in full_disks(world, broker).unwrap_or_default() {
         world.count("seconds with a full disk", 1);
@@ -62,7 +61,7 @@ fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
             let is_deleted = |name: TopicPartition| {
                 let text = disk.read_small(&entry.path.join("partition.metadata")).ok().flatten();
                 let id = image.topic(&name.topic).map(|topic| topic.id.to_string());
-                // A failed creation may leave a directory without records.
+                // Ignore a directory without records, which a failed partition creation may leave behind.
                 let mut files = disk.list(&entry.path).unwrap_or_default().into_iter();
                 files.any(|file| file.name.ends_with(".log") && 0 < file.len)
                     && text.is_some_and(|text| id.is_none_or(|id| !text.ends_with(id.as_bytes())))

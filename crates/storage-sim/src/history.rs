@@ -1,5 +1,4 @@
-//! The reference model: what clients have sent to and seen in each partition, and checks that a replica's log matches
-//! it.
+//! The reference model of what clients sent to and saw in each partition. Replica logs are verified against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 
-/// A record's sequence number among all records sent. It is the prefix of the record's value and seeds the rest.
+/// A record's index among all records sent. Its value starts with this number, followed by random bytes seeded by it.
 pub(crate) type Serial = usize;
 
 #[derive(Debug)]
@@ -23,11 +22,11 @@ struct SentRecord {
     rejected: bool,
 }
 
-/// The most permissive cleanup settings that a topic has ever had.
+/// The cleanup settings that delete the most, out of all that a topic has ever had.
 #[derive(Debug, Default)]
 pub(crate) struct CleanupPolicy {
     compacts: bool,
-    limits_size: bool,
+    has_size_limit: bool,
     shortest_retention: Option<Duration>,
 }
 
@@ -35,7 +34,7 @@ impl CleanupPolicy {
     pub(crate) fn apply_config(&mut self, key: &str, value: &str) {
         match (key, value.parse().ok().map(Duration::from_millis)) {
             ("cleanup.policy", _) => self.compacts |= value.contains("compact"),
-            ("retention.bytes", Some(_)) => self.limits_size = true,
+            ("retention.bytes", Some(_)) => self.has_size_limit = true,
             ("retention.ms", Some(time)) => {
                 self.shortest_retention =
                     Some(self.shortest_retention.map_or(time, |it| it.min(time)));
@@ -55,19 +54,19 @@ pub(crate) struct PartitionHistory {
     pub(crate) deleted_to: Offset,
     /// The broker whose oldest records an external program removed, and the offset below which it removed them.
     pub(crate) offloaded: Option<(NodeId, Offset)>,
-    /// The broker whose replica was removed or repaired.
-    pub(crate) removed_from: Option<NodeId>,
+    /// The one broker whose replica a fault has removed, shortened or reported as corrupt.
+    pub(crate) lost_on: Option<NodeId>,
     /// Whether that replica was reported as corrupt, so that its broker may truncate it.
     pub(crate) is_repaired: bool,
-    /// Whether only a segment of that replica was shortened.
+    /// Whether the fault shortened one segment of that replica instead of removing its directory.
     pub(crate) is_shortened: bool,
-    /// Brokers that found their replica missing while it had no committed records.
+    /// Brokers that reported their replica as lost before the partition had any committed records.
     pub(crate) lost_when_new: BTreeSet<NodeId>,
     /// The last broker to reject a batch because of a resource shortage, and when.
     pub(crate) last_rejection: Option<(NodeId, Duration)>,
-    /// The leader epoch and offset up to which each follower has reported its records to the leader as durable.
+    /// Each follower's latest leader epoch and fetch offset, which implies that all earlier records are durable.
     pub(crate) reported_durable: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
-    /// For each broker, the metadata end offset at which it was last removed from the replicas.
+    /// For each broker, the metadata end offset when it was last removed from this partition's replica set.
     pub(crate) unassigned_at: BTreeMap<NodeId, Offset>,
 }
 
@@ -100,7 +99,7 @@ impl History {
         self.partitions.entry(partition).or_default()
     }
 
-    /// Creates a record. Each key must belong to one producer, which sends one batch at a time.
+    /// Registers a record; returns its serial and value. A key must have one producer, with one batch in flight.
     pub(crate) fn send(
         &mut self,
         partition: PartitionId,
@@ -202,7 +201,7 @@ impl History {
         else {
             return Ok(());
         };
-        if policy.limits_size
+        if policy.has_size_limit
             || policy.shortest_retention.is_some_and(|time| sent.sent_at + time <= now)
         {
             return Ok(());

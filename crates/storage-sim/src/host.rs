@@ -38,8 +38,7 @@ pub(crate) struct Host {
     pub(crate) descriptors_max: Option<usize>,
     /// Time until which the process may have been out of file descriptors.
     pub(crate) lacked_descriptors_until: Duration,
-    /// Whether a call may have failed with EIO since the machine booted. After a failed sync the page cache cannot be
-    /// trusted.
+    /// Whether a call may have failed with EIO since boot. If so, the page cache is unreliable, so `kill` also reboots.
     pub(crate) has_io_error: bool,
     /// Notified when this broker appends records as the leader.
     pub(crate) appended: Signal,

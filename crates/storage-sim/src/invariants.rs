@@ -32,8 +32,8 @@ pub(crate) fn run_verifier(world: &World) {
     }
 }
 
-/// Compares a replica's contents with the model. The current leader must have all committed records. Returns false if
-/// the log could not be read.
+/// Compares a replica's contents with the model, and checks that a current leader has all committed records. Returns
+/// false if the replica could not be verified or violates the model.
 pub(crate) fn verify_replica(
     world: &World,
     broker: &Broker,
@@ -48,7 +48,7 @@ pub(crate) fn verify_replica(
     let (Some(read), true) = (read.flatten(), broker.process.is_alive()) else { return false };
     let verified = world.with(|state| {
         let log = match read {
-            // A deleted topic may get the configs of a recreated topic with the same name.
+            // Skip a deleted topic: its log may have been cleaned with the configs of a new topic of the same name.
             _ if state.partition(id).is_none() => return Ok(false),
             Ok(log) => log,
             Err(ReadError::Disk(_)) if state.host(node).has_io_error => return Ok(false),
@@ -60,7 +60,7 @@ pub(crate) fn verify_replica(
             leader.is_some() && leader == state.partition(id).map(|it| it.leader_epoch);
         if still_leads && log.end < committed {
             return Err(format!(
-                "the leader's log ends at {}, but was committed up to {committed}",
+                "the leader's log ends at offset {}, below the committed offset {committed}",
                 log.end
             ));
         }
@@ -91,8 +91,7 @@ fn read_log(log: &mut PartitionLog<Disk>, high_watermark: Offset) -> Result<LogC
     Ok(LogContent { start, high_watermark, end, chunks })
 }
 
-/// Checks that no directory fails without an I/O error, and that the broker does not warn of data loss that cannot have
-/// happened.
+/// Checks that a broker fails a directory only after an I/O error, and warns of data loss only if a replica was lost.
 pub(crate) fn check_broker(world: &World, broker: &Broker) {
     let id = broker.id();
     let (has_io_error, has_lost_replicas) =
@@ -112,8 +111,8 @@ pub(crate) fn check_broker(world: &World, broker: &Broker) {
     }
 }
 
-/// Checks that no replica is reported as corrupt or incomplete without a cause. Replication would otherwise repair it
-/// unnoticed.
+/// Checks that a broker reports a replica as lost only if a fault explains it. Without this check, replication would
+/// restore the replica and hide the bug.
 pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[Assignment]) {
     let (id, image) = (broker.id(), world.image());
     for online in assignments.iter().filter(|it| it.directory != DirectoryId::LOST) {
@@ -133,15 +132,15 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
             let is_new =
                 history.committed_end() == Offset::ZERO || history.lost_when_new.contains(&id);
             history.lost_when_new.extend(is_new.then_some(id));
-            let was_removed = history.removed_from == Some(id);
-            // The checkpoints may still have entries from an earlier replica with this name.
+            let was_removed = history.lost_on == Some(id);
+            // Stale checkpoint entries with the same name can make a replica that was never created look lost.
             let is_uncreated = !is_trusted
                 && history.reported_durable.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
         });
         world.count("replicas reported as lost", 1);
         if !excused {
-            world.report_violation(format_args!("broker {id} has lost {name}"));
+            world.report_violation(format_args!("broker {id} wrongly reported {name} as lost"));
         }
     }
 }
@@ -158,11 +157,11 @@ fn check_repaired(world: &World, broker: &Broker, partition: PartitionId) -> Opt
     let replica = broker.replicas.partitions.by_id(partition)?;
     let (end, name) = (replica.stats().log_end, replica.topic_partition());
     (end < committed).then(|| {
-        world.report_violation(format_args!("{name} on broker {id} is in the ISR and ends at {end}, but was committed up to {committed}"));
+        world.report_violation(format_args!("{name} on broker {id} is in the ISR after a repair, but ends at offset {end}, below the committed offset {committed}"));
     })
 }
 
-/// Checks that every journal entry matches its segment, and that no checkpoint marks records as deleted that are not.
+/// Checks that the journal matches the segments, and that no checkpointed log start offset hides offloaded records.
 pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogDirectory<Disk>) {
     if let Some(path) = directory.quarantined().first() {
         world.report_violation(format_args!(
@@ -182,7 +181,7 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
             continue;
         };
         let checked = world.with(|state| match state.history.partition_mut(partition).offloaded {
-            // Any other entry may belong to a deleted topic.
+            // Check only an entry that equals the offloaded offset; any other may belong to a deleted topic.
             Some((node, to)) if (node, to) == (id, start) => {
                 state.history.check_start(partition, start, now())
             }
@@ -215,7 +214,7 @@ pub(crate) fn check_fetch_offset(
         // A fetch from a former leader may arrive late.
         let is_latest =
             history.reported_durable.get(&id).is_none_or(|(latest, _)| *latest <= epoch);
-        let may_truncate = history.is_repaired && history.removed_from == Some(id);
+        let may_truncate = history.is_repaired && history.lost_on == Some(id);
         let earlier = (is_current && is_latest)
             .then(|| history.reported_durable.insert(id, (epoch, offset)))?;
         earlier.filter(|_| !may_truncate)
@@ -223,7 +222,7 @@ pub(crate) fn check_fetch_offset(
     if let Some((_, earlier)) = earlier.filter(|(_, earlier)| offset < *earlier) {
         let name = partition.topic_partition();
         world.report_violation(format_args!(
-            "{name} on broker {id} ends at {offset}, but was durable up to {earlier}"
+            "{name} on broker {id} fetches from offset {offset}, below its earlier fetch offset {earlier}"
         ));
     }
 }
@@ -241,7 +240,7 @@ pub(crate) fn record_truncation(
             return;
         };
         match truncation {
-            // The offset may be inside a batch.
+            // Truncation removes whole batches, so the log may end up to one batch before `to`.
             Truncation::To(to) => {
                 *durable = Offset(to.0.saturating_sub(MAX_BATCH_RECORDS - 1)).min(*durable)
             }

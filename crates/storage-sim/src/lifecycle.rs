@@ -41,7 +41,7 @@ pub(crate) fn run_lifecycle(world: &World, broker: &Broker) {
         (&broker.process, &broker.replicas.directories, &broker.replicas.node);
     let mut deadline = None;
     while process.is_serving() && node.fatal.borrow().is_none() {
-        if process.is_terminated()
+        if process.is_stopping()
             && *deadline.get_or_insert_with(|| now() + SHUTDOWN_TIMEOUT) < now()
         {
             return;
@@ -54,7 +54,7 @@ pub(crate) fn run_lifecycle(world: &World, broker: &Broker) {
         if reply.is_some_and(|reply| reply.should_shut_down) {
             return;
         }
-        let is_steady = reply.is_some_and(|reply| !reply.fenced) && !process.is_terminated();
+        let is_steady = reply.is_some_and(|reply| !reply.fenced) && !process.is_stopping();
         let (mut heartbeat_due, mut assignments_ready) =
             (pin!(directories.heartbeat_soon.notified()), pin!(directories.assignments_ready()));
         let event = poll_fn(|context| match assignments_ready.as_mut().poll(context) {
@@ -93,7 +93,7 @@ fn register(world: &World, broker: &Broker) {
 fn heartbeat(world: &World, broker: &Broker, epoch: BrokerEpoch) -> Option<HeartbeatReply> {
     let (replicas, node) = (&broker.replicas, &broker.replicas.node);
     let published = *node.published.borrow();
-    let (image, stopping) = (node.image.load_full(), broker.process.is_terminated());
+    let (image, stopping) = (node.image.load_full(), broker.process.is_stopping());
     let heartbeat = Heartbeat {
         node: node.id(),
         epoch,

@@ -51,7 +51,7 @@ fn operate(
         Operation::MoveReplica => return move_replica(world, id, state),
         Operation::DeleteRecords => return delete_records(world, id, state),
         Operation::Reassign => {
-            // A new replica would copy the log start offset, which the model would mistake for a deletion.
+            // Skip offloaded partitions: the model would mistake a new replica's log start offset for a deletion.
             world.with(|it| it.history.partition_mut(id).offloaded.is_none()).then_some(())?;
             let replicas =
                 state.adding.is_empty().then(|| draw_replicas(world, replication_factor(state)));
@@ -87,7 +87,7 @@ fn operate(
     Some(())
 }
 
-/// Follows the runbook when a corrupt replica leaves a partition leaderless although all brokers are up.
+/// Triggers an unclean election, as the runbook advises, for each partition left leaderless by a shortened segment.
 pub(crate) fn elect_for_corrupt_leaders(world: &World) {
     let image = world.image();
     for (id, _) in world.partitions().into_iter().filter(|(_, state)| state.leader.is_none()) {
@@ -118,7 +118,7 @@ fn create_topic(world: &World, name: String) {
             .map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())))
             .collect(),
     };
-    tracing::info!(name = topic.name, replicas = ?topic.assignments, ?configs, "creating");
+    tracing::info!(name = topic.name, replicas = ?topic.assignments, ?configs, "creating a topic");
     let request = Request::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false });
     let Response::TopicsCreated(results) = world.request(request) else { return };
     for created in results.into_iter().flat_map(|created| created.result) {

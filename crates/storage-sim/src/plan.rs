@@ -1,8 +1,7 @@
-//! The run parameters that a seed determines up front: the cluster, its settings, and which operations and faults
-//! occur.
+//! The run parameters that a seed determines up front: the cluster, its settings, and the operations and faults.
 //!
-//! Each run uses a random subset of the operations and faults, because a few that occur often interact more than all of
-//! them at once.
+//! Each run uses a random subset of the operations and faults. Each of them then occurs more often, so their
+//! interactions are more likely to be exercised than if all were enabled.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,8 +60,8 @@ pub(crate) struct Plan {
     pub(crate) produce_millis: u64,
     pub(crate) operation_millis: u64,
     pub(crate) fault_millis: u64,
-    /// One bit per two-second period; if it is set, every request in that period has a single partition.
-    serial_periods: u64,
+    /// One bit per two-second period; if it is set, every produce request in that period has a single partition.
+    single_partition_periods: u64,
     pub(crate) operations: Vec<Operation>,
     pub(crate) faults: Vec<FaultKind>,
     /// Configs for every broker.
@@ -110,20 +109,20 @@ impl Plan {
             produce_millis: *random.choose(&[100, 300, 1_000]),
             operation_millis: *random.choose(&[300, 1_000, 4_000]),
             fault_millis: *random.choose(&[2_000, 5_000, 10_000]),
-            serial_periods: if random.once_in(2) { random.bits() } else { 0 },
+            single_partition_periods: if random.once_in(2) { random.bits() } else { 0 },
             operations: operations.into_iter().filter(|_| random.once_in(2)).collect(),
             faults: faults.into_iter().filter(|_| random.once_in(3)).collect(),
             settings: draw_settings(random),
         }
     }
 
-    /// Whether producers write to one partition at a time. The journal is then hardly used, so old frames stay in it.
-    pub(crate) fn is_serial_at(&self, time: Duration) -> bool {
-        self.serial_periods >> (time.as_secs() / 2 % 64) & 1 == 1
+    /// Whether each produce request has one partition at `time`. The journal is then rarely used, so old frames remain.
+    pub(crate) fn is_single_partition_at(&self, time: Duration) -> bool {
+        self.single_partition_periods >> (time.as_secs() / 2 % 64) & 1 == 1
     }
 
-    /// Whether a complete log may look incomplete: a power cut may leave a gap in unsynced records, and a crash may
-    /// leave the checkpoints of a deleted log with the same name.
+    /// Whether recovery may wrongly report a log as incomplete in this run: a power cut may leave a gap in unsynced
+    /// records, and a crash may leave the checkpoint entries of a deleted log with the same name.
     pub(crate) fn may_mislead_recovery(&self) -> bool {
         let deletes =
             |operation: &_| matches!(operation, Operation::RecreateTopic | Operation::Reassign);

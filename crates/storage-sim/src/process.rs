@@ -22,7 +22,7 @@ use crate::scheduler::{Signal, millis_below, now, pause, random};
 use crate::world::{Stage, World};
 use crate::{durability, follower, invariants, lifecycle};
 
-/// A broker process. It exists before its directories are opened.
+/// A broker process, from its start. It gets a [`Broker`] once its log directories are open.
 pub(crate) struct Process {
     pub(crate) id: NodeId,
     killed: AtomicBool,
@@ -60,7 +60,7 @@ impl Process {
         !self.killed.load(Relaxed)
     }
 
-    pub(crate) fn is_terminated(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.terminated.load(Relaxed)
     }
 
@@ -148,7 +148,7 @@ fn run(world: &Arc<World>, process: &Arc<Process>, disks: Vec<(String, Arc<Disk>
     }
 }
 
-/// Exits the process, unless it was already killed. A failure is a violation unless the machine is unreliable.
+/// Exits the process unless it was killed. A `failure` is a violation unless an I/O or descriptor fault explains it.
 fn exit(world: &World, process: &Process, failure: Option<String>) {
     if !process.is_alive() {
         return;
@@ -256,8 +256,7 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     exit(world, process, None);
 }
 
-/// Applies the latest metadata, sometimes with a delay, and retries the operations that failed because of a resource
-/// shortage.
+/// The metadata publisher: applies new images, sometimes late, and retries operations that ran out of resources.
 fn publish(world: &World, broker: &Broker) {
     let Broker { process, replicas } = broker;
     let (node, mut last) = (&replicas.node, Arc::new(ClusterImage::new()));

@@ -24,7 +24,7 @@ pub(crate) fn run_producer(world: &World, producer: u8) {
         let id = random(|random| *random.choose(&world.broker_ids()));
         let acks = random(|random| *random.choose(&[Acks::All, Acks::All, Acks::Leader]));
         for _ in 0..random(|random| *random.choose(&[1, 1, 1, 5])) {
-            let single_partition = world.plan.is_serial_at(now()).then(|| {
+            let single_partition = world.plan.is_single_partition_at(now()).then(|| {
                 let partitions = world.partitions();
                 partitions.get(random(|it| it.index(partitions.len().max(1)))).map(|(id, _)| *id)
             });
@@ -36,8 +36,7 @@ pub(crate) fn run_producer(world: &World, producer: u8) {
     }
 }
 
-/// Sends one request to the partitions that a broker believes it leads, and returns the partitions that were
-/// acknowledged.
+/// Sends broker `id` one request for the chosen partitions that it leads; returns those acknowledged with acks=all.
 pub(crate) fn produce(
     world: &World,
     (producer, acks): (u8, Acks),

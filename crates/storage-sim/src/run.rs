@@ -1,5 +1,4 @@
-//! One simulation run: faults, then recovery without a restart, then a crash of all brokers. The logs are verified
-//! throughout.
+//! One run: faults, recovery without a restart, then a crash of all brokers. The logs are verified throughout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +36,7 @@ pub struct Report {
 /// # Panics
 /// If the tokio runtime cannot be built.
 pub fn run_seed(seed: u64) -> Report {
-    // The `partitions` crate spawns its network tasks on a runtime, which never runs them here.
+    // The `partitions` crate needs a runtime to spawn its network tasks on. This one never polls them.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .expect("building a runtime without drivers cannot fail");
@@ -121,7 +120,7 @@ fn check_brokers(world: &World) -> Result<(), String> {
         let image = node.image.load_full();
         if !image.is_registered(id, node.identity.incarnation)
             || !image.is_active(id)
-            || broker.process.is_terminated()
+            || broker.process.is_stopping()
         {
             return Err(format!("broker {id} is not active"));
         }
@@ -158,7 +157,10 @@ fn wait_until_healthy(world: &World) {
                 || !state.adding.is_empty()
                 || !written.contains(id)
             {
-                return Err(format!("{} is not writable on all replicas: {state:?}", name(*id)));
+                return Err(format!(
+                    "{} is under-replicated or not writable: {state:?}",
+                    name(*id)
+                ));
             }
         }
         for (id, node) in

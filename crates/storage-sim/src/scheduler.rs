@@ -24,7 +24,7 @@ const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// A run that exceeds this many turns, or `TIME_MAX`, is considered hung.
 const TURNS_MAX: u64 = 20_000_000;
 const TIME_MAX: Duration = Duration::from_secs(600);
-/// Key for plain sleeps; it is never notified.
+/// The wait key for plain sleeps, which only a timeout can end.
 const SLEEP: usize = 0;
 
 type Coroutine = Generator<'static, (), ()>;
@@ -46,7 +46,7 @@ struct State {
     runnable: Vec<usize>,
     /// Threads waiting for a lock. They retry after another thread's turn.
     contending: Vec<usize>,
-    /// Whether the running thread has done anything besides finding its lock still held.
+    /// Whether the running thread has done more in this turn than fail to take a lock; if so, contending threads retry.
     progressed: bool,
     /// Wait keys and the threads blocked on them, oldest first.
     blocked: Vec<(usize, usize)>,

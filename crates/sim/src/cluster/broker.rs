@@ -45,14 +45,14 @@ const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(2_000);
 /// A controller request is retried if it gets no response within this time.
 pub(super) const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A broker, running or not.
+/// A broker's state that outlives restarts, and its process while it is running.
 pub(crate) struct Broker {
     pub(super) node_index: usize,
     pub(super) node: NodeId,
     disk: SimStorage,
     /// Incremented at each start and stop, so that steps for an earlier process are dropped.
     pub(super) generation: u64,
-    /// The id of the last request to another broker; not reset by a restart.
+    /// The id of the last request sent to another broker. It survives restarts, so ids are never reused.
     pub(super) last_request_id: u64,
     pub(super) process: Option<Process>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Process {
     pub(super) fenced: bool,
     /// When the last acknowledged heartbeat was sent.
     last_heartbeat: MonoTime,
-    /// The published metadata.
+    /// The last metadata image that was published to this broker.
     pub(super) image: ClusterImage,
     directory: LogDirectory<SimStorage>,
     startup: StartupState,
@@ -84,7 +84,7 @@ pub(crate) struct Process {
     pub(super) txn_requests: TxnRequests,
     /// The last producer id that the controller allocated to this broker.
     pub(super) producer_id: Option<ProducerId>,
-    /// Writes that wait for a transaction coordinator's response.
+    /// Transactional writes that wait for an AddPartitionsToTxn response, by request id.
     pub(super) unverified_writes: BTreeMap<u64, UnverifiedWrite>,
 }
 
@@ -165,7 +165,7 @@ impl Broker {
         let Some(mut process) = self.process.take() else { return };
         self.generation += 1;
         if process.image.end() == Offset::ZERO {
-            // No logs were opened, so those that needed recovery still need it.
+            // No logs were opened or recovered yet, so a clean-shutdown marker could wrongly skip their recovery.
             return;
         }
         for replica in process.replicas.values_mut() {
@@ -190,7 +190,7 @@ impl Broker {
         } = process;
         let logs = replicas.values().map(|replica| {
             let (role, end) = (replica.role().epoch(), replica.log().end_offset());
-            format!("{end}@{role} {:?}", replica.isr_request())
+            format!("log end {end} in epoch {role}, ISR request {:?}", replica.isr_request())
         });
         let logs = logs.collect::<Vec<_>>().join(", ");
         let (node, metadata_offset) = (self.node, image.end());
@@ -337,8 +337,7 @@ impl Broker {
         self.process_outputs(now, out);
     }
 
-    /// Does the work that follows any state change: syncs, produce responses, AlterPartition requests and responses to
-    /// delayed fetches.
+    /// Runs after every state change: starts syncs, sends AlterPartition, and completes delayed produces and fetches.
     pub(super) fn process_outputs(&mut self, now: Now, out: &mut StepOutput) {
         self.drive_coordinators(now, out);
         let Some(process) = &mut self.process else { return };
@@ -474,7 +473,7 @@ impl Process {
     ) -> Replica {
         let storage = Arc::clone(self.directory.storage());
         let config = Arc::new(LogConfig {
-            // The share coordinator writes the snapshots of many share-partitions in one batch.
+            // Share state needs larger segments, because one batch may hold the snapshots of many share-partitions.
             segment_bytes: if name.topic.as_str() == SHARE_STATE_TOPIC {
                 128 << 10
             } else {
@@ -518,8 +517,8 @@ impl Process {
         Replica::new(log, replication, settings, checkpoint, now.mono)
     }
 
-    /// Marks as stray the logs of partitions that were reassigned away while this broker was down. Otherwise its next
-    /// clean shutdown would declare them intact.
+    /// Marks as stray the logs of partitions that were reassigned away while this broker was down. They are never
+    /// recovered, so the next clean-shutdown marker would wrongly cover them.
     fn mark_stray_logs(&self, node: NodeId, image: &ClusterImage) {
         for found in self.directory.partitions().expect("the disk can be read") {
             let PartitionDirKind::Live(name) = &found.kind else { continue };
@@ -549,8 +548,7 @@ impl Process {
         true
     }
 
-    /// Whether the broker's session may have expired, so that the controller may have elected other leaders for its
-    /// partitions.
+    /// Whether the broker's session may have expired, in which case its partitions may have new leaders.
     pub(super) fn is_session_expired(&self, now: MonoTime) -> bool {
         SESSION_TIMEOUT < now.since(self.last_heartbeat)
     }
@@ -575,7 +573,7 @@ impl Process {
     /// Checkpoints the recovery points, log start offsets and high watermarks.
     pub(super) fn write_checkpoints(&self) {
         if self.image.end() == Offset::ZERO {
-            // No logs are open yet, so the checkpoints on disk are newer.
+            // No logs are open yet, so this would overwrite the checkpoints with empty ones.
             return;
         }
         self.write_log_starts();

@@ -1,5 +1,5 @@
-//! The cluster's clients: an admin client, producers, and consumers that read from any replica. Runs with transactions
-//! also have copiers, and `read_committed` consumers of their output.
+//! The cluster's clients: an admin client, producers, consumers that read from any replica, and group members. Runs
+//! with transactions also have copiers (see `copier.rs`), and `read_committed` consumers of their output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// The copy position of each input.
+    /// For each input, the highest position that either of its two copiers knows to be committed.
     pub(super) fn copy_positions(&self) -> Vec<u64> {
         let inputs = self.copiers.len() / 2;
         let (first_half, second_half) = self.copiers.split_at(inputs);
@@ -109,7 +109,7 @@ impl Clients {
         let pause = match client {
             0 => {
                 create_topics(committed_image, settings, out);
-                // After the faults stop, a deletion would hide a stuck share-partition.
+                // With share groups, deletions end with the faults, or they could unblock a stuck share-partition.
                 let deletes =
                     settings.groups.is_none_or(|it| it.deletes_records && !self.faults_stopped);
                 if deletes && random.once_in(20) {
@@ -153,7 +153,7 @@ impl Clients {
         out.schedule(Duration::from_millis(pause), Step::Client { client });
     }
 
-    /// Sends a batch to the partition leader, according to a random broker's metadata.
+    /// Sends a batch to the leader of a random partition. A random broker's metadata determines the leader.
     fn produce(
         &self,
         client: usize,
@@ -183,7 +183,7 @@ impl Clients {
         out.send(self.nodes + client, to, message);
     }
 
-    /// Sends a group member's next request to the coordinator, according to a random broker's metadata.
+    /// Sends a group member's next request to the broker that a random broker's metadata names as the coordinator.
     fn step_member(
         &mut self,
         client: usize,

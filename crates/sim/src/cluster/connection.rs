@@ -45,7 +45,7 @@ impl CoordinatorConnection {
         self.deadline = None;
     }
 
-    /// Sends a request to the coordinator according to `image`; returns the request id.
+    /// Sends a request to the broker that `image` names as the coordinator; returns the request id.
     pub(super) fn send(
         &mut self,
         request: Request,
@@ -63,7 +63,7 @@ impl CoordinatorConnection {
         request_id
     }
 
-    /// Whether a request that reaches a broker is the first copy of the one in flight.
+    /// Marks the request in flight as delivered; returns false if `request_id` is a duplicate or is no longer awaited.
     pub(super) fn admit_request(&mut self, request_id: u64) -> bool {
         self.awaits(request_id) && !std::mem::replace(&mut self.delivered, true)
     }

@@ -24,8 +24,7 @@ pub(super) trait SimCoordinator: Machine<Request: Clone> {
     /// Converts a response into a message for the client and events for the invariants.
     fn to_message(caller: &Caller<Self>, response: Self::Response) -> (Message, Vec<BrokerEvent>);
 
-    /// Emits the events and broker work that a response triggers. The tuple holds the broker's index and the current
-    /// time.
+    /// Emits the events and steps that a response triggers. The tuple is the broker's index and the current time.
     fn observe_response(
         _: &Caller<Self>,
         _: &Self::Response,
@@ -53,7 +52,7 @@ pub(super) struct Caller<M: Machine> {
 pub(super) struct Coordinator<M: SimCoordinator> {
     pub(super) driver: Driver<M, Caller<M>>,
     pub(super) partition: Partition,
-    /// Whether the last request may begin a transaction.
+    /// The verification guard, if any, that allows the last request's records to begin a transaction.
     admission: Admission,
     scheduled_deadline: Option<MonoTime>,
 }
@@ -117,7 +116,7 @@ impl<M: SimCoordinator> Coordinator<M> {
         self.handle_admitted_request(from, request_id, request, Admission::default(), now);
     }
 
-    /// Like [`Self::handle_request`], for a request that may begin a transaction.
+    /// Handles a request whose records may begin a transaction if `admission` holds a valid verification guard.
     pub(super) fn handle_admitted_request(
         &mut self,
         from: usize,
@@ -132,8 +131,7 @@ impl<M: SimCoordinator> Coordinator<M> {
         self.driver.handle(now, request, caller);
     }
 
-    /// Handles the state machine's deadline and executes its outputs. Returns its effects, and its next deadline if
-    /// that has changed.
+    /// Runs any due timeout and sends the responses. Returns the effects, and the next deadline if it has changed.
     pub(super) fn drive(
         &mut self,
         node_index: usize,

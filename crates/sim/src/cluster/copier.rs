@@ -1,4 +1,4 @@
-//! A transactional client that copies each number of an endless input exactly once into every partition of a topic.
+//! A transactional client that copies an input (the numbers 0, 1, 2, ...) exactly once into every partition of a topic.
 //!
 //! The numbers and the next input position are written in one transaction (KIP-98, KIP-890). Two copiers share each
 //! transactional id without knowing of each other, and occasionally one of them pauses for longer than the transaction
@@ -30,7 +30,7 @@ use crate::event::{CopiedRecord, Partition};
 
 /// A request that gets no response within this time is retried on a new connection.
 const REQUEST_TIMEOUT_MS: u128 = 2_000;
-/// How many numbers a transaction copies at most. This equals the limit on batches in flight.
+/// Each number is its own batch and all are sent at once, so this is the limit on batches in flight per partition.
 const MAX_NUMBERS_PER_TRANSACTION: u64 = 5;
 /// Input positions are committed as offsets of nonexistent partitions, starting at this index.
 const FIRST_INPUT_PARTITION: u32 = 100;
@@ -56,7 +56,7 @@ pub(crate) struct Copier {
     id: TransactionalId,
     producer: Option<ProducerIdAndEpoch>,
     stage: Stage,
-    /// The id and send time of the latest request for each part of the current stage.
+    /// The id and send time of each request in flight, by part: the batch index in `Stage::Produce`, otherwise 0.
     in_flight: BTreeMap<usize, (u64, MonoTime)>,
     last_request_id: u64,
     attempts: u64,
@@ -95,7 +95,7 @@ impl Copier {
         }
     }
 
-    /// The id of the current transaction, if it is about to be committed.
+    /// The attempt id that tags the current transaction's records, if the transaction is about to be committed.
     pub(super) fn committing_attempt(&self) -> Option<u64> {
         let is_committing = matches!(self.stage, Stage::EndTxn { outcome: Outcome::Commit, .. });
         is_committing.then(|| self.attempt())
@@ -257,7 +257,7 @@ impl Copier {
     fn offset_commit_request(&self, next: u64, producer: ProducerIdAndEpoch) -> TxnOffsetCommit {
         let partition = OffsetCommitPartition {
             partition: PartitionIndex(FIRST_INPUT_PARTITION + self.input),
-            offset: CommittedOffset(i64::try_from(next).expect("small")),
+            offset: CommittedOffset(i64::try_from(next).expect("the offset fits in i64")),
             leader_epoch: None,
             metadata: String::new(),
         };

@@ -1,5 +1,5 @@
-//! The follower side of a broker: one fetch in flight per leader. The next fetch is sent only when the fetched records
-//! are as durable as configured.
+//! The follower side of a broker: one fetch in flight per leader. With `ottla.durability=fsync`, the next fetch waits
+//! until the fetched records are synced.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,8 +38,8 @@ impl Process {
         let fetcher = self.fetchers.entry(leader?).or_default();
         fetcher.core.follow(id);
         if let Some(replica) = self.replicas.get(&id) {
-            // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
-            // offset implies that they are.
+            // The leader treats all records below the fetch offset as durable, so first wait for any unsynced records
+            // from an earlier leader or from before a crash.
             fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
         }
         leader
@@ -145,7 +145,7 @@ impl Broker {
             }
         }
         if !truncations.is_empty() {
-            // Checkpoint now, so that no recovery point is beyond its log end offset after a power loss.
+            // Checkpoint before truncating, or a power loss could leave a recovery point beyond the log end offset.
             process.write_recovery_points();
         }
         let Process { fetchers, replicas, .. } = process;

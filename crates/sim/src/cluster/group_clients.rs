@@ -18,7 +18,7 @@ use crate::event::{Event, Partition};
 use crate::group_event::{ShareEvent, StreamsEvent};
 use crate::world::{Action, Violation, World};
 
-/// The network address of the first of these clients; brokers and other clients have lower ones.
+/// The network address of the first share or streams client; brokers and other clients have lower addresses.
 pub(super) const FIRST_ADDRESS: usize = 100;
 const SHARE_CONSUMERS: [Lifetime; 5] = [
     Lifetime::Permanent,
@@ -171,8 +171,7 @@ impl World {
         }
     }
 
-    /// Gives the share and streams groups time to catch up in the recovered cluster, then has the invariants check that
-    /// they did.
+    /// Runs for `CATCH_UP_MS`, then emits the `RunEnded` events that trigger the groups' liveness invariants.
     pub(crate) fn check_groups_catch_up(&mut self, until: Option<u64>) -> Result<(), Violation> {
         let cluster = self.cluster.as_ref().filter(|cluster| cluster.settings.groups.is_some());
         let Some(targets) = cluster.map(Cluster::data_high_watermarks) else { return Ok(()) };

@@ -16,7 +16,7 @@ pub struct GroupSettings {
     pub share: SharePartitionConfig,
     /// Whether `share.auto.offset.reset` is `earliest` instead of `latest`.
     pub starts_at_earliest: bool,
-    /// Whether a client deletes records that the share groups may not have finished.
+    /// Whether the admin client deletes records, including those that the share groups have not consumed yet.
     pub deletes_records: bool,
     /// `share.assignment.interval.ms` and `streams.assignment.interval.ms`.
     pub assignment_interval: Duration,

@@ -85,7 +85,7 @@ impl Broker {
     }
 }
 
-/// The events for the offsets that a response confirms as committed or returns to the member.
+/// One event per offset in a successful OffsetCommit or OffsetFetch response.
 fn offset_events(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent> {
     let (client, leader_epoch) = (caller.from, caller.epoch.0);
     let mut broker_events = Vec::new();

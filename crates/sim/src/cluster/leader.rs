@@ -178,7 +178,7 @@ impl Broker {
         }
     }
 
-    /// Handles an AlterPartition response, or its timeout if there is none. The request is retried after a timeout.
+    /// Handles an AlterPartition response. An `outcome` of `None` means that the request timed out; it is then retried.
     pub(super) fn handle_alter_partition_response(
         &mut self,
         request_id: u64,

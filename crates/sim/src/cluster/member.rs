@@ -117,7 +117,7 @@ impl Member {
             *position = Some(next);
             partitions.push(OffsetCommitPartition {
                 partition: *partition,
-                offset: CommittedOffset(i64::try_from(next).expect("small")),
+                offset: CommittedOffset(i64::try_from(next).expect("the offset fits in i64")),
                 leader_epoch: None,
                 metadata: String::new(),
             });

@@ -53,7 +53,7 @@ pub(crate) enum Message {
     },
     /// A transactional write, sent to the partition leader.
     TxnWrite(Box<TxnWrite>),
-    /// A transaction marker for one partition, from the coordinator with this leader epoch.
+    /// A transaction marker for one partition. `epoch` is the coordinator epoch of the sender.
     WriteTxnMarker {
         from: usize,
         request_id: u64,

@@ -1,5 +1,4 @@
-//! Reads from a replica with `isolation.level=read_committed`: only committed records below the last stable offset are
-//! visible.
+//! Reads from a replica as a `read_committed` consumer does: only committed records below the last stable offset.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +13,8 @@ use crate::event::{CopiedRecord, TxnBatch};
 const READ_BYTES: usize = 4_000;
 
 impl Replica {
-    /// Reads from an offset below the last stable offset. Returns the end offset of the read and its batches, including
-    /// those that a consumer must skip.
+    /// Reads from `from`, which must be below the last stable offset. Returns the next offset to read and the data
+    /// batches. Batches that a consumer must skip are included, with `is_committed` set to false.
     ///
     /// Batches are skipped as in Kafka's clients: all batches of a producer from the first offset of an aborted
     /// transaction to its abort marker.

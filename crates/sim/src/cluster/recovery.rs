@@ -8,8 +8,7 @@ use super::{Cluster, broker_index};
 use crate::event::Partition;
 
 impl Cluster {
-    /// Starts the recovery phase. Reassignments stop, and each last stable offset must reach the current high
-    /// watermark.
+    /// Starts the recovery phase, and records the high watermarks that the last stable offsets must reach by its end.
     pub(crate) fn stop_faults(&mut self) {
         self.settings.has_reassignments = false;
         self.clients.stop_faults();
@@ -47,7 +46,7 @@ impl Cluster {
     }
 
     /// Describes a problem that remains after the recovery phase, if there is one.
-    pub(crate) fn find_unrecovered(&mut self) -> Option<String> {
+    pub(crate) fn find_recovery_problem(&mut self) -> Option<String> {
         if let Some(problem) = self.find_stalled_transaction() {
             return Some(problem);
         }
@@ -84,12 +83,11 @@ impl Cluster {
         ))
     }
 
-    /// Whether a node must not crash because another node has lost power. Until the controller has elected new leaders,
-    /// that node's unsynced data exists only in the memory of the other brokers.
+    /// Whether a node must not crash because another node has lost power and the controller has not yet elected new
+    /// leaders. Until then, the records that the other node lost exist only in the memory of the remaining brokers.
     ///
-    /// If they crashed too, all replicas would have shut down uncleanly, and the controller could not know which one is
-    /// complete. It would elect the last known leader, as Kafka does. `ottla.durability=os` guarantees no more than
-    /// that.
+    /// If those crashed too, every replica would have shut down uncleanly. The controller would then elect the last
+    /// known leader, as Kafka does, and lose records; `ottla.durability=os` does not protect against that.
     pub(crate) fn must_stay_up(&self, node_index: usize) -> bool {
         let Some((victim, process)) =
             self.last_power_loss.filter(|(node, _)| broker_index(*node) != node_index)

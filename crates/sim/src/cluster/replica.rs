@@ -62,7 +62,7 @@ pub(crate) struct NewBatch {
 
 type Core = ottla_replica::Replica<SimStorage>;
 
-/// A simulated replica. Read-only access goes to the real replica through `Deref`.
+/// A simulated replica. It dereferences to the real one, whose own methods record no events.
 pub(crate) struct Replica {
     core: Core,
     /// The sync in progress.
@@ -120,7 +120,7 @@ impl Replica {
         }
     }
 
-    /// Records changes as events; returns true if an ISR change must be requested.
+    /// Emits events for a new high watermark or log start offset; returns true if an ISR change must be requested.
     fn record_changes(&mut self, changes: &Changes) -> bool {
         if let Some(to) = changes.committed {
             let leader_epoch = self.core.leader().map(|leader| leader.epoch().0);
@@ -200,8 +200,8 @@ impl Replica {
         done
     }
 
-    /// Serves a follower's fetch. `follower_state` is the state that the fetch reports, or `None` if a delayed fetch is
-    /// served again. Also returns true if an ISR change must be requested.
+    /// Serves a follower's fetch; the flag is true if an ISR change must be requested. `follower_state` is `None` when
+    /// a delayed fetch is read again, because the follower's position was recorded when the fetch arrived.
     pub(crate) fn serve(
         &mut self,
         position: &Position,

@@ -61,7 +61,7 @@ pub(super) struct ShareBroker {
     sessions: BTreeMap<(Group, Member), Session>,
     delayed: Vec<DelayedResponse>,
     initializers: Vec<Initializer>,
-    /// The deadline for which a step is scheduled.
+    /// When the next scheduled `Step::PollCoordinators` runs, so that no redundant one is scheduled.
     scheduled_deadline: Option<MonoTime>,
 }
 
@@ -221,7 +221,7 @@ impl Broker {
         self.process_outputs(now, out);
     }
 
-    /// Handles a produce response, which may be for dead letters.
+    /// Completes the dead-letter write with this request id, if there is one.
     pub(super) fn handle_dead_letter_response(
         &mut self,
         request_id: u64,
@@ -260,7 +260,7 @@ impl Broker {
             let next = shares
                 .poll(cx)
                 .filter(|next| shares.scheduled_deadline.is_none_or(|it| *next < it));
-            // A deadline that is already due would make the run loop without advancing its clock.
+            // Scheduling a step for a deadline that is already due would loop forever at the same simulated time.
             assert!(
                 next.is_none_or(|next| now.mono < next),
                 "a deadline that is already due was not handled"

@@ -1,5 +1,4 @@
-//! The streams group (KIP-1071) of the simulation: its topology, and how the broker handles the coordinator's responses
-//! and records.
+//! The simulated streams group (KIP-1071): its topology, and the events for its coordinator's responses and records.
 //!
 //! A stateless subtopology reads the data topic, and gains tasks as that topic gains partitions. It writes to a
 //! repartition topic, which a stateful subtopology reads. The members process no records.

@@ -33,7 +33,7 @@ impl SimCoordinator for TxnShard {
     }
 
     fn to_message(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
-        // This producer now owns the id and epoch exclusively: all transactions of older epochs have ended.
+        // These responses confirm the producer's epoch, which implies that all transactions of older epochs have ended.
         let current = match (&caller.request, &response) {
             (Request::InitProducerId(_), Response::InitProducerId(Ok(current))) => Some(*current),
             (Request::AddPartitions(add), Response::AddPartitions(Ok(()))) => Some(add.producer),

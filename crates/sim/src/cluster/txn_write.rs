@@ -42,8 +42,7 @@ pub(crate) enum TxnPayload {
 pub(crate) type UnverifiedWrite = (TransactionGuard, TxnWrite);
 
 impl Broker {
-    /// Handles a transactional write. The transaction's first write to a partition waits for the coordinator to add the
-    /// partition.
+    /// Appends a transactional write. The first one per transaction and partition waits for AddPartitionsToTxn.
     pub(super) fn handle_txn_write(&mut self, write: TxnWrite, now: Now, out: &mut StepOutput) {
         // A fenced broker does not respond; its clients retry.
         let Some(process) = self.process.as_mut().filter(|process| !process.fenced) else { return };

@@ -83,7 +83,7 @@ impl AcknowledgedMetadataDurability {
             let actual = view.topics.get(id);
             if actual.is_some_and(|actual| actual.is_none_or(|actual| actual < *value)) {
                 return Err(format!(
-                    "the config of topic {id} was set to {value} but is {actual:?}"
+                    "retention.ms of topic {id} was set to {value} but is {actual:?}"
                 ));
             }
         }

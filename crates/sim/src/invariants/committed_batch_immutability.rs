@@ -1,5 +1,4 @@
-//! CommittedBatchImmutability: a committed batch stays at its offset, on every replica and for every reader, until a
-//! client deletes it.
+//! CommittedBatchImmutability: all replicas and readers see a committed batch at the same offset until it is deleted.
 //!
 //! Source: Jepsen's `inconsistent-offsets`; the definition of the high watermark.
 
@@ -14,8 +13,7 @@ use crate::event::{BatchId, BrokerEvent, Event, Partition};
 pub struct CommittedBatchImmutability {
     logs: Logs,
     committed: BTreeMap<Partition, Vec<BatchId>>,
-    /// The offset below which clients have requested the deletion of records. A follower may have had different records
-    /// there.
+    /// The highest DeleteRecords offset. Batches below it are not compared, because a follower's may differ.
     deleted: BTreeMap<Partition, u64>,
     /// The offset up to which each replica has been compared.
     compared: BTreeMap<(u32, Partition), u64>,
@@ -36,7 +34,7 @@ impl CommittedBatchImmutability {
         match found.ok().and_then(|at| committed.get(at)) {
             Some(expected) if expected == batch => Ok(()),
             expected => {
-                Err(format!("{partition:?} has {batch:?} where {expected:?} was committed"))
+                Err(format!("{partition:?} has batch {batch:?} where {expected:?} was committed"))
             }
         }
     }

@@ -34,7 +34,7 @@ impl Invariant for CommittedOffsetDurability {
                     self.committed.get(partition_index).copied().unwrap_or_default();
                 if *offset < committed_offset && commit_epoch <= *leader_epoch {
                     return Err(format!(
-                        "broker {node} returned offset {offset} for partition {partition_index}, but {committed_offset} was committed"
+                        "broker {node} returned offset {offset} for partition {partition_index}, but offset {committed_offset} was committed"
                     ));
                 }
             }

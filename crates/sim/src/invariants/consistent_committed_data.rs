@@ -24,7 +24,7 @@ impl ConsistentCommittedData {
         let before = self.batches.range(..batch.base).next_back();
         let overlaps = before.is_some_and(|(_, before)| before.end > batch.base);
         if existing != batch || overlaps {
-            return Err(format!("{existing:?} and {batch:?} are both committed ({event:?})"));
+            return Err(format!("committed batches conflict: {existing:?}, {batch:?} ({event:?})"));
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! DeliveryCountSafety: a record's delivery count starts at 1, never exceeds the limit, and increases by one with each
 //! delivery by the same leader. A later leader continues with the last count or the next one.
 //!
-//! An acquisition is not stored, so a new leader may repeat a count; KIP-932 does not guarantee an exact count. Ottla
-//! additionally guarantees that a count never decreases, because it redelivers a record only after the release is
-//! stored. Deliveries by a leader older than the record's latest leader are checked only against the limit.
+//! Acquisitions are not stored, so a new leader may repeat a count, as KIP-932 allows. In Ottla a count also never
+//! decreases, because a record is redelivered only after its release is stored. If a newer leader has already delivered
+//! a record, a deposed leader's delivery of it is checked only against the limit.
 //!
 //! Source: KIP-932, delivery count and `group.share.delivery.count.limit`.
 
@@ -58,7 +58,7 @@ impl Invariant for DeliveryCountSafety {
             };
             if !allowed.contains(count) {
                 return Err(format!(
-                    "offset {offset} of {key} has delivery count {count} in epoch {epoch}, after {last:?}"
+                    "offset {offset} of {key} has delivery count {count} in epoch {epoch}; last (epoch, count): {last:?}"
                 ));
             }
             deliveries.insert(offset, (*epoch, *count));

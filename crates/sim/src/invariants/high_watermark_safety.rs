@@ -15,7 +15,7 @@ pub struct HighWatermarkSafety {
     logs: Logs,
     /// The leader epoch and ISR according to the latest metadata.
     isrs: BTreeMap<Partition, (u32, Vec<u32>)>,
-    /// The leader epoch and value of each replica's last high watermark advance as leader.
+    /// The leader epoch and high watermark that each replica last reported while it was the leader.
     high_watermarks: BTreeMap<(u32, Partition), (u32, u64)>,
 }
 
@@ -53,7 +53,7 @@ impl Invariant for HighWatermarkSafety {
             let context =
                 format!("broker {node} advanced the high watermark of {partition:?} to {to}");
             return Err(format!(
-                "{context}, but in-sync replica {lagging} has only reached {}",
+                "{context}, but in-sync replica {lagging} has only reached offset {}",
                 end(lagging)
             ));
         }

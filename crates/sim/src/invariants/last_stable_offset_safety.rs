@@ -11,7 +11,7 @@ use crate::event::{BrokerEvent, Event, Partition};
 /// Checks each replica's last stable offset against its high watermark.
 #[derive(Debug, Default)]
 pub struct LastStableOffsetSafety {
-    /// The last stable offset and the high watermark of each replica at the last read.
+    /// Each replica's last stable offset and high watermark, as of the most recent read from it.
     last_read: BTreeMap<(u32, Partition), (u64, u64)>,
 }
 

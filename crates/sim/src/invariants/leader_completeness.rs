@@ -1,8 +1,7 @@
 //! LeaderCompleteness: a broker that becomes a partition's leader has every record that was acknowledged to a producer
 //! with acks=all in an earlier epoch, and every record that a consumer could read.
 //!
-//! Only earlier epochs are checked, because a broker may learn of its election late, when another broker is already the
-//! leader.
+//! Only earlier epochs are checked, because a broker may learn of its election after it has already been replaced.
 //!
 //! Source: the guarantee of acks=all; KIP-966 (only replicas with all committed records are elected).
 

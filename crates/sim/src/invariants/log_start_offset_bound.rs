@@ -1,5 +1,5 @@
-//! LogStartOffsetBound: no log start offset exceeds the offset that clients requested, regardless of clock skew, and
-//! within a process the log start offset never decreases.
+//! LogStartOffsetBound: no log start offset exceeds the highest DeleteRecords offset, even if clocks jump. While a
+//! process runs, its log start offsets never decrease.
 //!
 //! Source: DeleteRecords (KIP-107); Kafka's `UnifiedLog.maybeIncrementLogStartOffset`.
 
@@ -39,7 +39,7 @@ impl Invariant for LogStartOffsetBound {
         let before = self.starts.insert((*node, *partition), start).unwrap_or_default();
         if start < before {
             return Err(format!(
-                "broker {node} moved the log start offset of {partition:?} back to {start}"
+                "broker {node} moved the log start offset of {partition:?} back from {before} to {start}"
             ));
         }
         let requested = self.requested.get(partition).copied().unwrap_or_default();

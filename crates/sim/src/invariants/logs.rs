@@ -1,5 +1,4 @@
-//! The logs of all replicas, reconstructed from events. This is not an invariant, but a helper for the partition
-//! invariants.
+//! A helper for the partition invariants: the logs of all replicas, reconstructed from events.
 
 use std::collections::BTreeMap;
 

@@ -55,7 +55,7 @@ impl Invariant for MajorityReachedHighWatermark {
                 if !voters.iter().any(|voters| self.has_majority(voters, batch)) =>
             {
                 return Err(format!(
-                    "{disk:?} committed {batch:?}, which is not on a majority of {voters:?}"
+                    "{disk:?} committed batch {batch:?} without a majority of either voter set {voters:?}"
                 ));
             }
             _ => {}

@@ -1,8 +1,8 @@
 //! MonotonicHighWatermark: the high watermark never decreases.
 //!
-//! On each replica it only increases, without gaps, while the process runs, and a new leader never starts below an
-//! offset that an earlier leader served. After a crash a replica's metadata log may be shorter, because it is not
-//! synced after every batch.
+//! The metadata log holds only committed batches, so its end offset is the replica's high watermark. It advances
+//! without gaps while the process runs, and a new leader never starts below an earlier leader's. It may be lower after
+//! a crash, because the log is not synced after every batch.
 //!
 //! Source: Kafka's `RaftEventSimulationTest.MonotonicHighWatermark`; KIP-595.
 
@@ -32,7 +32,7 @@ impl Invariant for MonotonicHighWatermark {
                 let before = self.ends.insert(*disk, *end).unwrap_or(0);
                 if before > *end {
                     return Err(format!(
-                        "{disk:?} installed a snapshot at {end}, below its log end offset {before}"
+                        "{disk:?} installed a snapshot at offset {end}, below its log end offset {before}"
                     ));
                 }
             }
@@ -40,7 +40,7 @@ impl Invariant for MonotonicHighWatermark {
                 let before = self.ends.insert(*disk, batch.end).unwrap_or(0);
                 if before != batch.base {
                     return Err(format!(
-                        "{disk:?} appended {batch:?} to a log that ends at {before}"
+                        "{disk:?} appended batch {batch:?} to a log that ends at offset {before}"
                     ));
                 }
                 if voters.is_some() {
@@ -50,7 +50,7 @@ impl Invariant for MonotonicHighWatermark {
             Event::BecameLeader { disk, epoch, end } if *end < self.served => {
                 let served = self.served;
                 return Err(format!(
-                    "{disk:?} became leader in epoch {epoch} at offset {end}, but an earlier leader served up \
+                    "{disk:?} became leader in epoch {epoch} at offset {end}, but an earlier leader committed up \
                      to {served}"
                 ));
             }

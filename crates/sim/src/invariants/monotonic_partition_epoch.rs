@@ -1,7 +1,7 @@
 //! MonotonicPartitionEpoch: no partition change decreases the partition's epochs.
 //!
-//! From batch to batch on each replica of the metadata log, neither the leader epoch nor the partition epoch decreases,
-//! and the partition epoch increases whenever the leader epoch does. A restarted process replays earlier changes.
+//! On each replica of the metadata log, neither the leader epoch nor the partition epoch ever decreases, and the
+//! partition epoch increases whenever the leader epoch does. The check starts over when a process restarts.
 //!
 //! Source: Kafka's `PartitionRegistration.merge`; KIP-841.
 

@@ -1,9 +1,9 @@
 //! NoRedeliveryAfterAck: once a leader has confirmed that a record is accepted or rejected, that leader does not
 //! deliver it again, and no leader of a later epoch ever delivers it.
 //!
-//! The rule for later epochs also covers deliveries before the confirmation, because a new leader's state read fences
-//! the old leader's writes. As in Kafka, a deposed leader that has not yet learned of its successor may still deliver
-//! the record, because an acquisition writes nothing.
+//! A later epoch's delivery is a violation even if it precedes the confirmation: the new leader's state read fenced the
+//! old leader, whose write should then have failed. As in Kafka, a leader of an earlier epoch that does not know it is
+//! deposed may still deliver the record, because an acquisition writes nothing.
 //!
 //! Source: KIP-932, durable share-partition state and fencing by leader epoch.
 

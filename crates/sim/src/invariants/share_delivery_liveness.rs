@@ -36,7 +36,7 @@ impl Invariant for ShareDeliveryLiveness {
             ShareEvent::RunEnded(target) => {
                 let start = self.start_offsets.get(key);
                 if start < Some(target) {
-                    return Err(format!("{key} is stuck at {start:?}, before offset {target}"));
+                    return Err(format!("{key} has start offset {start:?}, expected >= {target}"));
                 }
             }
             _ => {}

@@ -37,7 +37,7 @@ impl Invariant for ShareInitializationOrder {
                 let current = self.state_epochs.entry(key.clone()).or_insert(*epoch);
                 if *current < *epoch && self.assigned.contains(key) {
                     return Err(format!(
-                        "{key} is assigned with {current:?}, but was reinitialized with {epoch:?}"
+                        "{key} was reinitialized with {epoch:?} after it was assigned with {current:?}"
                     ));
                 }
                 *current = (*current).max(*epoch);

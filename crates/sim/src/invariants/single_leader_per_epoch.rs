@@ -1,7 +1,7 @@
 //! SingleLeaderPerEpoch: at most one process leads a partition in each epoch.
 //!
-//! The unit is the process, not the broker: after a power loss, a restarted broker may have lost records of that epoch
-//! that other replicas still have.
+//! Even the same broker must not lead an epoch again after a restart: a power loss may have destroyed its copy of
+//! records from that epoch that other replicas still have.
 //!
 //! Source: KIP-320; Kafka's broker, which applies metadata only once it has seen its own registration.
 

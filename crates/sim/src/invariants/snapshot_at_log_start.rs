@@ -41,7 +41,7 @@ impl Invariant for SnapshotAtLogStart {
             return Ok(());
         }
         Err(format!(
-            "the log of {disk:?} starts at {start}, but its latest snapshot ends at {covered}"
+            "the log of {disk:?} starts at offset {start}, but its latest snapshot ends at {covered}"
         ))
     }
 }

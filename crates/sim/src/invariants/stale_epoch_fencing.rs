@@ -1,7 +1,7 @@
 //! StaleEpochFencing: once a coordinator has confirmed a producer's epoch, no request with an older epoch is
 //! written, either to the aborted transaction or to the next one.
 //!
-//! All records of older epochs are below the high watermark of that moment, because the markers that end their
+//! So every record of an older epoch must be below the high watermark as of that confirmation: the markers that end its
 //! transaction are committed before the producer gets the next epoch.
 //!
 //! Source: KIP-98 (zombie fencing), KIP-890 (late requests).

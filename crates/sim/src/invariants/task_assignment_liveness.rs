@@ -42,14 +42,14 @@ impl Invariant for TaskAssignmentLiveness {
             };
             let counts = TaskRole::ALL.map(count);
             if counts != [1, if *is_stateful { standbys } else { 0 }, 0] {
-                return Err(format!("{task:?} has {counts:?} active, standby and warm-up owners"));
+                return Err(format!("{task:?} has [active, standby, warm-up] counts {counts:?}"));
             }
         }
         let active =
             |owner: &TaskOwner| owner.tasks.iter().filter(|it| it.0 == TaskRole::Active).count();
         let loads = Vec::from_iter(owners.iter().map(active));
         if loads.iter().any(|load| loads.iter().any(|other| other + 1 < *load)) {
-            return Err(format!("the active tasks are not balanced: {loads:?}"));
+            return Err(format!("the active task counts per member are not balanced: {loads:?}"));
         }
         Ok(())
     }

@@ -4,8 +4,8 @@
 //! or until a coordinator removes the member. A removed member may keep running its tasks, but its commits are
 //! rejected.
 //!
-//! Assignments by a deposed coordinator are ignored: as long as it has nothing to write, it responds from its stale
-//! state until it learns of its successor.
+//! Assignments by a deposed coordinator are ignored. Until it learns of its successor, it can still respond from its
+//! stale state to heartbeats that require no write.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! ZombieFencing: once a member has committed an offset of a partition, the partition's previous owner commits
-//! no more offsets for it.
+//! ZombieFencing: once a partition's new owner has committed an offset, its previous owner can no longer commit one.
 //!
 //! Simulated members commit only for partitions that they believe they own. A partition moves to another member only in
 //! a later epoch, so commits by different members have increasing epochs.
@@ -32,7 +31,7 @@ impl Invariant for ZombieFencing {
         match self.last.insert(*partition_index, (*client, *epoch)) {
             Some((other, other_epoch)) if other != *client && *epoch <= other_epoch => {
                 Err(format!(
-                    "client {client} committed for partition {partition_index} in epoch {epoch}, after client {other} did in \
+                    "client {client} committed partition {partition_index} in member epoch {epoch}, after client {other} did in \
                  epoch {other_epoch}"
                 ))
             }

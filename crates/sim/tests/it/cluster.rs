@@ -7,7 +7,7 @@ use crate::seeds::run_plan;
 
 const CHAOS_MS: u64 = 600_000;
 
-/// Simulated hours in an ordinary test run.
+/// The default total of simulated hours across all seeds.
 const HOURS: u64 = 20;
 
 #[test]

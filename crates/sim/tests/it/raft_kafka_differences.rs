@@ -110,13 +110,13 @@ fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
     assert_eq!(world.leader(), Some(old));
     world.crash(old);
     world.notify_peers_of_exit(old)?;
-    // Less than the followers' fetch timeout.
+    // A new leader is elected within 800 ms, well before the followers' fetch timeout of two seconds.
     world.run(800, None)?;
     assert!(world.leader().is_some_and(|new| new != old));
     Ok(())
 }
 
-/// All voters learn of the leader's exit at the same moment, and the last three of five voters must all agree.
+/// All voters learn of a leader's exit at once. After two exits, an election needs the votes of all three that remain.
 #[test]
 fn simultaneous_leader_exit_notice_rarely_splits_the_vote() -> Result {
     let mut late = 0;
@@ -178,7 +178,7 @@ fn bootstrap_checkpoint_voters_are_written_to_the_log() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
     assert_eq!(voter_ids(&world, leader), [1, 2, 3]);
-    // Spare nodes learn the voter set only from the log, which they receive only once they are learners.
+    // A spare node has no voter set: it is only in the log, which is not replicated to the node until it is a learner.
     assert!(voter_ids(&world, 3).is_empty());
     Ok(())
 }
@@ -194,7 +194,7 @@ fn new_voter_catches_up_first_and_is_not_a_majority_alone() -> Result {
     for node in 0..4 {
         assert_eq!(voter_ids(&world, node), [1, 2, 3, 4], "node {}", node + 1);
     }
-    // A majority of four voters is three, so the new voter is needed.
+    // With the leader down, a majority of the four voters must include the new one.
     world.crash(leader);
     assert!(count_acknowledgements(&mut world, 10_000) > 0);
     // The new voter alone is not a majority.

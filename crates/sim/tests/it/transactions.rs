@@ -17,7 +17,7 @@ fn transaction_regression_seeds_pass() {
     }
 }
 
-/// Simulated hours in an ordinary test run.
+/// The default total of simulated hours across all seeds.
 const HOURS: u64 = 10;
 
 #[test]

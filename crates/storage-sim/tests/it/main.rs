@@ -53,7 +53,7 @@ fn random_operations_and_faults_violate_no_invariant() {
 #[test]
 fn a_seed_reproduces_its_run() {
     let reports: Vec<_> = (1..=8).map(run_seed).collect();
-    // Another thread has different hash keys and addresses.
+    // Rerun on another thread, whose different hash keys and addresses must not affect the result.
     let rerun = std::thread::spawn(|| (1..=8).map(run_seed).collect::<Vec<_>>());
     assert_eq!(Some(&reports), rerun.join().ok().as_ref());
     assert!(reports.windows(2).all(|pair| pair[0].digest != pair[1].digest));

@@ -32,8 +32,7 @@ const POISON_INTERVAL: u64 = 41;
 pub(crate) enum Lifetime {
     /// For the whole run.
     Permanent,
-    /// The consumers regularly switch to a new group, so that share-partitions are initialized under all kinds of
-    /// faults.
+    /// For `TEMPORARY_GROUP_SECONDS`, so that new share-partitions keep being initialized during faults.
     Temporary,
 }
 

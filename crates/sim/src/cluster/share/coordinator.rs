@@ -63,7 +63,7 @@ impl ShareBroker {
             Some(coordinator) => {
                 coordinator.handle_request(from, request_id, (key, request), cx.now)
             }
-            // For an unknown partition a real broker returns a different error, which is also retried.
+            // NOT_COORDINATOR also stands in for a real broker's unknown-partition error; both are retried.
             None => {
                 let result = Err(ShareError::NotCoordinator);
                 cx.send(from, ShareMessage::StateResponse { request_id, result });

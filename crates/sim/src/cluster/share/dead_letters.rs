@@ -25,7 +25,7 @@ pub(super) struct DeadLetterWrite {
 }
 
 impl DeadLetterWrite {
-    /// Sends one batch. While the topic has no leader, the write just times out.
+    /// Sends one batch. If the dead-letter topic has no leader, nothing is sent and the write times out.
     pub(super) fn send(due: Vec<DeadLetters>, cx: &mut Context<'_>) -> Self {
         let offsets = Vec::from_iter(due.into_iter().map(|letters| letters.records.offsets));
         let mut batch = BatchBuilder::new(Compression::None);

@@ -1,5 +1,4 @@
-//! ShareFetch handling on a broker: share sessions, acknowledgements and acquisition, in the same order as the real
-//! handler.
+//! ShareFetch handling, in the real handler's order: the share session, then acknowledgements, then acquisition.
 //!
 //! A ShareAcknowledge is modelled as a fetch without partitions. Every request lists all partitions of its session.
 
@@ -17,7 +16,7 @@ use crate::event::Partition;
 
 /// The session epoch of the request that opens a session.
 pub(super) const INITIAL_EPOCH: i32 = 0;
-/// The session epoch of the request that closes it.
+/// The session epoch of the request that closes a session.
 pub(super) const FINAL_EPOCH: i32 = -1;
 /// How long a response waits for acknowledgements to be stored: three write timeouts of the share coordinator.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(15);

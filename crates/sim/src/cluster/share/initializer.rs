@@ -15,7 +15,7 @@ use crate::cluster::{Step, StepOutput};
 use crate::event::Event;
 use crate::group_event::ShareEvent;
 
-/// Reports the assignment in a heartbeat response, and starts any initialization that the response requests.
+/// Emits events for the assignment in a heartbeat response, and schedules any initialization that it requests.
 pub(crate) fn observe_heartbeat(
     group: &GroupId,
     response: &ShareResponse,
@@ -76,8 +76,8 @@ impl Initializer {
         });
     }
 
-    /// Sends the requests that are due. When it finishes, it reports the result to this broker's group coordinator, if
-    /// there is one.
+    /// Sends the requests that are due. Once all have completed or the deadline has passed, reports the initialized
+    /// partitions to this broker's group coordinator, if there is one, and returns `Break`.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> ControlFlow<()> {
         if !self.calls.is_empty() && cx.now.mono < self.deadline {
             self.calls.iter_mut().for_each(|call| call.poll(cx));

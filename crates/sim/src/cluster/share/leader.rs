@@ -138,8 +138,7 @@ impl Leader {
         self.phase = Phase::WritingStart { stored: std::mem::take(stored), call };
     }
 
-    /// Handles a share coordinator response, which may be meant for another leader. After an error the caller drops
-    /// this leader.
+    /// Handles a share coordinator response, unless it is for another leader. On error, the caller drops this leader.
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
@@ -201,7 +200,7 @@ impl Leader {
             core.log_starts_at(replica.log().log_start_offset());
         }
         let read = core.wanted(&rules, max_records).and_then(|range| {
-            let end = read_batches(replica, &range)?;
+            let end = end_of_readable_batches(replica, &range)?;
             Some(core.acquire(now, &rules, member, mode, range, end))
         });
         let acquired = read.unwrap_or_default();
@@ -215,7 +214,7 @@ impl Leader {
         acquired
     }
 
-    /// Applies all acknowledgements or none. The response with this id is delayed until they are stored.
+    /// Applies all acknowledgements or none. The delayed response with the id `response` waits until they are stored.
     pub(super) fn acknowledge(
         &mut self,
         member: &Member,
@@ -241,7 +240,7 @@ impl Leader {
         self.report_progress(cx);
     }
 
-    /// Reports a new start offset, and confirms the acknowledgements that are stored.
+    /// Emits events for a changed start offset and for the acknowledgements that have now been stored.
     fn report_progress(&mut self, cx: &mut Context<'_>) {
         let Phase::Active(active) = &mut self.phase else { return };
         let mut emit = |event| cx.emit(&self.key, ShareEvent::Leader(self.epoch, event));
@@ -278,7 +277,7 @@ impl Phase {
 }
 
 /// Reads the committed batches that overlap the range; returns their end offset, or `None` if there are none.
-fn read_batches(replica: &mut Replica, range: &Range<Offset>) -> Option<Offset> {
+fn end_of_readable_batches(replica: &mut Replica, range: &Range<Offset>) -> Option<Offset> {
     let high_watermark = replica.high_watermark();
     if high_watermark <= range.start {
         return None;

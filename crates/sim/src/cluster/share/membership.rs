@@ -18,7 +18,7 @@ pub(super) struct Membership {
     pub(super) member: MemberId,
     pub(super) assignment: Vec<Partition>,
     epoch: Epoch,
-    /// Like the Java consumer, it sends its subscription when it joins and after a failed heartbeat.
+    /// Whether the next heartbeat has the subscription: on joining and after a failed heartbeat, as in the Java client.
     sends_subscription: bool,
     next_heartbeat: MonoTime,
 }
@@ -65,7 +65,7 @@ impl Membership {
 
     pub(super) fn handle_response(&mut self, response: Response, now: MonoTime) {
         match response {
-            // This response belongs to the consumer's previous membership.
+            // Ignore the response to the leave heartbeat of the consumer's previous membership.
             Response::Share(Ok(ShareResponse::Heartbeat(it, _))) if it.epoch == Epoch::LEFT => {}
             Response::Share(Ok(ShareResponse::Heartbeat(response, _))) => {
                 (self.epoch, self.sends_subscription) = (response.epoch, false);

@@ -45,9 +45,9 @@ struct MemberState {
     /// The assigned tasks, plus any that have not been revoked yet.
     owned: Tasks,
     revoke_at: Option<MonoTime>,
-    /// Like the Java client, a thread reports its tasks only when they have changed and after a failed heartbeat.
+    /// The tasks last reported. As in the Java client, they are resent only after a change or a failed heartbeat.
     last_reported: Option<Tasks>,
-    /// The changelog offset of each task.
+    /// The changelog offset up to which each task's state is restored.
     restored: BTreeMap<Task, i64>,
     next_heartbeat: MonoTime,
 }
@@ -77,7 +77,7 @@ impl StreamsMember {
             self.state.last_reported = None;
         }
         if self.coordinator.is_idle() {
-            // After a stall a commit may come first, before the thread learns that it is fenced.
+            // After a stall, a fenced thread may send a commit before a heartbeat reveals that it is fenced.
             let commit = cx.random.once_in(4).then(|| self.offset_commit()).flatten();
             if let Some(commit) = commit {
                 self.coordinator.send(commit, cx.image, cx.now, cx.out);
@@ -160,7 +160,7 @@ impl StreamsMember {
         match response {
             // Commit errors are ignored: if the member is fenced, its next heartbeat fails too.
             Response::OffsetCommit(_) => {}
-            // This response belongs to the thread's previous member id.
+            // Ignore the response to the leave heartbeat of the thread's previous member id.
             Response::Streams(Ok(StreamsResponse::Heartbeat(it))) if it.epoch == Epoch::LEFT => {}
             Response::Streams(Ok(StreamsResponse::Heartbeat(response))) => {
                 (state.epoch, state.next_heartbeat) =
