@@ -63,7 +63,7 @@ impl<K: CoordinatorKind> ShardEnv<K> {
     }
 }
 
-/// The response to one request.
+/// A coordinator's response to one request, available immediately or later.
 pub enum CoordinatorResponse<R> {
     /// The response is ready.
     Ready(R),
@@ -121,7 +121,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
             let hosted = replicas.partitions.find(Some(topic), K::TOPIC);
             match hosted.and_then(|topic| topic.partition(index)) {
                 Some(partition) => self.on_election(partition, epoch),
-                // The replica is offline, which has already been logged.
+                // The replica is offline. The replica manager has already logged why.
                 None => self.on_resignation(topic, index),
             }
         }
@@ -169,7 +169,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         self.submit_admitted(partition, request, Admission::default())
     }
 
-    /// Like [`Self::submit`], for a request whose append may begin a transaction.
+    /// Like [`Self::submit`], with the transaction verification result that lets the append begin a transaction.
     pub(crate) fn submit_admitted(
         &self,
         partition: PartitionIndex,
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn key_to_partition_mapping_matches_kafka() {
-        // The hashes are 101574, 3556498, a negative value and `i32::MIN`.
+        // "foo" hashes to 101574 and "test" to 3556498. The other keys cover negative hashes and the empty string.
         assert_eq!(hash_to_partition("foo", 50), PartitionIndex(24));
         assert_eq!(hash_to_partition("test", 50), PartitionIndex(48));
         assert_eq!(java_string_hash("my-group"), -1_906_497_762);

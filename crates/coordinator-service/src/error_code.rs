@@ -48,7 +48,7 @@ pub(crate) fn group_rejection(rejected: ottla_group::Refused) -> Rejection {
     }
 }
 
-/// The wire code for a coordinator's result for one item of a request; 0 is success.
+/// The numeric error code for one item of a group response; `None` maps to 0 (success).
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(ErrorCode::None, group_error).code()
 }
@@ -91,8 +91,8 @@ pub(crate) fn share_rejection(error: ShareError) -> Rejection {
     Rejection::with_message(code, error.to_string())
 }
 
-/// The error for members when the share coordinator returns a non-retriable error to the partition leader. If the
-/// leader was fenced, members look up the leader again, which then reloads the state.
+/// Converts a non-retriable share coordinator error into the error for the group's members. A fenced epoch becomes
+/// `NOT_LEADER_OR_FOLLOWER`, so that members refresh their metadata and the current leader reloads the state.
 pub(crate) fn member_rejection(rejection: &Rejection) -> Rejection {
     let is_fenced =
         [ErrorCode::FencedLeaderEpoch, ErrorCode::FencedStateEpoch].contains(&rejection.code);

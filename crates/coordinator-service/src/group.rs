@@ -114,7 +114,6 @@ impl GroupHandle {
         }
     }
 
-    /// Updates the shards' view of the topic metadata.
     fn update_topics(&self, delta: &ImageDelta, image: &SharedImage) {
         let topics: Arc<dyn Topics> = Arc::new(topics::ImageTopics(image.clone()));
         self.shards.context().topics.store(Arc::new(topics.clone()));
@@ -156,7 +155,7 @@ impl GroupHandle {
         self.submit_to_partition(self.partition_for(group), request)
     }
 
-    /// Whether this broker is the coordinator of a share group with this id.
+    /// Whether `group` is a share group that this broker coordinates.
     pub fn is_share_group(&self, group: &GroupId) -> bool {
         let shard = self.shards.shard(self.partition_for(group));
         shard.is_some_and(|shard| shard.read(|groups| groups.is_share_group(group)))
@@ -222,8 +221,8 @@ impl GroupHandle {
         self.shards.submit(partition, request)
     }
 
-    /// Like [`Self::submit_to_partition`], for an offset commit that may be its transaction's first write to this
-    /// partition.
+    /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the verification result
+    /// that the transaction's first write to this partition needs.
     pub fn submit_admitted(
         &self,
         partition: PartitionIndex,
@@ -247,7 +246,7 @@ impl GroupHandle {
         self.shards.load_times()
     }
 
-    /// All offsets stored on this broker, with their group, topic and partition.
+    /// The committed offsets of all groups that this broker coordinates, with their group, topic and partition.
     pub fn offsets(&self) -> Vec<(GroupId, Topic, PartitionIndex, CommittedOffset)> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {

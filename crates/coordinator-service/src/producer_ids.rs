@@ -41,7 +41,7 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Takes an id, if available; the flag indicates whether to prefetch a block now.
+    /// Returns the next id, if any is left, and whether the caller must now prefetch the next block.
     fn take(&mut self) -> (Option<ProducerId>, bool) {
         if self.current.is_empty()
             && let Some(next) = self.next.take()

@@ -1,8 +1,8 @@
 //! Share groups (KIP-932) on this broker. A share group's three components may run on three different brokers.
 //!
 //! The group coordinator tracks the members. The partition leader delivers records through a [`SharePartitionHandle`].
-//! The share coordinator, accessed through the [`ShareStore`], persists the share-partition state. This module executes
-//! the state operations that the group coordinator requests from the share coordinators.
+//! The share coordinator, accessed through the [`ShareStore`], persists the share-partition state. When the group
+//! coordinator needs state initialized or deleted, this module sends the requests to the share coordinators.
 
 mod dead_letters;
 mod manager;
@@ -92,7 +92,7 @@ impl ShareHandle {
         let request = ShareRequest::CompleteInitialization { work, done };
         let ShareResponse::Work(superseded) = self.groups.submit_share(group, request).await?
         else {
-            unreachable!("the response lists the superseded partitions")
+            unreachable!("unexpected response to CompleteInitialization")
         };
         for (topic, partitions) in superseded.partitions {
             let fenced = |index| (topic, index, share_rejection(ShareError::FencedState));
@@ -114,7 +114,7 @@ impl ShareHandle {
         let ShareResponse::Work(work) =
             self.groups.submit_share(group, ShareRequest::Delete(topics)).await?
         else {
-            unreachable!("the response to a deletion lists the state to delete")
+            unreachable!("unexpected response to ShareRequest::Delete")
         };
         let outcomes =
             self.store.call_all(group, &work.partitions, |_, _| StateRequest::Delete).await;

@@ -35,7 +35,7 @@ pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 pub struct TransactionHandle {
     replicas: Arc<ReplicaManager>,
     shards: Coordinator<TransactionContext>,
-    /// The marker task exits when the last handle is dropped, so that it does not keep the log directories locked.
+    /// The marker task has only a weak reference to this, so that it cannot keep the log directories locked.
     _marker_sender: Arc<MarkerSender>,
 }
 

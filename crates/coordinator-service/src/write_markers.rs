@@ -44,17 +44,17 @@ pub async fn write_markers(
         for topic in &marker.topics {
             let write =
                 |index: &i32| (*index, start_write(replicas, groups, &marker, &topic.name, *index));
-            let write: Vec<_> = topic.partition_indexes.iter().map(write).collect();
-            topics.push((topic.name.detached(), write));
+            let writes: Vec<_> = topic.partition_indexes.iter().map(write).collect();
+            topics.push((topic.name.detached(), writes));
         }
         started.push((marker.producer_id, topics));
     }
     let mut results = Vec::with_capacity(started.len());
     for (producer_id, topics) in started {
         let mut topic_results = Vec::with_capacity(topics.len());
-        for (name, write) in topics {
-            let mut partitions = Vec::with_capacity(write.len());
-            for (partition_index, write) in write {
+        for (name, writes) in topics {
+            let mut partitions = Vec::with_capacity(writes.len());
+            for (partition_index, write) in writes {
                 let code = tokio::time::timeout_at(deadline, finish_write(write)).await;
                 let error_code = code.unwrap_or(ErrorCode::RequestTimedOut).code();
                 partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });

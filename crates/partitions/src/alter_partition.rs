@@ -1,8 +1,8 @@
 //! Requests ISR changes from the controller (AlterPartition).
 //!
-//! Each partition that this broker leads computes its proposed ISR. The proposal is recomputed before every attempt, so
-//! a request always carries the latest one. A request also reports that a partition has recovered from an unclean
-//! election (KIP-966): recovery requires only that the leader has opened the log.
+//! Each partition that this broker leads computes its proposed ISR. The proposal is read again before every attempt, so
+//! a request always carries the latest one. AlterPartition also tells the controller that a leader has recovered from
+//! an unclean election (KIP-966), which in Ottla is the case as soon as the leader has opened its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use ottla_node_context::{ForwardError, Forwarder, NodeContext};
 use ottla_protocol::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
-use ottla_protocol::alter_partition_response::{self as answered, AlterPartitionResponse};
+use ottla_protocol::alter_partition_response::{self as wire, AlterPartitionResponse};
 use ottla_replica::{Changed, IsrRequest, IsrResponse};
 use ottla_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
@@ -100,7 +100,7 @@ impl<S: Storage> IsrChanges<S> {
 
     /// Passes each partition its result. Returns false if any must be retried after a backoff.
     fn handle_response(&self, batch: &[IsrChange<S>], response: &AlterPartitionResponse) -> bool {
-        let mut responses: BTreeMap<Key, &answered::PartitionData> = BTreeMap::new();
+        let mut responses: BTreeMap<Key, &wire::PartitionData> = BTreeMap::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
                 if let Some(index) = PartitionIndex::from_wire(partition.partition_index) {
@@ -112,7 +112,7 @@ impl<S: Storage> IsrChanges<S> {
         for (key, partition, request) in batch {
             match responses.get(key).and_then(|result| parse_partition_response(result)) {
                 Some(result) => {
-                    // The ISR is unchanged if the request only reported the end of a recovery.
+                    // A request that only reports the leader's recovery leaves the ISR unchanged, so log nothing.
                     if let IsrResponse::Changed(changed) = &result
                         && changed.isr.len() != request.before
                     {
@@ -202,7 +202,7 @@ fn request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterParti
 }
 
 /// Parses the controller's response for one partition. Returns `None` if the request must be retried.
-fn parse_partition_response(response: &answered::PartitionData) -> Option<IsrResponse> {
+fn parse_partition_response(response: &wire::PartitionData) -> Option<IsrResponse> {
     match ErrorCode::from_code(response.error_code)? {
         ErrorCode::None => {
             let isr = response.isr.iter().map(|node| NodeId::from_wire(*node));
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn error_codes_map_to_rejected_stale_or_retry() {
         let parse = |code: ErrorCode| {
-            parse_partition_response(&answered::PartitionData {
+            parse_partition_response(&wire::PartitionData {
                 error_code: code.code(),
                 ..Default::default()
             })

@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 /// Identifies a topic in a request: by id since version 13, by name in earlier versions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopicKey {
-    /// Version 13 and above.
+    /// Used from Fetch version 13.
     Id(TopicId),
-    /// Up to version 12.
+    /// Used up to Fetch version 12.
     Name(Str),
 }
 
@@ -58,7 +58,7 @@ impl ChangedPartitions {
         self.state.lock().partitions.insert(partition);
     }
 
-    /// Takes the changed partitions.
+    /// Returns the changed partitions and clears the set.
     pub fn take(&self) -> HashSet<PartitionKey> {
         std::mem::take(&mut self.state.lock().partitions)
     }
@@ -82,7 +82,7 @@ pub(crate) struct SessionRef {
 pub(crate) struct SubscribedSessions(Vec<SessionRef>);
 
 impl SubscribedSessions {
-    /// Notifies this session of changes from now on, until the next [`wake`](Self::wake).
+    /// Subscribes a session to the partition's changes. The subscription ends at the next [`wake`](Self::wake).
     pub(crate) fn add(&mut self, changed: &Arc<ChangedPartitions>, partition: &PartitionKey) {
         self.0.retain(|session| session.changed.strong_count() > 0);
         if self.0.iter().all(|session| session.changed.as_ptr() != Arc::as_ptr(changed)) {

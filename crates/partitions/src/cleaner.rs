@@ -93,7 +93,7 @@ impl<S: Storage> Cleaner<S> {
         if !config.cleaner.enabled || self.stopped.load(Ordering::Acquire) {
             return;
         }
-        // The claim only proves that a log is due; each thread selects its own log.
+        // The claim was only needed to learn that a log is due. Release it, because each thread claims its own.
         let Some(LogToClean { due, claimed, .. }) = self.claim_dirtiest_log() else { return };
         drop(claimed);
         let mut pool = self.threads.lock();
@@ -233,14 +233,13 @@ fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
             Err(CompactionError::Aborted) => {}
             Err(error) => {
                 handle_failure(&claimed, &error);
-                // As in Kafka, back off before the next scan.
+                // Exit the thread. As in Kafka, the next scan happens after `log.cleaner.backoff.ms`.
                 return;
             }
         }
     }
 }
 
-/// Runs one compaction pass over a log.
 fn compact<S: Storage>(
     cleaner: &Cleaner<S>,
     partition: &CompactionClaim<S>,
@@ -249,17 +248,17 @@ fn compact<S: Storage>(
         return Err(CompactionError::Aborted);
     };
     if !cleaner.directories.ensure_recovery_point(partition, job.cleanable().until) {
-        // The log directory has already reported the cause. Postpone the pass, as for any resource shortage.
+        // The checkpoint write failed and has been reported. `StorageFull` makes the caller postpone the pass.
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
     let config = cleaner.node.config.load();
     let limits = &config.cleaner;
     let threads = u64::from(limits.threads.max(1));
-    let share = |bytes: u64| usize::try_from(bytes / threads).unwrap_or(usize::MAX);
-    job.set_buffer(share(limits.io_buffer_bytes) / 2);
+    let per_thread = |bytes: u64| usize::try_from(bytes / threads).unwrap_or(usize::MAX);
+    job.set_buffer(per_thread(limits.io_buffer_bytes) / 2);
     let seed = u64::from_be_bytes(ottla_sys::random_bytes());
     let settings =
-        MapSettings { memory: share(limits.dedupe_bytes), load: limits.load_factor, seed };
+        MapSettings { memory: per_thread(limits.dedupe_bytes), load: limits.load_factor, seed };
     let mut map = job.offset_map(settings);
     // Abort the pass before it uses up the free space that producers need.
     let mut low_on_space = false;
@@ -276,7 +275,7 @@ fn compact<S: Storage>(
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
     replaced?;
-    partition.finish_compaction(&job);
+    partition.record_cleaned_offset(&job);
     cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets);
     Ok(job.stats())
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{
-    Compression, Durability as Wanted, ProduceValidation, TimestampType, TopicConfig,
+    Compression, Durability as ConfiguredDurability, ProduceValidation, TimestampType, TopicConfig,
 };
 use ottla_log::{LogConfig, Validation};
 use ottla_metadata::{ClusterImage, ConfigResource, LeaderRecovery, PartitionState};
@@ -35,7 +35,7 @@ pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
 
-/// Whether a topic has `remote.storage.enable=true`, which only Kafka can have set.
+/// Whether a topic has `remote.storage.enable=true`. Ottla has no tiered storage, so only Kafka can have set it.
 pub(crate) fn is_tiered(image: &ClusterImage, topic: &str) -> bool {
     let overrides = image.config(&ConfigResource::topic(topic));
     let value = overrides.and_then(|overrides| overrides.get("remote.storage.enable"));
@@ -49,14 +49,13 @@ pub(crate) struct PartitionConfigCache {
 }
 
 impl PartitionConfigCache {
-    /// Returns the config for a partition of `topic`.
     pub(crate) fn for_topic(
         &mut self,
         node: &NodeContext,
         image: &ClusterImage,
         topic: &TopicName,
     ) -> Arc<PartitionConfig> {
-        // With segment jitter, each partition gets its own random value so that they do not all roll at the same time.
+        // A config with segment jitter is not shared, because each partition needs its own random value.
         let is_shareable = |(name, config): &&(TopicName, Arc<PartitionConfig>)| {
             name == topic && config.log.segment_jitter.is_zero()
         };
@@ -83,8 +82,8 @@ fn partition_config(
     PartitionConfig {
         log: Arc::new(log_config(&config, broker.validation, broker.producer_id_expiration)),
         durability: match config.durability {
-            Wanted::Fsync => Durability::Fsync,
-            Wanted::Os => Durability::Os,
+            ConfiguredDurability::Fsync => Durability::Fsync,
+            ConfiguredDurability::Os => Durability::Os,
         },
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(usize::MAX),
         file_delete_delay: config.file_delete_delay,
@@ -136,8 +135,8 @@ fn log_config(
 
 /// Returns a random duration up to `max`, so that partitions do not all roll their segments at once.
 fn jitter(max: Duration) -> Duration {
-    let share = f64::from(u32::from_be_bytes(ottla_sys::random_bytes())) / f64::from(u32::MAX);
-    max.mul_f64(share)
+    let fraction = f64::from(u32::from_be_bytes(ottla_sys::random_bytes())) / f64::from(u32::MAX);
+    max.mul_f64(fraction)
 }
 
 fn compression(configured: Compression) -> Option<CompressionSettings> {

@@ -55,7 +55,7 @@ pub struct HostInfo {
     pub boot_id: Option<Vec<u8>>,
     /// Maximum number of partitions that may keep a file open.
     pub open_partitions_max: usize,
-    /// The higher limit that applies while partitions have pending syncs.
+    /// Limit on partitions with open files, including those that cannot close them because a sync is pending.
     pub open_partitions_hard_max: usize,
     /// Maximum size of each directory's journal in bytes.
     pub journal_bytes: usize,
@@ -85,14 +85,14 @@ pub struct DirectoryView {
     pub offline: bool,
     /// Whether the directory is closed to new partitions.
     pub cordoned: bool,
-    /// Size of the file system, or -1.
+    /// Size of the file system, or -1 if unknown.
     pub total_bytes: i64,
-    /// Free space on the file system, or -1. It is 0 while the directory is full, which includes an exceeded disk
-    /// quota.
+    /// Free space on the file system, or -1 if unknown. It is 0 while the directory is full, even if only a disk quota
+    /// is exceeded.
     pub usable_bytes: i64,
     /// The resource shortage that prevents appends, if any.
     pub shortage: Option<Shortage>,
-    /// Reserved space that has not been released.
+    /// Bytes still held in the disk space reserve, which is released gradually when the disk is full.
     pub reserved_bytes: u64,
 }
 
@@ -128,7 +128,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,
     leader_checks: leader_checks::LeaderChecks,
-    /// Partitions whose recovery or repair must be retried.
+    /// Partitions whose open, recovery or repair must be retried; see [`Self::add_retries`].
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
     deletions: Mutex<Vec<PendingDeletion>>,
@@ -149,7 +149,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// Whether the failure of each directory has been handled.
     failure_handled: Mutex<Vec<bool>>,
     /// Set after applying a large metadata change, so that free memory is returned to the operating system.
-    metadata_loaded: AtomicBool,
+    should_release_memory: AtomicBool,
 }
 
 impl<S: Storage> LogDirectories<S> {
@@ -190,11 +190,11 @@ impl<S: Storage> LogDirectories<S> {
                      segment unchanged");
             }
             dir.handle.set_reserve(log.reserve().clone(), log.storage().clone());
-            // On a small disk the journal would use most of the space, because each commit occupies a block.
+            // Cap the journal's size on a small disk: it grows quickly, because each commit occupies a whole block.
             let total = log.storage().space(log.path()).ok().flatten().map(|space| space.total);
-            let share = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
+            let cap = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
             dir.handle.enable_group_commit(
-                log.journal(host.journal_bytes.min(share.unwrap_or(usize::MAX))),
+                log.journal(host.journal_bytes.min(cap.unwrap_or(usize::MAX))),
             );
         }
         let failure_handled = Mutex::new(vec![false; opened.len()]);
@@ -221,7 +221,7 @@ impl<S: Storage> LogDirectories<S> {
             alarm,
             heartbeat_soon: Notify::new(),
             failure_handled,
-            metadata_loaded: AtomicBool::new(false),
+            should_release_memory: AtomicBool::new(false),
         })
     }
 
@@ -281,7 +281,6 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Index of the directory with this id.
     fn dir_index_of(&self, id: DirectoryId) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.id == Some(id))
     }
@@ -359,7 +358,7 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
-        // A deleted log was not closed, and the next startup may find it under its original name.
+        // A log with a pending deletion was never closed, and the next startup finds it under its original name.
         for dir_index in self.finish_deletions() {
             clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
         }
@@ -370,7 +369,7 @@ impl<S: Storage> LogDirectories<S> {
             // A directory stays unclean if it has logs that the metadata has not mentioned yet, because they were never
             // checked.
             let checked = self.has_metadata.load(Ordering::Acquire) && dir.is_checked();
-            // A startup after a clean shutdown trusts the checkpoints.
+            // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
             let done = checked && dir.checkpoints.lock().are_written();
             let Some(log) = dir.online().filter(|_| done) else { continue };
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
@@ -383,8 +382,8 @@ impl<S: Storage> LogDirectories<S> {
     }
 }
 
-/// Maximum size of a directory's journal in bytes. While one journal file is being written, the partitions with records
-/// in the full files are synced: this takes 1.5 s for 2,000 partitions on a disk with 3 ms per sync.
+/// Maximum size of a directory's journal in bytes. It must absorb new writes while the partitions in its full files are
+/// synced, which takes 1.5 s for 2,000 partitions on a disk with 3 ms per sync.
 const JOURNAL_BYTES: usize = 128 << 20;
 /// The journal may use at most `1 / JOURNAL_FRACTION` of its file system.
 const JOURNAL_FRACTION: u64 = 8;

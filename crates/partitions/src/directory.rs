@@ -61,7 +61,6 @@ impl<S: Storage> DirectoryHandle<S> {
         })
     }
 
-    /// The partitions that have files open.
     pub(crate) fn open_files(&self) -> &OpenFiles {
         &self.open_files
     }
@@ -85,7 +84,6 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.set_sync_histogram(histogram);
     }
 
-    /// Records the duration of a partition's sync.
     pub(crate) fn record_sync_time(&self, time: std::time::Duration) {
         self.flusher.record_sync_time(time);
     }
@@ -108,7 +106,6 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.close();
     }
 
-    /// Whether the directory has failed.
     pub(crate) fn is_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }

@@ -1,7 +1,7 @@
 //! Maps log errors to Kafka error codes.
 //!
-//! Each match lists every variant, so that a new error does not compile until it has been given a code here. Who is at
-//! fault for an error determines which details the client sees and which are only logged.
+//! Each match lists every variant, so that a new error does not compile until it has been given a code here. An error's
+//! [`Blame`] determines whether its details are sent to the client or only logged.
 
 use ottla_log::{AppendError, LogError, ReadError, Shortage};
 use ottla_record::{BatchError, Fault, RecordsRefused, RefusedReason};
@@ -120,8 +120,8 @@ fn batch_error(error: &BatchError) -> ErrorCode {
     match error.fault() {
         Fault::Corrupt => ErrorCode::CorruptMessage,
         Fault::Invalid => ErrorCode::InvalidRecord,
-        // Kafka 4 returns `InvalidRecord` for message formats before version 2 (`Fault::Format`).
         Fault::Timestamp => ErrorCode::InvalidTimestamp,
+        // Kafka 4 returns `InvalidRecord` for message formats before version 2.
         Fault::Format => ErrorCode::InvalidRecord,
         Fault::Codec => ErrorCode::UnsupportedCompressionType,
         Fault::TooLarge => ErrorCode::MessageTooLarge,
@@ -165,8 +165,8 @@ mod tests {
 
     use super::*;
 
-    /// After an unknown error, producers start a new sequence, so a retry is not detected as a duplicate. An append
-    /// that may have reached the log must fail with an error they know (KAFKA-14034; J13 in docs/testing.md).
+    /// An append that may have reached the log must not fail with `UNKNOWN_SERVER_ERROR`: producers then start a new
+    /// sequence, so a retry is not detected as a duplicate (KAFKA-14034; J13 in docs/testing.md).
     #[test]
     fn disk_errors_map_to_kafka_storage_error() {
         let (at, source) = (Offset::ZERO, || io::Error::other("x"));

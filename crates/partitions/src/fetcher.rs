@@ -200,8 +200,8 @@ impl<S: Storage> FetcherTask<S> {
 
     async fn run(mut self) {
         loop {
-            // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
-            // offset implies that they are.
+            // Sync newly followed partitions first: a fetch offset implies that all earlier records are durable, but
+            // those from an earlier leader or from before a crash may not be.
             wait_until_durable(&self.apply_changes()).await;
             // Read the clock once, so that no pause expires between the quota check and planning the fetch.
             let now = self.node.clock.now();
@@ -236,7 +236,7 @@ impl<S: Storage> FetcherTask<S> {
                     let backoff =
                         INITIAL_BACKOFF.saturating_mul(1 << self.failures).min(max_backoff);
                     self.failures = (self.failures + 1).min(MAX_FAILURE_COUNT);
-                    // Any change, such as a new leader, cuts the backoff short.
+                    // A new inbox message, for example after a leader change, ends the backoff early.
                     let _ = tokio::time::timeout(backoff, self.inbox.ready.notified()).await;
                 }
             }
@@ -268,7 +268,7 @@ impl<S: Storage> FetcherTask<S> {
         let config = self.node.config.load();
         let until = self.throttles.exceeded_until(QuotaSide::Follower, &config.replication, now);
         let Some(until) = until else { return };
-        // Check again after a while, because the quota may change.
+        // Pause for at most one backoff, because the quota may be changed in the meantime.
         let until = until.min(now.after(config.replication.fetch_backoff.max(INITIAL_BACKOFF)));
         let local_node = self.node.id();
         for (key, partition) in &self.partitions {
@@ -388,7 +388,7 @@ impl<S: Storage> FetcherTask<S> {
                 }
             }
         }
-        // A sync that was in progress does not apply to a log that has been truncated in the meantime.
+        // Sync truncated logs again, because a truncation invalidates any sync in progress.
         let truncated = diverged.iter().map(|(partition, ..)| partition);
         to_sync
             .extend(truncated.chain(out_of_range.iter().map(|(partition, _)| partition)).cloned());
@@ -424,7 +424,7 @@ impl<S: Storage> FetcherTask<S> {
         }
         if let Some(end) = Offset::from_wire(data.diverging_epoch.end_offset) {
             let epoch = LeaderEpoch::from_wire(data.diverging_epoch.epoch);
-            // No diverging epoch means that the two logs have no epoch in common.
+            // An end offset without an epoch means that the two logs have no epoch in common.
             return FetchOutcome::Diverged(epoch.map(|epoch| EpochEnd { epoch, end }));
         }
         let records = data.records.as_ref().and_then(|records| records.as_bytes().cloned());
@@ -474,7 +474,7 @@ impl<S: Storage> FetcherTask<S> {
                 self.core.failed(key, self.node.clock.now(), max_backoff);
                 FetchOutcome::Nothing
             }
-            // The partition is followed again if its log is recovered.
+            // Stop fetching the partition. The replica manager adds it again if its log is recovered.
             Err(FollowError::Failed) => {
                 self.core.leave(key);
                 FetchOutcome::Nothing
@@ -487,7 +487,6 @@ impl<S: Storage> FetcherTask<S> {
 enum FetchOutcome {
     /// No further action is needed.
     Nothing,
-    /// Records were appended.
     Appended,
     /// The log diverges from the leader's. Holds the last common epoch and its end offset on the leader, if there is
     /// one.
@@ -502,8 +501,7 @@ enum FetchOutcome {
 /// Waits until all records of these partitions are as durable as configured.
 pub async fn wait_until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
     let mut pending: Vec<_> = partitions.iter().collect();
-    // Any change to a partition's metadata also ends the wait, so each partition is polled until it has nothing left to
-    // sync.
+    // A metadata change can also wake the waiter, so check the partitions again until none has anything left to sync.
     while !pending.is_empty() {
         let wait = RequestWaiter::new(pending.len() + 1);
         pending.retain(|partition| {

@@ -28,14 +28,14 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
-    fn complete_journal_append(&self, share: &JournalAppend<S::File>) -> bool;
+    fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool;
 
     /// Syncs the log's files and advances the high watermark. Returns false if the log has failed or hit a resource
     /// shortage.
     fn flush(&self) -> bool;
 }
 
-/// A partition, and its records to write to the journal.
+/// A partition, and the records that it needs written to the journal.
 type JournalEntry<S> = (Arc<dyn SyncTarget<S>>, JournalAppend<<S as Storage>::File>);
 
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl<S: Storage> Flusher<S> {
         }
     }
 
-    /// Suspends or resumes the journal. On a full disk, repeated calls with `suspend` set free the journal's space.
+    /// Suspends or resumes the journal. While the disk is full, call it repeatedly to delete the journal's files.
     pub(crate) fn suspend_journal(&self, suspend: bool) {
         let Some(journal) = self.journal() else { return };
         if !suspend {
@@ -225,22 +225,22 @@ impl<S: Storage> FlushWorker<S> {
         batch: VecDeque<Arc<dyn SyncTarget<S>>>,
     ) {
         let max_bytes = max_journaled_bytes(self.sync_time);
-        let (mut shares, mut bytes) = (Vec::new(), 0);
+        let (mut entries, mut bytes) = (Vec::new(), 0);
         for partition in batch {
             match partition.prepare_journal_append(journal, max_bytes) {
                 Pending::Nothing => {}
                 Pending::Files => self.syncers.sync(partition),
-                Pending::Share(share) => {
-                    bytes += share.len();
-                    shares.push((partition, share));
+                Pending::Share(append) => {
+                    bytes += append.len();
+                    entries.push((partition, append));
                     if MAX_COMMIT_BYTES <= bytes {
-                        self.commit(journal, std::mem::take(&mut shares), bytes);
+                        self.commit(journal, std::mem::take(&mut entries), bytes);
                         bytes = 0;
                     }
                 }
             }
         }
-        self.commit(journal, shares, bytes);
+        self.commit(journal, entries, bytes);
     }
 
     /// Schedules syncs for the partitions in the oldest full journal file, so that the file can be released.
@@ -253,13 +253,13 @@ impl<S: Storage> FlushWorker<S> {
         }
     }
 
-    fn commit(&mut self, journal: &Journal<S>, shares: Vec<JournalEntry<S>>, bytes: usize) {
-        // Sync a single partition directly: going through the journal would write it twice.
-        if shares.len() < 2 {
-            return shares.iter().for_each(|(partition, _)| _ = partition.flush());
+    fn commit(&mut self, journal: &Journal<S>, entries: Vec<JournalEntry<S>>, bytes: usize) {
+        // Sync a single partition directly: the journal would save no sync and write its records twice.
+        if entries.len() < 2 {
+            return entries.iter().for_each(|(partition, _)| _ = partition.flush());
         }
         let start_time = threads::now();
-        let committed = journal.commit(shares.iter().map(|(_, share)| share));
+        let committed = journal.commit(entries.iter().map(|(_, append)| append));
         let elapsed = threads::now() - start_time;
         match committed {
             Ok(Commit::Done { file, first }) => {
@@ -268,28 +268,28 @@ impl<S: Storage> FlushWorker<S> {
                     self.sync_time = (self.sync_time * 7 + elapsed) / 8;
                 }
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
-                for ((partition, share), first) in shares.into_iter().zip(first) {
+                for ((partition, append), first) in entries.into_iter().zip(first) {
                     if first {
                         file_partitions.push(Arc::downgrade(&partition));
                     }
-                    if !partition.complete_journal_append(&share) {
+                    if !partition.complete_journal_append(&append) {
                         self.syncers.sync(partition);
                     }
                 }
             }
             Ok(Commit::Full) => {
-                shares.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
+                entries.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
             }
             Err(error) => {
                 self.inner.report(&error);
                 // A partition may have moved out of this failed directory in the meantime, and must still be synced.
-                shares.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
+                entries.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
             }
         }
     }
 }
 
-/// The largest amount of partition data for which an extra write to the journal costs less than a separate sync.
+/// The size up to which writing a partition's records to the journal as well is faster than syncing it separately.
 fn max_journaled_bytes(sync_time: Duration) -> usize {
     let bytes = sync_time.as_micros() * MIN_BYTES_PER_MICROSECOND;
     usize::try_from(bytes).unwrap_or(usize::MAX).clamp(16 << 10, 1 << 20)
@@ -302,6 +302,6 @@ const SMALL_SYNC_BYTES: usize = 64 << 10;
 /// Maximum number of bytes per journal commit, so that the first partitions do not wait for too many others.
 const MAX_COMMIT_BYTES: usize = 1 << 20;
 
-/// Delay before syncing records that no client is waiting for. It delays no response; only readers that do not wait see
-/// the high watermark advance this much later.
+/// Delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
+/// watermark advances this much later.
 const LINGER: Duration = Duration::from_millis(10);

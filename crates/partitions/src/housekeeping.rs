@@ -21,7 +21,7 @@ use crate::scrub::LogScrubber;
 /// How often the schedule is checked. No scheduled interval is shorter than a second.
 const TICK: Duration = Duration::from_secs(1);
 
-/// An idle file is closed after between one and two times this interval.
+/// Interval between checks for idle files. A file is closed one to two intervals after its last append.
 const IDLE_FILE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum delay before the first scrub of all logs.
@@ -105,7 +105,6 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// The initial schedule at startup.
     fn new(node: &NodeContext) -> Self {
         let (config, now) = (node.config.load(), node.clock.now());
         let first = now.after(config.logs.initial_task_delay);
@@ -197,7 +196,7 @@ impl<S: Storage> HousekeepingComponents<S> {
     fn handle_failures(&self) {
         let Some(failed) = self.directories.fail_partitions() else { return };
         for partition in failed {
-            // Otherwise the leader would keep receiving fetches for the partition and consider the replica in sync.
+            // Stop fetching the partition, or its leader would still consider the replica in sync.
             self.fetchers
                 .remove_partition(partition.topic_id(), partition.topic_partition().partition);
         }

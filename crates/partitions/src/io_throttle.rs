@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_types::MonoTime;
 
-/// Charges bytes after they have been used, which delays subsequent I/O.
+/// Limits the I/O rate: callers report the bytes after each read or write, and then wait until the rate allows more.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     free_at: MonoTime,

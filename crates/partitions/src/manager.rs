@@ -46,8 +46,8 @@ pub struct ReplicaManager<S: Storage = FsStorage> {
     pub fetchers: Arc<ReplicaFetcherManager<S>>,
     /// Replication quotas.
     pub throttles: Arc<ReplicationQuotas>,
-    /// Notified when this broker becomes leader of partitions with followers. Their pending fetches then return, so
-    /// that the next fetches can include those partitions.
+    /// Notified when this broker becomes leader of partitions with followers. The followers' delayed fetches then
+    /// return early, so that their next fetches can include those partitions.
     pub new_followers: NewFollowers,
     /// Per-topic traffic metrics.
     pub stats: Arc<BrokerTopicStats>,
@@ -83,7 +83,7 @@ impl NewFollowers {
     }
 }
 
-/// How long new followers are expected: a follower applies a metadata change at about the same time as its leader.
+/// How long after an election followers may not know their new leader. Brokers apply metadata at about the same time.
 const NEW_FOLLOWER_WINDOW: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl<S: Storage> ReplicaManager<S> {
@@ -137,7 +137,7 @@ impl<S: Storage> ReplicaManager<S> {
         HousekeepingTask::start(self.housekeeping())
     }
 
-    /// Returns the housekeeping schedule, for a caller that drives it directly.
+    /// Creates the housekeeping without starting its task, for a caller that calls [`Housekeeping::tick`] itself.
     pub fn housekeeping(&self) -> Housekeeping<S> {
         Housekeeping::new(HousekeepingComponents {
             node: self.node.clone(),
@@ -182,7 +182,7 @@ impl<S: Storage> ReplicaManager<S> {
             }
         }
         for (partition, state) in self.directories.open_partitions(&missing, image) {
-            // A partition that was just opened needs a fetcher, even if its leader has not changed.
+            // Pass no previous state: a newly opened partition needs a fetcher even if its leader has not changed.
             self.update(&partition, None, state, image);
         }
         self.directories.on_metadata_applied(delta, image);
@@ -212,8 +212,8 @@ impl<S: Storage> ReplicaManager<S> {
         state: &PartitionState,
         image: &ClusterImage,
     ) {
-        // The fetcher has dropped a failed log, so treat a recovered one as new.
-        let before = before.filter(|_| !self.directories.recover_failed(partition));
+        // If a failed log is recovered here, ignore its previous state, so that it is added to a fetcher again.
+        let before = before.filter(|_| !self.directories.recover_failed_log(partition));
         let replication = replication(state, self.node.id());
         let starved = starved_replicas(state, image);
         let is_starved = starved.contains(&self.node.id());
@@ -235,7 +235,7 @@ impl<S: Storage> ReplicaManager<S> {
         if self.directories.awaits_repair(partition.id(), state) {
             self.fetchers.follow(partition, None);
         } else {
-            // A replica that was awaiting repair has no fetcher, even if its leader has not changed.
+            // A replica that was awaiting repair has no fetcher, so it needs one even if its leader has not changed.
             self.follow(partition, before.filter(|_| !awaited_repair), &replication);
         }
     }

@@ -105,11 +105,11 @@ struct PartitionInner<S: Storage> {
     /// `None` once the partition is deleted.
     replica: Option<Replica<S>>,
     waiting: Purgatory,
-    /// Set while the log is about to be truncated.
+    /// Upper bounds for the checkpoint entries, set while the log is about to be truncated.
     truncating_to: Option<CheckpointLimits>,
     /// Followers that are lost or cannot write, and so must not join the ISR even if they have all records.
     ineligible_followers: Box<[NodeId]>,
-    /// Number of operations that may have truncated the log's tail.
+    /// Incremented whenever the log may have been truncated, so that a waiting append can detect it.
     truncations: u64,
     /// End offset of the last append that was acknowledged without waiting for the high watermark.
     early_ack_end: Offset,
@@ -118,8 +118,8 @@ struct PartitionInner<S: Storage> {
     needs_recovery: bool,
     /// Whether the log failed because its last batch does not match the end offset of the clean shutdown.
     has_wrong_end: bool,
-    /// When the log was last seen without unsynced records.
-    clean_at: MonoTime,
+    /// Start of the current `flush.ms` interval: when the log was last seen fully synced, or an interval ended.
+    flush_age_start: MonoTime,
     files: FileState,
 }
 
@@ -138,7 +138,7 @@ impl<S: Storage> PartitionInner<S> {
     }
 }
 
-/// Whether the log has a file open. The log directory limits the number of such logs.
+/// Whether the log has a file open. The log directory limits how many logs may have one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileState {
     Closed,
@@ -180,7 +180,7 @@ impl<S: Storage> Partition<S> {
                 early_ack_end: Offset::ZERO,
                 needs_recovery: false,
                 has_wrong_end: false,
-                clean_at: MonoTime::ZERO,
+                flush_age_start: MonoTime::ZERO,
                 files: FileState::Closed,
             }),
         }
@@ -221,7 +221,7 @@ impl<S: Storage> Partition<S> {
         self.state.lock().replica.as_ref().map(with_replica)
     }
 
-    /// Publishes these changes and wakes the requests waiting for them.
+    /// Updates the lock-free copy of the high watermark, and wakes the requests that are waiting for these changes.
     fn notify_waiters(&self, waiting: &mut Purgatory, changes: &Changes) {
         if let Some(to) = changes.committed {
             self.high_watermark.store(to.0, Ordering::Release);
@@ -290,8 +290,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// The log end offset, if only a local sync is needed to commit it. A request that reads the high watermark waits
-    /// for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
+    /// The log end offset, if only a local sync is needed to commit all records. A request that reads the high
+    /// watermark waits for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
     pub fn unsynced_end(&self) -> Option<Offset> {
         self.with_replica(Replica::unsynced_end)?
     }
@@ -314,7 +314,7 @@ impl<S: Storage> Partition<S> {
         self.high_watermark() < self.state.lock().early_ack_end
     }
 
-    /// Checks, after a wait, whether an append is committed.
+    /// Checks whether an append is committed, without waiting. If not, returns the error for the producer.
     pub fn check_committed(&self, appended: &AppendResult) -> Result<(), ErrorCode> {
         self.check_offset_committed(appended.last_offset.next(), Some(appended.truncations))
     }
@@ -336,7 +336,7 @@ impl<S: Storage> Partition<S> {
         match replica.role() {
             // Another broker has been leader in the meantime, so these offsets may hold different records.
             _ if was_truncated => Err(ErrorCode::NotLeaderOrFollower),
-            // The new leader may have different records at these offsets.
+            // This broker is no longer the leader, and the new leader may have different records at these offsets.
             Role::Follower { alone: false, .. } => Err(ErrorCode::NotLeaderOrFollower),
             _ if replica.high_watermark() >= offset => Ok(()),
             Role::Follower { .. } => Err(ErrorCode::NotLeaderOrFollower),

@@ -11,7 +11,7 @@ use ottla_types::Offset;
 use crate::partition::Partition;
 use crate::purgatory::RequestWaiter;
 
-/// The high watermark advances that a request is waiting for.
+/// A request's wait for the high watermarks of several partitions to reach given offsets.
 #[derive(Debug)]
 pub struct PendingCommits(Arc<RequestWaiter>);
 

@@ -53,7 +53,7 @@ pub(crate) struct Purgatory {
     prune_at: usize,
     /// Follower fetch sessions, which also see uncommitted records.
     pub(crate) replicas: SubscribedSessions,
-    /// This replica's fetches from its leader, which wait until the records before their fetch offset are durable here.
+    /// This broker's replica fetchers, each waiting until the log is durable up to its next fetch offset.
     durable: Vec<(Offset, Weak<RequestWaiter>)>,
 }
 
@@ -70,7 +70,7 @@ impl Purgatory {
         self.durable.push((offset, Arc::downgrade(wait)));
     }
 
-    /// Wakes the fetches that are waiting for this replica to be durable up to `to`.
+    /// Wakes the replica fetchers that are waiting for the log to be durable up to `to`.
     pub(crate) fn on_durable(&mut self, to: Offset) {
         self.durable.retain(|(offset, wait)| {
             let keeps_waiting = to < *offset;
@@ -81,8 +81,8 @@ impl Purgatory {
         });
     }
 
-    /// Wakes the fetches that are waiting for records after `end`. The log no longer has them, so nothing else would
-    /// wake these fetches.
+    /// Wakes the replica fetchers that are waiting for records after `end` to become durable. Those records have been
+    /// truncated, so no sync would wake them.
     pub(crate) fn on_truncated(&mut self, end: Offset) {
         self.durable.retain(|(offset, wait)| {
             let keeps_waiting = *offset <= end;
@@ -95,7 +95,7 @@ impl Purgatory {
 
     /// Wakes `wait` when the partition next changes.
     pub(crate) fn until_change(&mut self, wait: &Arc<RequestWaiter>) {
-        // Requests that timed out leave dead entries, which are removed before the list doubles.
+        // Requests that timed out leave dead entries. Prune them whenever the list has doubled in length.
         if self.fetch.len() >= self.prune_at {
             self.fetch.retain(|wait| wait.strong_count() > 0);
             self.prune_at = (self.fetch.len() * 2).max(MIN_PRUNE_LEN);

@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, InvalidTopicName, Offset};
 pub struct Rejection {
     /// Kafka's error code.
     pub code: ErrorCode,
-    /// Message for the client, if it adds to the error code.
+    /// Message for the client; `None` if the error code says enough.
     message: Option<Cow<'static, str>>,
     /// The log start offset, if the response includes it with the error.
     pub log_start_offset: Option<Offset>,

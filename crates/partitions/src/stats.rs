@@ -69,7 +69,7 @@ impl BrokerTopicStats {
                 let bytes = u64::try_from(bytes).unwrap_or_default();
                 metrics.mark(TopicEvent::BytesRejected, bytes);
             }
-            // A missing key is the only reason why individual records are invalid.
+            // With this code, `record_errors` lists only records that lack a key.
             ErrorCode::InvalidRecord => {
                 let records = u64::try_from(rejection.record_errors.len()).unwrap_or_default();
                 self.broker.mark(TopicEvent::NoKey, records);
@@ -122,7 +122,7 @@ impl BrokerTopicStats {
         self.registry.meter(definition, &[]).mark(1);
     }
 
-    /// Counts an ISR change that the controller rejected.
+    /// Counts an ISR change that failed and must be retried.
     pub fn record_failed_isr_change(&self) {
         self.registry.meter(&table::FAILED_ISR_UPDATES, &[]).mark(1);
     }
@@ -141,8 +141,8 @@ impl BrokerTopicStats {
     }
 }
 
-/// Whether a produce error counts as a failed request. Producer errors, and errors that are normal in a healthy
-/// cluster, do not.
+/// Whether a produce error counts as a failed request. Oversized or corrupt batches, storage errors, and errors due to
+/// stale client metadata do not.
 fn is_unexpected_produce_error(code: ErrorCode) -> bool {
     !matches!(
         code,

@@ -35,7 +35,7 @@ impl ReplicationQuotas {
         self.quota(side).lock().record(bytes, &quota_rules(side, config), now);
     }
 
-    /// If the quota is exceeded, the earliest time at which it may no longer be.
+    /// The earliest time at which the rate may be within the quota again, or `None` if the quota is not exceeded.
     pub fn exceeded_until(
         &self,
         side: QuotaSide,

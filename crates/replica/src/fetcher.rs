@@ -197,14 +197,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         };
     }
 
-    /// Resets the session after a failed request or an unknown session error. The next request lists all partitions and
-    /// carries the old session id, which closes that session.
+    /// Resets the session after a failed request or a session error. The next request lists all partitions, and carries
+    /// the old session id so that the leader closes that session.
     pub fn restart(&mut self) {
         self.session_epoch = 0;
     }
 }
 
-/// Initial backoff. It is short because a new leader may learn of its election only slightly later than its followers.
+/// Short, because the usual error is that a new leader learns of its election slightly later than its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_FAILURE_COUNT: u32 = 16;
 

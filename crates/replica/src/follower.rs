@@ -33,11 +33,11 @@ pub fn truncation(
     to.min(end)
 }
 
-/// Whether the leader of `epoch` has deleted every offset at which the follower has records from earlier epochs. The
-/// follower's log must then restart at the leader's log start offset.
+/// Whether the follower's log is from before `epoch` and ends exactly at the leader's log start offset, so that the
+/// leader has deleted all of its offsets. The follower's log must then restart at that offset.
 ///
-/// The leader no longer has the epochs below that offset, so it is unknown whether these records were ever committed.
-/// If they were kept, a crash that loses the follower's new log start offset would make them visible again.
+/// Without the epochs below that offset, the leader cannot tell whether the follower's records were ever committed. If
+/// they were kept, a crash that loses the follower's new log start offset would make them visible again.
 pub fn is_forgotten(log: &LogBounds, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
     let has_older_epoch = log.last_epoch.is_some_and(|last| last < epoch);
     has_older_epoch && log.start < log.end && log.end == leader_log_start
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_old_records_deleted_on_the_leader() {
+    fn detects_that_the_leader_deleted_all_of_the_followers_offsets() {
         let check = |start, epoch, leader_log_start| {
             let last_epoch = Some(LeaderEpoch(3));
             let log = LogBounds { start: Offset(start), end: Offset(9), last_epoch };

@@ -118,7 +118,7 @@ struct Follower {
     last_fetch: (MonoTime, Offset),
     /// Whether the follower may join the ISR.
     eligible: bool,
-    /// Whether the follower was caught up recently.
+    /// Set when a fetch reaches the log end offset; cleared when the follower lags too long or is removed from the ISR.
     recently_caught_up: bool,
     /// The follower's position at the last call to [`Leader::stuck_at`], if it was behind.
     last_stalled_at: Option<Offset>,
@@ -190,8 +190,8 @@ impl Leader {
         leader
     }
 
-    /// Applies newer metadata for the same leader epoch. Older metadata is ignored, because the controller's response
-    /// may have been newer.
+    /// Applies metadata for the same leader epoch. Metadata with an older partition epoch is ignored: an AlterPartition
+    /// response may already have delivered a newer state.
     ///
     /// # Panics
     /// If the leader epoch differs, which requires a new [`Leader`], or if the ISR is not a subset of the replicas.
@@ -217,7 +217,6 @@ impl Leader {
         assert!(self.are_replicas(&self.isr), "the ISR is not a subset of the replicas: {self:?}");
     }
 
-    /// Whether all of `nodes` are replicas.
     fn are_replicas(&self, nodes: &[NodeId]) -> bool {
         let is_follower = |node| self.followers.iter().any(|follower| follower.node == node);
         nodes.iter().all(|node| *node == self.leader_id || is_follower(*node))
@@ -310,8 +309,8 @@ impl Leader {
         Ok(start_moved)
     }
 
-    /// Called before records are appended at `log_end`. If the follower had all records, it was caught up at `when`,
-    /// the time of its last fetch, even though that fetch omitted the partition because its position was unchanged.
+    /// Records that a follower was caught up at `when`, the time of its last fetch, if it had reached `log_end`. Call
+    /// it on each append, with the previous log end offset: incremental fetches omit partitions that are idle.
     pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
         let follower = self.followers.iter_mut().find(|follower| follower.node == node);
         if let Some(follower) = follower.filter(|follower| follower.end == Some(log_end)) {
@@ -372,8 +371,8 @@ impl Leader {
         })
     }
 
-    /// Checks for followers that have caught up with the high watermark. Returns true if an ISR change must be
-    /// requested.
+    /// Proposes adding the followers that have reached the high watermark to the ISR, or reporting the leader's
+    /// recovery. Returns true if an ISR change must be requested.
     pub fn expand(&mut self, high_watermark: Offset) -> bool {
         if self.pending.is_some() {
             return false;
@@ -393,14 +392,14 @@ impl Leader {
         true
     }
 
-    /// Checks for followers that lag too far behind. Returns true if an ISR change must be requested. Called
+    /// Proposes removing lagging followers from the ISR. Returns true if an ISR change must be requested. Called
     /// periodically.
     pub fn shrink(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
         for follower in &mut self.followers {
             if follower.is_lagging(log_end, rules, now) {
                 follower.recently_caught_up = false;
-                // While the high watermark is stalled, a dead follower may still have all committed records, so it must
-                // fetch again before it may rejoin the ISR.
+                // Require a new fetch before it may rejoin the ISR. Otherwise a dead follower would rejoin immediately
+                // whenever the high watermark has not passed its last position.
                 follower.eligible = false;
             }
         }
@@ -456,7 +455,7 @@ impl Leader {
             return;
         }
         match response {
-            // An ISR with unknown replicas comes from newer metadata that has not arrived yet.
+            // An ISR with unknown replicas is ignored: it is based on metadata that has not arrived here yet.
             IsrResponse::Changed(changed)
                 if changed.leader_epoch == self.epoch && self.are_replicas(&changed.isr) =>
             {

@@ -33,7 +33,7 @@ pub use replica::{
 };
 pub use role::{Durability, LogBounds, Replication, Role, RoleChange, check_epoch, diverges};
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. Unlike type aliases, re-exports keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `IsrResponse`")]
 #[doc(hidden)]
 pub use IsrResponse as IsrAnswer;

@@ -38,7 +38,7 @@ pub struct Changes {
     pub grown: bool,
     /// The new high watermark, if it has advanced.
     pub committed: Option<Offset>,
-    /// The offset up to which records are durable on this replica; `None` if it was not evaluated.
+    /// The offset up to which records are durable on this replica; `None` if this transition did not compute it.
     pub durable: Option<Offset>,
     /// The new log start offset, if deletions on the leader have advanced it.
     pub log_start: Option<Offset>,
@@ -53,7 +53,7 @@ pub struct Changes {
 pub enum PositionCheck {
     /// The position is valid: the log continues from the reader's last record.
     Within,
-    /// The reader has records that the log lacks. Holds the log's largest epoch at or below the reader's last epoch.
+    /// The reader has records that the log lacks. Holds the log's largest epoch up to the reader's last, with its end.
     Diverging(EpochEnd),
     /// The log does not contain the offset, or no longer has the reader's last epoch.
     Outside,
@@ -248,11 +248,11 @@ impl<S: Storage> Replica<S> {
         self.apply_metadata(new, now)
     }
 
-    /// Advances the high watermark to the current committed offset. The other methods do this themselves; call it after
-    /// changing the log's files directly.
+    /// Recomputes the high watermark and raises it if possible. The other methods do this themselves; call it only
+    /// after syncing or moving the log's files directly.
     pub fn advance(&mut self) -> Changes {
         let durable = self.durable_to();
-        // A sync that started before a truncation may finish after it and cover fewer records.
+        // Never lower the high watermark: a sync that started before a truncation may cover fewer records.
         let committed = self.role.committed(durable, &self.settings.rules);
         let committed = committed.and_then(|to| self.raise_high_watermark(to));
         Changes { committed, durable: Some(durable), ..Changes::default() }
@@ -268,7 +268,7 @@ impl<S: Storage> Replica<S> {
         Some(to)
     }
 
-    /// Advances the high watermark after a replica change, and lets followers join the ISR.
+    /// Advances the high watermark, and proposes adding the followers that have reached it to the ISR.
     fn advance_and_expand_isr(&mut self) -> Changes {
         let changes = self.advance();
         let isr_wanted = match &mut self.role {
@@ -291,8 +291,8 @@ impl<S: Storage> Replica<S> {
         Ok(self.advance())
     }
 
-    /// Records that the journal has made records durable. Returns `None` if the log's files have changed since and must
-    /// be synced.
+    /// Handles a journal commit of the records in `share`. Returns `None` if it did not make them durable, for example
+    /// because the log was truncated or moved; the log's files must then be synced.
     pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
         let durable = self.log.complete_share(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance())

@@ -151,7 +151,7 @@ impl Role {
     pub fn may_hold_up(&self, follower: NodeId) -> bool {
         match self {
             Self::Leader(leader) => !leader.is_in_sync(follower),
-            // A follower does not know the ISR, only whether it has all committed records.
+            // A follower does not know the ISR, so it considers itself in sync if it has all committed records.
             Self::Follower { lag, .. } => *lag != Some(0),
         }
     }

@@ -84,17 +84,17 @@ fn records_are_committed_once_all_replicas_have_them() {
 fn running_sync_commits_last_records_after_sole_replica_loses_leadership() {
     let mut sole_replica = replica(&led_by(Some(1), 1, &[1]));
     let _ = append(&mut sole_replica, 2);
-    let (turn, _) = sole_replica.apply_metadata(&led_by(None, 2, &[1]), MonoTime::ZERO);
-    assert_eq!(turn, RoleChange::Follows { led: true });
+    let (role_change, _) = sole_replica.apply_metadata(&led_by(None, 2, &[1]), MonoTime::ZERO);
+    assert_eq!(role_change, RoleChange::Follows { led: true });
     assert!(sole_replica.may_commit());
     assert_eq!(sync(&mut sole_replica).committed, Some(Offset(2)));
-    // Nothing is left to commit, and no producer may wait.
+    // Everything is committed now, so producers have nothing more to wait for.
     let _ = sole_replica.apply_metadata(&led_by(None, 3, &[1]), MonoTime::ZERO);
     assert!(!sole_replica.may_commit());
 }
 
 #[test]
-fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
+fn follower_truncates_only_after_resetting_its_recovery_point() {
     let mut follower = replica(&led_by(Some(1), 1, &[1, 2]));
     let _ = append(&mut follower, 4);
     let _ = sync(&mut follower);
@@ -137,9 +137,9 @@ fn leader_reports_diverging_epoch() {
     let _ = append(&mut leader, 3);
     let _ = leader.apply_metadata(&led_by(Some(1), 4, &[1, 2]), MonoTime::ZERO);
     let _ = append(&mut leader, 1);
-    let standing = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
+    let check = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
     let epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };
-    assert_eq!(standing(3, 1), PositionCheck::Within);
-    assert_eq!(standing(5, 2), PositionCheck::Diverging(epoch_end));
+    assert_eq!(check(3, 1), PositionCheck::Within);
+    assert_eq!(check(5, 2), PositionCheck::Diverging(epoch_end));
     assert_eq!(leader.standing(Offset(5), None), PositionCheck::Outside);
 }

@@ -24,7 +24,7 @@ type Record = (u32, u64);
 #[derive(Clone, Default)]
 struct Log {
     records: Vec<Record>,
-    /// First offset of each epoch.
+    /// Each leader epoch with its first offset.
     epochs: Vec<(u32, usize)>,
 }
 
@@ -116,7 +116,7 @@ struct World {
     /// The committed record at each offset, as readers have seen it.
     committed: Vec<Record>,
     next_value: u64,
-    /// Maximum number of records per write.
+    /// Maximum number of records that one `produce` step appends.
     burst: u64,
     faults_disabled: bool,
 }

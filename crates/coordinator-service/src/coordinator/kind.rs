@@ -1,4 +1,4 @@
-//! The broker-side integration of one kind of coordinator state machine.
+//! The trait that connects a coordinator state machine (group, transaction or share) to the broker.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     /// Creates a state machine that is not loaded yet.
     fn new_machine(&self) -> Self::Machine;
 
-    /// Read size in bytes when loading a partition.
+    /// Number of bytes to read at a time while loading a partition.
     fn load_buffer_size(&self) -> usize;
 
     /// Compression codec for the topic's records.
@@ -34,7 +34,7 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     /// Executes an effect. Must not block: the shard is locked.
     fn execute_effect(shard: &Arc<Shard<Self>>, effect: <Self::Machine as Machine>::Effect);
 
-    /// Saves the counters of a closed state machine.
+    /// Called when a shard is removed, so that the broker-wide totals can keep its counters.
     fn retire(&self, _machine: &Self::Machine) {}
 }
 

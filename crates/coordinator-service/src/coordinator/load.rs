@@ -31,7 +31,7 @@ enum LoadError {
 }
 
 impl LoadError {
-    /// The party responsible for the error. Losing the partition to another broker during the load is normal.
+    /// Who is at fault. Losing the partition during the load is normal, so it maps to `Client`, which logs no error.
     fn blame(&self) -> Blame {
         match self {
             Self::PartitionRemoved | Self::Unavailable(_) => Blame::Client,
@@ -41,7 +41,7 @@ impl LoadError {
     }
 }
 
-/// Loads the shard and then activates it.
+/// Replays the partition, waits until it is committed, and activates the shard. On failure, closes the shard.
 pub(super) async fn run<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let env = shard.env();
     let started = env.clock.now();

@@ -1,4 +1,4 @@
-//! A shard: a coordinator driver behind a briefly held lock, with its partition and timers.
+//! A shard: the coordinator state machine of one partition, with its lock, log and timers.
 //!
 //! Every entry point takes the lock, passes an event to the driver and executes its outputs. Lock order: the shard's
 //! lock is taken before the partition's, never the reverse.
@@ -17,7 +17,6 @@ use tokio::sync::oneshot;
 use super::kind::{CoordinatorKind, Request, Response};
 use super::{CoordinatorResponse, ShardEnv};
 
-/// The coordinator of one partition.
 pub(crate) struct Shard<K: CoordinatorKind> {
     partition: Arc<Partition>,
     env: Arc<ShardEnv<K>>,
@@ -80,7 +79,7 @@ impl<K: CoordinatorKind> Shard<K> {
         (driver.phase() != Phase::Closed).then_some(driver.epoch())
     }
 
-    /// Handles a request; `admission` controls whether its append may begin a transaction.
+    /// Handles a request. `admission` is the verification result that its append needs to begin a transaction.
     pub(super) fn submit(
         self: &Arc<Self>,
         request: Request<K>,
@@ -158,7 +157,7 @@ impl<K: CoordinatorKind> Shard<K> {
         }
     }
 
-    /// The next offset that the high watermark must reach. If there is none, the watcher task must exit.
+    /// The next offset to wait for. If there is none, marks the watcher task as stopped, and that task must exit.
     fn next_uncommitted(&self) -> Option<Offset> {
         let mut state = self.state.lock();
         let next = state.driver.next_uncommitted();
@@ -176,7 +175,7 @@ impl<K: CoordinatorKind> Shard<K> {
 /// The partition's log, borrowed for one event.
 struct ShardLog<'a, K: CoordinatorKind> {
     shard: &'a Shard<K>,
-    /// Whether the event may begin a transaction.
+    /// The transaction verification result that is passed to the log with each append.
     admission: Admission,
 }
 
@@ -220,7 +219,7 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
 async fn watch_high_watermark<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     while let Some(end) = shard.next_uncommitted() {
         match shard.partition.wait_until_offset_committed(end).await {
-            // `RequestTimedOut` is an early wake-up caused by a partition change.
+            // `RequestTimedOut` only means that a change to the partition ended the wait early.
             Ok(()) | Err(ErrorCode::RequestTimedOut) => {
                 shard.apply(Admission::default(), |_, _| {});
             }

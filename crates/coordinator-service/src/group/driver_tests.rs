@@ -137,13 +137,13 @@ fn new_coordinator_loads_committed_offsets() {
             assert_eq!(durable, Some(true), "responded before the commit was durable");
         }
         assert_eq!(committed_offset(&groups).await, Some(19));
-        // Re-elected in the next epoch, so nothing is reloaded.
+        // The same coordinator is re-elected in the next epoch, so it keeps its state without reloading.
         groups.shards.on_election(partition.clone(), LeaderEpoch(1));
         assert_eq!(committed_offset(&groups).await, Some(19));
         let other = coordinator();
         other.shards.on_election(partition.clone(), LeaderEpoch(2));
         assert_eq!(committed_offset(&other).await, Some(19));
-        // The other coordinator commits, then the first is re-elected with stale state.
+        // The first coordinator misses this commit, so it must reload when it is re-elected.
         assert!(is_ok(&submit(&other, commit(30)).await));
         groups.shards.on_election(partition, LeaderEpoch(3));
         assert_eq!(committed_offset(&groups).await, Some(30));

@@ -3,7 +3,7 @@
 use ottla_coordinator::Phase;
 use ottla_group::{Counters, Stats};
 
-/// Sums over all shards.
+/// Group coordinator metrics, summed over all of this broker's shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupMetrics {
     /// Shards that are being loaded.
@@ -32,13 +32,13 @@ pub struct GroupMetrics {
     pub share_empty: usize,
     /// Share groups with members.
     pub share_stable: usize,
-    /// Streams groups in each of [`Stats::STREAMS_STATES`].
+    /// Number of streams groups in each state, in the order of [`Stats::STREAMS_STATES`].
     pub streams: [usize; 5],
     /// Share group epoch bumps since startup.
     pub share_rebalances: u64,
     /// Streams group epoch bumps since startup.
     pub streams_rebalances: u64,
-    /// Committed offsets.
+    /// Number of committed offsets currently stored.
     pub offsets: usize,
     /// Totals since startup, including shards that have since closed.
     pub counters: Counters,

@@ -15,13 +15,13 @@ pub(super) struct ImageTopics(pub(super) SharedImage);
 
 impl fmt::Debug for ImageTopics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "topics at {}", self.0.end())
+        write!(f, "topics at metadata offset {}", self.0.end())
     }
 }
 
 impl Topics for ImageTopics {
     fn version(&self) -> u64 {
-        // Kafka identifies an image by its last offset.
+        // Kafka uses the offset of an image's last record as its version.
         self.0.end().0.saturating_sub(1)
     }
 

@@ -1,8 +1,8 @@
 //! Writes a share-partition's dead letters (KIP-1191), using the same headers and target partition as Kafka 4.4.
 //!
 //! Dead letters are written at least once: the record stays in the archiving state, even across a leader change, until
-//! the dead-letter topic has committed it. As in Kafka, a missing topic or a rejected write does not block the
-//! share-partition.
+//! its dead letter is committed. As in Kafka, if the topic is missing or rejects the write permanently, the record is
+//! archived without a dead letter, so that the share-partition is not blocked.
 
 use std::sync::Arc;
 
@@ -142,7 +142,7 @@ async fn resolve_destination(
     })
 }
 
-/// Creates the dead-letter topic. Dead letters are retried until it appears in the metadata.
+/// Requests the topic's creation. Even success returns `Retriable`, because the write must wait for the new metadata.
 async fn create_topic(manager: &SharePartitionManager, name: &str) -> WriteFailure {
     let enabled = CreatableTopicConfig {
         name: Str::from_static(ENABLE_CONFIG),
@@ -211,7 +211,7 @@ fn batch(
     Ok((builder.build().map_err(|error| WriteFailure::Permanent(error.to_string()))?, end))
 }
 
-/// The decoded records of one source batch, and the raw batches after it.
+/// Reads source records. Caches the decoded records of one batch, and the raw bytes of the last log read.
 #[derive(Default)]
 struct SourceReader {
     records: Vec<Record>,
@@ -220,7 +220,7 @@ struct SourceReader {
 }
 
 impl SourceReader {
-    /// Offsets must be requested in ascending order.
+    /// The source record at `offset`, if it still exists. Offsets must be requested in ascending order.
     fn record(
         &mut self,
         handle: &SharePartitionHandle,

@@ -43,9 +43,9 @@ pub struct SharePartitionMetrics {
     pub topic: Arc<str>,
     /// The partition.
     pub partition: Arc<str>,
-    /// Number of records from the oldest incomplete record to the last delivered one.
+    /// Number of offsets from the share-partition's start offset through the last delivered record.
     pub in_flight: u64,
-    /// Number of records that are not yet complete.
+    /// Number of records below the high watermark that are neither acknowledged nor archived.
     pub lag: u64,
 }
 
@@ -171,7 +171,7 @@ impl SharePartitionManager {
         Ok(handle)
     }
 
-    /// Closes a member's session and releases its records; returns the revisions that persist the releases.
+    /// Closes a member's session and releases its records. Returns the revision to wait for in each share-partition.
     pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<SharePartitionHandle>, Revision)> {
         self.sessions.lock().remove(id);
         let (group, member) = id;
@@ -191,8 +191,8 @@ impl SharePartitionManager {
         sessions.iter().for_each(|id| drop(self.end_session(id)));
     }
 
-    /// Unloads an unused share-partition that has no state to lose; returns whether it did. The group's offsets may be
-    /// reset while it is unused, so the next member must reload the state.
+    /// Unloads a share-partition if it is idle and its group has no session here; returns whether it did. The group's
+    /// offsets may be reset while it has no members, so the next member must reload the state.
     pub(super) fn unload_if_unused(&self, handle: &Arc<SharePartitionHandle>) -> bool {
         let is_unused = || !self.sessions.lock().has_group(&handle.key.group);
         if !is_unused() {

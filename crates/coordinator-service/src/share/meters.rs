@@ -9,9 +9,9 @@ use ottla_types::Offset;
 
 /// Broker-wide share-partition metrics. They are registered at startup so that dashboards show zeros.
 pub struct ShareMeters {
-    /// Partitions for which a share fetch returned an error.
+    /// Counts each partition for which a share fetch returned an error.
     pub failed_fetches: Arc<Meter>,
-    /// Partitions whose acknowledgements failed.
+    /// Counts each partition for which a request's acknowledgements failed.
     pub failed_acknowledges: Arc<Meter>,
     pub(super) load_time: Arc<Histogram>,
     pub(super) lost_dead_letters: Arc<Counter>,
@@ -62,7 +62,7 @@ impl SharePartitionMeters {
         self.fetches.iter().for_each(|meter| meter.mark(1));
     }
 
-    /// Counts an acknowledge request and its accepted acknowledgements.
+    /// Counts an acknowledge request, and by type the records whose acknowledgements were applied.
     pub(super) fn record_acknowledge(&self, accepted: &[(Range<Offset>, Ack)]) {
         self.acknowledges.iter().for_each(|meter| meter.mark(1));
         for (offsets, ack) in accepted {

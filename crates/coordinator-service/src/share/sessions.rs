@@ -1,4 +1,4 @@
-//! Share sessions: the partitions that each member fetches from this broker, and its request sequence.
+//! Share sessions: the partitions that each member fetches from this broker, and the epoch of its next request.
 //!
 //! A session is closed by its final request or when the connection that opened it closes.
 
@@ -67,7 +67,7 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Updates a session's partitions and returns them, rotated on each request so that none starves.
+    /// Updates a session's partitions and returns them. Their order rotates with each request, so that none starves.
     pub fn update(
         &mut self,
         id: &(Group, Member),

@@ -1,4 +1,4 @@
-//! A share-partition on its leader. Requests are handled under its lock; [its task](super::task) does the slow work.
+//! A share-partition on its leader. Requests are handled under its lock; [its task](super::task) persists the state.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -27,7 +27,7 @@ pub struct SharePartitionHandle {
     pub(super) epoch: LeaderEpoch,
     pub(super) state: Mutex<State>,
     meters: SharePartitionMeters,
-    /// Wakes the task.
+    /// Wakes the share-partition's background task.
     pub(super) wakeup: Notify,
     /// The last persisted revision, and the error that closed the share-partition, if any.
     pub(super) persisted: watch::Sender<(Revision, Option<Rejection>)>,
@@ -65,7 +65,7 @@ pub struct AcquireRequest<'a> {
 /// The records delivered to a member.
 #[derive(Debug, Default)]
 pub struct Delivery {
-    /// Complete record batches.
+    /// Whole record batches, which may include records that the member has not acquired.
     pub records: RecordData,
     /// The ranges in those batches that the member has acquired.
     pub acquired: Vec<Acquired>,
@@ -123,7 +123,7 @@ impl SharePartitionHandle {
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.record_fetch();
         let next = self.with_core(|core| core.wanted(&share_partition_config(config), 1))??;
-        // A member acquires only a few hundred records, however many bytes it allows.
+        // Limit the read-ahead: a member typically acquires only a few hundred records, even if `max_bytes` is large.
         self.partition.uncached_range(next.start, max_bytes.min(MAX_READ_AHEAD))
     }
 
@@ -150,7 +150,7 @@ impl SharePartitionHandle {
             )
         };
         let mut delivery = Delivery::default();
-        // If every round only skips records, delivery continues after the task has persisted the skipped offsets.
+        // If every round only skips offsets, nothing is delivered. The task wakes the fetch after persisting them.
         for _ in 0..MAX_READ_ROUNDS {
             let Some(range) = core.wanted(&rules, request.max_records) else { break };
             let slice = read(range.clone())?;
@@ -168,7 +168,7 @@ impl SharePartitionHandle {
                 );
             }
             if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
-                // If a record has been redelivered several times, fewer records are acquired than were read.
+                // Repeated redelivery makes `acquire` take fewer records than were read; reread only their batches.
                 let acquired_fewer = last.offsets.end < slice.end.min(range.end);
                 let reread = acquired_fewer
                     .then(|| read(first.offsets.start..last.offsets.end).ok())
@@ -306,5 +306,5 @@ pub(super) fn fetch_isolation(config: &ShareGroupConfig) -> FetchIsolation {
 
 /// Maximum number of log reads per delivery; bounds how long the lock is held.
 const MAX_READ_ROUNDS: usize = 8;
-/// Maximum bytes read ahead into the page cache for a lagging member, unless the log itself reads more.
+/// Upper bound on the bytes that a fetch asks to load into the page cache for a lagging member.
 const MAX_READ_AHEAD: usize = 1 << 20;

@@ -112,8 +112,8 @@ impl ShareStore {
         )
     }
 
-    /// Submits a request to the local coordinator immediately, before the future is polled, so that requests stay in
-    /// order.
+    /// Sends a request to this broker's share coordinator. It is submitted during this call, not when the future is
+    /// polled, so that requests stay in order.
     ///
     /// # Errors
     /// Fails if this broker is not the coordinator or the coordinator rejects the request.
@@ -163,7 +163,7 @@ impl ShareStore {
         partitions: &PartitionSet,
         make_operation: impl Fn(TopicId, PartitionIndex) -> StateRequest,
     ) -> Vec<(ShareKey, Result<Stored, Rejection>)> {
-        // Shorter than the interval after which the group coordinator reissues the same work.
+        // Stop retrying before the group coordinator's retry interval ends and it requests the same work again.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
         let (mut calls, mut results) = (JoinSet::new(), Vec::new());
         for (topic, indexes) in partitions {
@@ -172,9 +172,9 @@ impl ShareStore {
                     results.extend(calls.join_next().await.and_then(Result::ok));
                 }
                 let key = ShareKey { group: group.into(), topic: *topic, partition: *partition };
-                let (store, make_operation) = (self.clone(), make_operation(*topic, *partition));
+                let (store, operation) = (self.clone(), make_operation(*topic, *partition));
                 calls.spawn(async move {
-                    let result = store.call_with_retry(&key, &make_operation, deadline).await;
+                    let result = store.call_with_retry(&key, &operation, deadline).await;
                     (key, result)
                 });
             }
@@ -205,7 +205,7 @@ impl ShareStore {
     }
 }
 
-/// Whether a retry may succeed. A coordinator may not have the metadata of a new topic yet.
+/// Whether a retry may succeed. This includes an unknown topic, since the coordinator's metadata may be lagging.
 pub(super) fn is_retriable(rejection: &Rejection) -> bool {
     use ErrorCode as E;
     matches!(
@@ -220,5 +220,5 @@ pub(super) fn is_retriable(rejection: &Rejection) -> bool {
 
 pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(10);
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// Maximum number of concurrent calls per group.
+/// Maximum number of requests that one `call_all` has in flight.
 const MAX_CONCURRENT_CALLS: usize = 64;

@@ -27,7 +27,7 @@ pub(super) async fn run(manager: Arc<SharePartitionManager>, handle: Arc<SharePa
     let task = SharePartitionTask { manager, handle, dead_letters_ready: Notify::new() };
     let reason = match task.load().await {
         Err(reason) => reason,
-        // Acknowledgements are persisted even while the dead-letter topic has no leader.
+        // Run both concurrently, so that an unavailable dead-letter topic does not block acknowledgements.
         Ok(epoch) => tokio::select! {
             Err(reason) = task.persist_changes(epoch) => reason,
             Err(reason) = task.write_dead_letters() => reason,
@@ -125,8 +125,8 @@ impl SharePartitionTask {
         let start = match records.start {
             Some(start) => start,
             None => {
-                // Persist the start offset before the first delivery; otherwise a later leader would pick a later log
-                // end offset.
+                // Persist the start offset before the first delivery. Otherwise the next leader would resolve "latest"
+                // again, and skip the records in between.
                 let start = self.initial_start_offset().await?;
                 let update = Update { start: Some(start), complete: Some(0), batches: Vec::new() };
                 self.call(StateRequest::Write(Some(state_epoch), Some(handle.epoch), update))
@@ -158,7 +158,7 @@ impl SharePartitionTask {
                 )
             }
         };
-        // Records acknowledged to producers before the group's first fetch must be below the "latest" start offset.
+        // Wait for pending syncs, so that "latest" skips every record that producers have already had acknowledged.
         if let Some(pending) = PendingCommits::for_unsynced([self.handle.partition.clone()]) {
             pending.wait().await;
         }

@@ -22,7 +22,7 @@ pub(crate) struct TransactionContext {
 }
 
 impl TransactionContext {
-    /// Must be called inside a tokio runtime.
+    /// Spawns the task that sends markers. Must be called inside a tokio runtime.
     pub(super) fn new(
         settings: TransactionSettings,
         marker_sender: &Arc<MarkerSender>,

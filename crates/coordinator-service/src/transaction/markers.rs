@@ -1,5 +1,5 @@
-//! Completes transactions by sending markers to the leaders of their partitions. Each broker has at most one request in
-//! flight, and markers are retried until every partition has written its marker.
+//! Completes transactions by sending markers to the leaders of their partitions. At most one request is in flight to
+//! each broker, and markers are retried until every partition has written its marker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ use crate::write_markers::write_markers;
 /// Backoff before resending a marker that the leader did not write.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Markers that a shard needs written.
+/// One transaction's unwritten markers, and the shard to notify once they are written.
 pub(super) struct PendingMarkers {
     pub(super) shard: Weak<Shard<TransactionContext>>,
     pub(super) markers: Markers,
@@ -141,7 +141,7 @@ impl MarkerSender {
         mut pending: Vec<PendingMarkers>,
     ) -> Vec<PendingMarkers> {
         let mut markers = Vec::new();
-        // A closed shard has lost its partition, so the new coordinator writes its markers.
+        // Drop the markers of closed shards: the new coordinator of their transactions writes them.
         pending.retain(|pending| {
             let epoch = pending.shard.upgrade().and_then(|shard| shard.epoch());
             markers.extend(epoch.map(|epoch| to_wire_marker(&pending.markers, epoch.to_wire())));

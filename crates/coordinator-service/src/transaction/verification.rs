@@ -3,13 +3,13 @@
 //! verifies that they have added it.
 //!
 //! Each transaction gets its own request, whereas Kafka batches several into one. Ottla's coordinator responds only
-//! after the producer's previous transaction has completed, and no producer should wait for another's transaction.
+//! after the producer's previous transaction has completed, so batching would make producers wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_metrics::table as names;
+use ottla_metrics::table;
 use ottla_node_context::{BrokerLinks, NodeContext};
 use ottla_protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -50,17 +50,17 @@ impl PartitionVerification {
         let (registry, started) = (&node.metrics, node.clock.now());
         let mut outcomes = self.call_coordinator(verifier).await;
         if node.is_isolated() {
-            // This broker cannot reach the controller, so a new leader and coordinator may accept what is rejected
-            // here. NOT_LEADER_OR_FOLLOWER makes clients refresh their metadata; with Kafka's errors they would keep
-            // retrying on this broker.
+            // This broker cannot reach the controller, so its metadata may be stale and the real leader may accept the
+            // write. NOT_LEADER_OR_FOLLOWER makes clients refresh their metadata; the errors that Kafka returns here
+            // would make them keep retrying on this broker.
             let rejected = outcomes.values_mut().filter(|code| **code != ErrorCode::None);
             rejected.for_each(|code| *code = ErrorCode::NotLeaderOrFollower);
         }
         let elapsed = node.clock.now().since(started).as_micros();
-        let time = registry.histogram(&names::VERIFICATION_TIME, &[]);
+        let time = registry.histogram(&table::VERIFICATION_TIME, &[]);
         time.record(u64::try_from(elapsed).unwrap_or(u64::MAX));
         let failed = outcomes.values().filter(|code| **code != ErrorCode::None).count();
-        let failures = registry.meter(&names::VERIFICATION_FAILURES, &[]);
+        let failures = registry.meter(&table::VERIFICATION_FAILURES, &[]);
         failures.mark(u64::try_from(failed).unwrap_or_default());
         for code in outcomes.values_mut() {
             *code = match *code {
@@ -95,7 +95,7 @@ impl PartitionVerification {
         }
     }
 
-    /// Retries for a limited time while the producer's previous transaction is still completing.
+    /// Like [`Self::verify`], but retries for a limited time on `CONCURRENT_TRANSACTIONS`.
     pub async fn verify_with_retry(&self, verifier: &TransactionVerifier) -> PartitionErrors {
         let node = verifier.node();
         let config = node.config.load_full();
@@ -153,7 +153,7 @@ impl PartitionVerification {
         let code = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         match code(response.error_code) {
             ErrorCode::None => {}
-            // The coordinator denied this broker, not the client.
+            // This broker lacks the permission, not the client, so the client must not get an authorization error.
             ErrorCode::ClusterAuthorizationFailed => {
                 return self.error_for_all_partitions(ErrorCode::InvalidTxnState);
             }
@@ -205,7 +205,7 @@ fn find_coordinator(node: &NodeContext, id: &TransactionalId) -> Option<NodeId> 
 pub struct TransactionVerifier {
     transactions: TransactionHandle,
     links: Arc<BrokerLinks>,
-    /// Per-producer request ordering.
+    /// Keeps each producer's requests in order while one of them waits for verification.
     pub queues: Arc<ProducerQueues>,
 }
 

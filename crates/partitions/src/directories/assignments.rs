@@ -2,9 +2,9 @@
 //!
 //! Only the latest directory of each replica is kept. The requests are sent elsewhere.
 //!
-//! A replica that cannot write is assigned to a directory id that its broker has not registered. Both Kafka's
-//! controller and Ottla's treat such a directory as offline: the replica leaves the ISR, stays eligible if it was
-//! before, and another replica becomes leader.
+//! A replica is *starved* if a full disk or a lack of file descriptors keeps it from writing. It is assigned to a
+//! directory id that its broker has not registered. Both Kafka's controller and Ottla's treat such a directory as
+//! offline: the replica leaves the ISR, stays eligible if it was before, and another replica becomes leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub struct Assignment {
     pub partition: PartitionIndex,
 }
 
-/// Assignments that have not been sent.
+/// The queue of unsent assignments, and the state from which a replica's assignment is derived.
 #[derive(Debug, Default)]
 pub(super) struct Assignments {
     pending: Mutex<BTreeMap<(TopicId, PartitionIndex), DirectoryId>>,
@@ -52,7 +52,7 @@ pub(super) fn starved_directory_id(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.bytes().map(|byte| !byte)))
 }
 
-/// The inverse of [`starved_directory_id`].
+/// Maps a placeholder id back to the real one. Inverting the bits twice restores them, so it is the same function.
 pub(super) use starved_directory_id as original_directory_id;
 
 /// The replicas of a partition whose brokers have reported that they cannot write.
@@ -65,8 +65,8 @@ pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> 
     state.replicas.iter().zip(&state.directories).filter(is_starved).map(|it| *it.0).collect()
 }
 
-/// The lost replicas, which must report a directory again before they may join the ISR. Excludes those that Kafka's
-/// controller has left in the ELR, because they report their directory only after joining.
+/// The replicas assigned to `DirectoryId::LOST`, which may not join the ISR until they report a real directory. Those
+/// that Kafka's controller has left in the ELR are excluded, because they report a directory only after joining.
 pub(crate) fn lost_replicas(state: &PartitionState) -> impl Iterator<Item = NodeId> {
     let is_lost = |node: &NodeId| {
         state.directory(*node) == Some(DirectoryId::LOST) && !state.elr.contains(node)
@@ -90,9 +90,9 @@ impl<S: Storage> LogDirectories<S> {
         if is_starved { reported_starved.insert(id) } else { reported_starved.remove(&id) }
     }
 
-    /// Resends a replica's assignment. Kafka's controller bases the election on the replica's directory before the
-    /// request, so if that directory was lost or unwritable, the partition only gets a leader after a second
-    /// assignment.
+    /// Sends a replica's current assignment again. Kafka's controller elects a leader based on the directory that the
+    /// replica had before the request. If that directory was lost or unwritable, only a second request makes the
+    /// controller elect the replica.
     pub(crate) fn resend_assignment(
         &self,
         (topic, partition): PartitionId,
@@ -126,7 +126,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Queues an assignment if the metadata has the wrong directory for a served replica. Each accepted assignment
-    /// changes the metadata and triggers another call, so the two converge.
+    /// changes the metadata and triggers another call, so the metadata eventually matches the replica's state.
     pub(crate) fn reconcile_with(
         &self,
         partition: &Partition<S>,
@@ -174,8 +174,8 @@ impl<S: Storage> LogDirectories<S> {
             && !self.assignments.restored.lock().contains(&id)
     }
 
-    /// Whether any served replica is falsely eligible. The next startup would consider its log restored, so the broker
-    /// must register as after an unclean shutdown, which removes it from the ELR.
+    /// Whether [`Self::is_falsely_eligible`] holds for any served replica. The next startup would take its log for
+    /// intact, so the broker must register as after an unclean shutdown, which removes the replica from the ELR.
     pub(super) fn has_falsely_eligible_replicas(&self) -> bool {
         let image = self.node.image.load();
         self.partitions.all().iter().any(|partition| {
@@ -185,8 +185,8 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Whether a leader that cannot write may hand over leadership. A successor with too few in-sync replicas cannot
-    /// advance the high watermark, so it must first learn the current value from one more fetch.
+    /// Whether a leader that cannot write may hand over leadership: its followers must have all records. If the ISR
+    /// would fall below min ISR, the successor cannot advance the high watermark, so it first gets time to fetch it.
     fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.replicated_end() else { return false };
         let (now, fetch_wait) =
@@ -215,7 +215,7 @@ impl<S: Storage> LogDirectories<S> {
         self.node.image.load().metadata_version().is_none_or(|version| version.directories())
     }
 
-    /// Completes when there are queued assignments.
+    /// Waits until assignments are queued.
     pub async fn assignments_ready(&self) {
         self.assignments.ready.notified().await;
     }

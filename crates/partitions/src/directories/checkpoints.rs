@@ -41,13 +41,12 @@ fn file_index(which: Checkpoint) -> usize {
 }
 
 impl Checkpoints {
-    /// Reads the checkpoint files.
     pub(super) fn read<S: Storage>(log: &LogDirectory<S>) -> Result<Self, DirectoryError> {
         let mut read = Self::default();
         for (file, which) in read.files.iter_mut().zip(ALL) {
             let is_hint = matches!(which, Checkpoint::HighWatermarks | Checkpoint::CleanerOffsets);
             match log.read_checkpoint(which) {
-                // Followers get the high watermark from the leader, and compaction starts over.
+                // Both can be rebuilt: the high watermark through replication, the cleaner offset by compacting again.
                 Err(error @ DirectoryError::Malformed { .. }) if is_hint => {
                     tracing::warn!(%error, "ignoring a corrupt checkpoint");
                     file.uncertain = true;
@@ -59,7 +58,6 @@ impl Checkpoints {
         Ok(read)
     }
 
-    /// Returns a partition's checkpointed offset.
     pub(super) fn get(&self, which: Checkpoint, partition: &TopicPartition) -> Option<Offset> {
         self.file(which).offsets.get(partition).copied()
     }
@@ -84,7 +82,7 @@ impl Checkpoints {
         self.preserved.retain(|partition| retained.contains(partition));
     }
 
-    /// Whether the partition's checkpointed offset may exceed `limit`. With `None`, whether an entry may exist.
+    /// Whether the offset on disk may exceed `limit`. If `limit` is `None`, whether the file may have any entry for it.
     fn exceeds(
         &self,
         which: Checkpoint,
@@ -139,8 +137,8 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Checkpoints a recovery point of at least `until` before the log is compacted up to that offset, and returns
-    /// whether that succeeded. Recovery attributes gaps between segments to compaction only below the recovery point.
+    /// Checkpoints a recovery point of at least `until`, and returns whether that succeeded. Required before compacting
+    /// up to `until`: power-loss recovery treats a gap between segments after the recovery point as lost writes.
     pub(crate) fn ensure_recovery_point(&self, partition: &Partition<S>, until: Offset) -> bool {
         let is_covered = || self.has_checkpoint(Checkpoint::RecoveryPoints, partition, until);
         is_covered() || {
@@ -151,7 +149,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Checkpoints a partition's log start offset in the directory that it is about to move to, so that a crash after
     /// the move does not resurrect deleted records. Returns whether that succeeded.
-    pub(super) fn store_log_start(&self, partition: &Partition<S>, target: usize) -> bool {
+    pub(super) fn checkpoint_log_start(&self, partition: &Partition<S>, target: usize) -> bool {
         let (which, name) = (Checkpoint::LogStarts, partition.topic_partition());
         let start = partition.checkpoint(which);
         let is_stored = || {
@@ -191,7 +189,7 @@ impl<S: Storage> LogDirectories<S> {
         Ok(())
     }
 
-    /// The entries for the open logs, by directory.
+    /// The current checkpoint entries of all open logs, including future logs, indexed by log directory.
     fn live_offsets(&self, which: Checkpoint) -> Vec<Offsets> {
         let mut all: Vec<Offsets> = self.dirs.iter().map(|_| Offsets::new()).collect();
         let mut add = |dir_index: usize, name: &TopicPartition, offset: Option<Offset>| {

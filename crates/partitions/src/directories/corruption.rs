@@ -5,8 +5,8 @@
 //! and fetches it again. If no other replica is in sync, the partition is served as is, because its intact records can
 //! still be read.
 //!
-//! The replica stays marked as lost until it has refetched the truncated records. A fetch from before the truncation
-//! may make the leader add it back to the ISR; only the mark then keeps the controller from electing it.
+//! The replica stays marked as lost until it has refetched the truncated records. A fetch sent before the truncation
+//! may still make the leader add it back to the ISR; being marked as lost then keeps the controller from electing it.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::partitions::PartitionId;
 pub(super) enum Repair {
     /// The log is corrupt from this segment base offset onward, and has not been truncated yet.
     Pending(Offset),
-    /// The log was truncated in leader epoch `epoch`. No earlier fetch has reported an offset above `until`.
+    /// Truncated in leader epoch `epoch`, and now refetching up to `until`, the leader's log end offset at that time.
     Refetching { epoch: LeaderEpoch, until: Offset },
 }
 
@@ -71,8 +71,8 @@ impl<S: Storage> LogDirectories<S> {
         self.corrupt.lock().values().any(|repair| matches!(repair, Repair::Refetching { .. }))
     }
 
-    /// Whether a move must not complete yet: it would report the replica as online, and delete its `.quarantine` files,
-    /// which may hold the only copy of some records until the replica is in sync.
+    /// Whether a log directory move must wait for the repair. Completing it would report the replica as online and
+    /// delete its `.quarantine` files, which may hold the only copy of some records until the replica is in sync.
     pub(super) fn repair_blocks_move(&self, partition: &Partition<S>) -> bool {
         let (image, id) = (self.node.image.load(), partition.id());
         let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
@@ -98,8 +98,8 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         match repair {
             Repair::Pending(_) if !is_lost => return,
-            // Cancel the repair, because this replica may be needed as leader. Retrying as soon as another replica is
-            // back could make two corrupt replicas take turns resigning.
+            // Cancel the repair, because this replica may be needed as leader. The next scrub restarts it; retrying
+            // sooner could make two corrupt replicas hand leadership back and forth.
             Repair::Pending(_) if state.leader.is_none() => {
                 self.forget_leader_check(id);
                 self.corrupt.lock().remove(&id);
@@ -141,7 +141,7 @@ impl<S: Storage> LogDirectories<S> {
         else {
             return;
         };
-        // The leader may have compacted away tombstones and transaction markers that apply to the older records.
+        // Refetch a compacted log entirely: the leader may have removed tombstones and markers that older records need.
         let from = if partition.is_or_was_compacted() { Offset::ZERO } else { from };
         // The last batch before the corrupt segment is removed too.
         let to = Offset(from.0.saturating_sub(1));

@@ -29,7 +29,7 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// File that stores the operating system's boot id from when a broker last used the directory.
 const BOOT_FILE: &str = "ottla-boot-id";
 
-/// A locked log directory, and the contents of its clean-shutdown marker, which has been removed.
+/// A locked log directory. Its clean-shutdown marker has been read and removed from disk.
 #[derive(Debug)]
 pub struct OpenedDirectory<S: Storage = FsStorage> {
     /// The directory.
@@ -60,7 +60,7 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) cordoned: AtomicBool,
     /// Whether the operating system crashed or lost power while a broker was using the directory.
     pub(super) lost_power: bool,
-    /// The current boot id, until it is stored.
+    /// The current boot id if it still has to be written to [`BOOT_FILE`], otherwise `None`.
     boot_id: Mutex<Option<Vec<u8>>>,
     /// Logs that were truncated at a gap that the power loss may have caused.
     pub(super) truncated_at_gap: Mutex<BTreeSet<TopicPartition>>,
@@ -130,7 +130,7 @@ impl<S: Storage> DataDir<S> {
         let read = found.map_err(disk).and_then(|opened| {
             let mut read = (scan_logs(&opened.log)?, Checkpoints::read(&opened.log)?);
             read.0.sizes = opened.log.read_sizes()?;
-            // Done last, because removing deleted partitions has just freed space.
+            // Allocate the reserve last, so that it can use the space that `scan_logs` freed by removing deleted logs.
             opened.log.reserve().establish().map_err(disk)?;
             Ok((opened, read))
         });
@@ -188,8 +188,8 @@ impl<S: Storage> DataDir<S> {
         self.boot_id.lock().is_some()
     }
 
-    /// Whether every log found has been checked or renamed to `-stray`. A log behind a dangling symlink is unchecked,
-    /// which matters only after a crash.
+    /// Whether every log found at startup has been claimed for recovery or renamed to `-stray`. A log behind a dangling
+    /// symlink cannot be checked, which is acceptable only if the previous shutdown was clean.
     pub(super) fn is_checked(&self) -> bool {
         let unclaimed = self.unclaimed.lock();
         unclaimed.partitions.is_empty()
@@ -245,8 +245,8 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
-    /// Whether a partition directory's segments were removed, in which case the log is treated as missing. The
-    /// checkpoints cannot reveal this if they predate the first record or belong to a deleted topic.
+    /// Whether someone has removed a partition directory's segments, in which case the log is treated as missing. The
+    /// checkpoints alone cannot reveal this: they may predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
         let has_start = Offset::ZERO < found.info.log_start;
         let log = self.online().filter(|_| !self.clean || has_start);
@@ -255,8 +255,8 @@ impl<S: Storage> DataDir<S> {
             return false;
         };
         let has_file = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
-        // A crash may leave no segment during retention, which checkpoints the log start offset first, or during a
-        // follower's full truncation, which removes the leader epochs first.
+        // Two kinds of crash legitimately leave no segment: during retention, which leaves a checkpointed log start
+        // offset, and during a follower's full truncation, which leaves no leader epoch file.
         let had_records = has_file(EPOCHS_FILE) && !has_start;
         !has_file(LOG_SUFFIX)
             && !has_file(SWAP_SUFFIX)
@@ -271,7 +271,7 @@ impl<S: Storage> DataDir<S> {
         threads: u32,
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
         let storage = self.online().ok_or_else(|| open_error(self.offline_error()))?.storage();
-        let recover = |keeps_torn_tail: bool| {
+        let recover = |quarantines_torn_tail: bool| {
             let log =
                 UnrecoveredLog::open(storage.clone(), found.path.clone(), found.info.clone())?;
             if log.topic_id().is_none() && !log.is_blank()? {
@@ -279,11 +279,11 @@ impl<S: Storage> DataDir<S> {
             }
             let log =
                 if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
-            let log = if keeps_torn_tail { log } else { log.discarding_torn_tail() };
+            let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(|checks| check_segments(checks, threads)).map(Some)
         };
         let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
-            // Retention cannot free the space of a partition that is not open.
+            // Retry without saving the torn tail: until the partition is open, retention cannot free its space.
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
                 recover(false).inspect(|_| {
                     tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \
@@ -297,9 +297,9 @@ impl<S: Storage> DataDir<S> {
                 log_recovery(&log, &report, &found.info);
                 log
             })),
-            // Unsynced pages reach the disk in any order, so the batches after the gap are quarantined. This excludes a
-            // log that has shrunk since a clean shutdown: it was synced, so its gap may be due to compaction, and it is
-            // truncated only once another replica is leader.
+            // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches
+            // after it. A log that has shrunk since a clean shutdown is excluded: it was synced, so its gap may be due
+            // to compaction, and it is truncated only once another replica is leader.
             Err(error)
                 if self.lost_power
                     && !found.has_shrunk
@@ -339,15 +339,17 @@ impl<S: Storage> DataDir<S> {
             || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
         match opened {
             Ok(mut log) => {
-                // The leader may have compacted away tombstones and transaction markers that apply to the older
-                // records.
+                // Refetch a compacted log entirely: the leader may have removed the tombstones and transaction markers
+                // that apply to the remaining records.
                 if let Some(log) = log.as_mut().filter(|_| is_or_was_compacted) {
                     let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
                     emptied.map_err(|error| match error {
                         LogError::Disk(source) => {
                             OpenError::Disk { path: log.dir().into(), source }
                         }
-                        other => unreachable!("emptying an open log reads no batch: {other}"),
+                        other => {
+                            unreachable!("quarantining a whole log hit a non-disk error: {other}")
+                        }
                     })?;
                 }
                 if let Some(end) = log.as_ref().map(PartitionLog::end_offset) {
@@ -387,7 +389,7 @@ impl<S: Storage> DataDir<S> {
                      missing topic id, or an incomplete copy)");
                 Ok(())
             }
-            // The operator has removed it since startup.
+            // The operator has removed the directory since startup.
             Err(DirectoryError::Disk { source, .. })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
@@ -402,7 +404,6 @@ impl<S: Storage> DataDir<S> {
     }
 }
 
-/// Converts a directory error into an error for opening a partition.
 pub(super) fn open_error(error: DirectoryError) -> OpenError {
     match error {
         DirectoryError::Disk { path, source } => OpenError::Disk { path, source },

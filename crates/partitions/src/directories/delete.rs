@@ -90,8 +90,8 @@ impl<S: Storage> LogDirectories<S> {
         Ok(())
     }
 
-    /// Renames the directory, or removes it immediately if there is no space for the new name. Fails only on a resource
-    /// shortage: after other errors, the next startup finds the directory and renames it to `-stray`.
+    /// Renames the directory to `-delete`, or removes it immediately if the disk is too full for that. Fails only on a
+    /// resource shortage: after other errors, the next startup finds the directory and renames it to `-stray`.
     fn try_delete(&self, deletion: &PendingDeletion) -> Result<(), DirectoryError> {
         let PendingDeletion { dir_index, name, path, unique_id } = deletion;
         let Some(dir) = self.dirs.get(*dir_index) else { return Ok(()) };
@@ -140,8 +140,8 @@ impl<S: Storage> LogDirectories<S> {
         self.trash.lock().push((due, Trash::Segments(files)));
     }
 
-    /// Removes the deleted files that are due at `now`, or all of them if `now` is `None`. Reads in progress already
-    /// have their files open.
+    /// Removes the deleted files that are due at `now`, or all of them if `now` is `None`. Reads in progress are not
+    /// affected, because they already have their files open.
     pub(super) fn empty_trash(&self, now: Option<MonoTime>) {
         let is_due = |(due, _): &mut (MonoTime, _)| now.is_none_or(|now| *due <= now);
         let due: Vec<_> = self.trash.lock().extract_if(.., is_due).collect();

@@ -14,7 +14,6 @@ use super::data_dir::{DataDir, FoundLog, open_error};
 use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
 
-/// A partition's state on disk.
 pub(super) enum OnDisk<S: Storage> {
     /// No partition directory exists.
     Missing,
@@ -69,7 +68,7 @@ impl<S: Storage> LogDirectories<S> {
             [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
         let mut candidates: Vec<_> =
             candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
-        // Prefer a log with records. Leftovers of a deleted topic or failed creation are renamed to `-stray` later.
+        // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
         if 1 < candidates.len()
             && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
         {
@@ -87,7 +86,7 @@ impl<S: Storage> LogDirectories<S> {
         if is_replicated && !found.future && dir.was_emptied(&found) {
             return OnDisk::Missing;
         }
-        // The controller accepts the new directory before a move replaces the log.
+        // A future log is known to have caught up only if the controller has accepted its directory.
         let has_assigned_dir = assigned
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
         if found.future && has_assigned_dir && assigned_index != Some(found.dir_index) {
@@ -124,20 +123,20 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         let info =
             dir.open_info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
-        // The future log may be truncated from now on.
+        // Lower its checkpoints first, because the future log may be truncated from now on.
         let limit = |which| {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
-        // Trust only the future log's own recovery point: a power loss may have occurred several restarts ago, while
-        // the partition was offline.
+        // Recover as after a power loss, even if the last shutdown was clean: one may have occurred several restarts
+        // ago, while the partition was offline.
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {
             log.topic_id().map(|_| log.after_power_loss().recover()).transpose()
         };
         let recovered = opened.and_then(recover).inspect_err(|error| dir.report(error));
-        Ok(recovered.map_err(|error| error.to_string())?.ok_or("it has no topic id")?.0)
+        Ok(recovered.map_err(|error| error.to_string())?.ok_or("the future log has no topic id")?.0)
     }
 
     /// Returns false if the directory definitely belongs to another topic or has never held a record.

@@ -24,7 +24,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Writes pending checkpoints, removes deleted files that are due, and returns free memory to the operating system
     /// after a large metadata change.
     pub(crate) fn run_housekeeping(&self, now: MonoTime) {
-        if self.metadata_loaded.swap(false, Ordering::AcqRel) {
+        if self.should_release_memory.swap(false, Ordering::AcqRel) {
             ottla_sys::release_free_memory();
         }
         if self.checkpoints_due.load(Ordering::Acquire) {
@@ -34,7 +34,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_recovered =
             self.strays_renamed.load(Ordering::Acquire) && self.count_awaiting_resources() == 0;
         if is_recovered && !self.has_incomplete_replicas() {
-            // A log that failed to open must still get power-loss recovery at a later startup.
+            // Keep the old boot id while a log has failed to open, so that it still gets power-loss recovery later.
             let all_logs_open = |dir_index| {
                 self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index))
             };
@@ -57,7 +57,7 @@ impl<S: Storage> LogDirectories<S> {
         if expired.is_empty() {
             return;
         }
-        // A power loss may bring back any of the deleted segments; the log start offset hides them.
+        // Checkpoint the new log start offsets first: they hide any deleted segments that a power loss brings back.
         self.write_checkpoint(Checkpoint::LogStarts);
         for (start, partition, expiry) in expired {
             let name = partition.topic_partition();

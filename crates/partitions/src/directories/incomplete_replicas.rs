@@ -17,9 +17,9 @@ use crate::partition::{Durability, describe_log};
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Assesses a partition's log, or its absence. Returns true if the replica has lost records that another replica
-    /// may still have: as leader, it would make that replica truncate them.
-    pub(super) fn must_wait_for_others(
+    /// Checks a partition's log (`None` if missing) for lost records, and records its condition. Returns true if the
+    /// replica must stay offline: another replica may still have the records, and would truncate them to follow it.
+    pub(super) fn check_for_lost_records(
         &self,
         request: &OpenRequest<'_>,
         log: Option<(usize, &PartitionLog<S>)>,
@@ -37,8 +37,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
             None => was_trusted || is_short && state.leader.is_none(),
         };
-        // A replaced replica must not wait: Kafka's controller leaves a lost replica in the ELR, so no further metadata
-        // change would end the wait.
+        // A lost replica need not wait if another broker is already leader. It would wait forever: Kafka's controller
+        // leaves it in the ELR, so no further metadata change follows.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_replaced = is_lost && is_replaceable(state, node);
         if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
@@ -73,7 +73,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// The offset that a partition's log had reached, according to the previous run's checkpoints.
     fn checkpointed_end(&self, request: &OpenRequest<'_>, found_in: Option<usize>) -> Offset {
-        // Another directory may have entries from a deleted topic or an unfinished move.
+        // Use only the log's own directory: others may have entries from a deleted topic or an unfinished move.
         let dirs = self
             .dirs
             .iter()
@@ -99,7 +99,6 @@ impl<S: Storage> LogDirectories<S> {
         !self.incomplete.lock().is_empty()
     }
 
-    /// Updates the set of this broker's leaderless partitions.
     pub(crate) fn update_leaderless(&self, id: PartitionId, state: Option<&PartitionState>) {
         let mut leaderless = self.leaderless.lock();
         if state.is_some_and(|state| state.leader.is_none() && 1 < state.replicas.len()) {
@@ -109,7 +108,7 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// The logs that the controller must compare before it can elect a leader.
+    /// Describes this broker's logs of leaderless partitions, which the controller compares to elect a leader.
     pub fn leaderless_logs(&self, image: &ClusterImage) -> Vec<ReplicaLog> {
         let leaderless: Vec<_> = self.leaderless.lock().iter().copied().collect();
         let report = |id: PartitionId| {
@@ -117,7 +116,7 @@ impl<S: Storage> LogDirectories<S> {
             let mut report =
                 ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
             let dir_index = match self.partitions.by_id(id) {
-                // The last leader always reports, or it would be elected as soon as no other replica is eligible.
+                // No comparison is needed. The last leader still reports, or it could later be elected unchecked.
                 Some(_)
                     if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
                 {
@@ -166,8 +165,8 @@ impl<S: Storage> LogDirectories<S> {
             // If another broker is leader, this replica fetches the missing records.
             let was_incomplete = self.incomplete.lock().remove(&key).is_some();
             let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
-            // If the controller elects a replica from an empty ISR without setting `Recovering`, it has proof that the
-            // replica is complete.
+            // With no eligible replica, the controller omits `Recovering` only if it has proof that the elected replica
+            // is complete.
             let proven = new.recovery == LeaderRecovery::Recovered
                 && old.is_some_and(|old| old.leader.is_none() && !old.has_eligible_replica());
             if proven || !was_incomplete && !others_may_have_more(old, new, node) {

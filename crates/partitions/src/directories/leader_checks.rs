@@ -46,8 +46,8 @@ pub(super) struct LeaderChecks {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// The leader's log end offset, if a corrupt replica may truncate its log now. If only the leader's confirmation is
-    /// missing, this queues a check, after which the partition is retried.
+    /// Consumes the leader's confirmation and returns its log end offset, in which case the corrupt replica may
+    /// truncate. If only the confirmation is missing, queues a check, after which the partition is retried.
     pub(super) fn take_confirmation(
         &self,
         id: PartitionId,
@@ -75,8 +75,8 @@ impl<S: Storage> LogDirectories<S> {
         std::mem::take(&mut *self.leader_checks.pending.lock()).into_values().collect()
     }
 
-    /// Records the result of a check: the leader's log end offset, if it serves the partition. The partition is retried
-    /// within a second, which bounds the rate of checks.
+    /// Records the result of a check: `leader_end` is the leader's log end offset, or `None` if it did not confirm. The
+    /// partition is retried on the next housekeeping tick, so it is checked about once per second.
     pub fn finish_leader_check(&self, check: &LeaderCheck, leader_end: Option<Offset>) {
         if let Some(end) = leader_end {
             self.leader_checks.confirmed.lock().insert(check.id, (check.epoch, end));

@@ -2,7 +2,7 @@
 //!
 //! The sequence is Kafka's. The replica is copied to a future log while it keeps accepting writes. Once the future log
 //! has caught up, the new directory is reported to the controller, and once the controller accepts it, the future log
-//! replaces the current log. [`LogDirectories::step_move`] performs one bounded step; the driver schedules the steps.
+//! replaces the current log. The mover thread calls [`LogDirectories::step_move`] for each bounded step.
 
 mod cancel;
 
@@ -47,7 +47,6 @@ impl MoveError {
     }
 }
 
-/// Progress of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MoveStage {
     /// Copying records.
@@ -63,11 +62,11 @@ pub(crate) struct Move<S: Storage> {
     partition: Arc<Partition<S>>,
     target: usize,
     state: Mutex<MoveState<S>>,
-    /// Size and end offset of the future log, for tools.
+    /// The future log's end offset and size, copied here so that tools can read them without the lock.
     end: AtomicU64,
     bytes: AtomicU64,
     /// The future log's recovery point, for the checkpoint. It stays 0 until the log is closed, because the future log
-    /// mirrors truncations.
+    /// is truncated whenever the current log is.
     recovery_point: AtomicU64,
     /// Whether the new directory has been reported to the controller.
     announced: AtomicBool,
@@ -83,7 +82,6 @@ struct MoveState<S: Storage> {
     awaits_repair: bool,
 }
 
-/// Result of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MoveProgress {
     /// This many bytes were copied.
@@ -130,7 +128,7 @@ const MAX_PREFERRED_DIRS: usize = 100_000;
 const NAME_MAX: usize = 255;
 
 impl<S: Storage> LogDirectories<S> {
-    /// The signal that the driver waits on.
+    /// The signal that the mover thread waits on.
     pub(crate) fn mover_signal(&self) -> &MoverSignal {
         &self.moves.signal
     }
@@ -171,7 +169,7 @@ impl<S: Storage> LogDirectories<S> {
         self.active_moves().into_iter().map(view).collect()
     }
 
-    /// Validates a request's destination directory, with the checks in Kafka's order.
+    /// Returns the index of a request's destination directory. The checks run in the same order as in Kafka.
     pub fn check_target(&self, path: &str, partition: &TopicPartition) -> Result<usize, MoveError> {
         if future_dir_name(partition, Uuid::default()).len() > NAME_MAX {
             return Err(MoveError::NameTooLong);
@@ -222,7 +220,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         if let Some(earlier) = self.move_of(partition).filter(|earlier| earlier.target != target) {
             let mut state = earlier.state.lock();
-            if !self.may_delete_future(partition) {
+            if !self.make_log_name_durable(partition) {
                 return Err(MoveError::Offline);
             }
             self.cancel_move(&earlier, &mut state);
@@ -294,9 +292,9 @@ impl<S: Storage> LogDirectories<S> {
         self.mover_signal().wake();
     }
 
-    /// Returns the change lock if an earlier run left a future log of `name`. Call this before the partition becomes
-    /// visible to requests, or one could start a second move before the first is resumed.
-    pub(super) fn lock_interrupted_move(
+    /// Takes the change lock if an earlier run left a future log of `name`. Call this before the partition becomes
+    /// visible to requests, or a request could start a second move before the first is resumed.
+    pub(super) fn lock_if_move_interrupted(
         &self,
         name: &TopicPartition,
     ) -> Option<MutexGuard<'_, ()>> {
@@ -382,7 +380,7 @@ impl<S: Storage> LogDirectories<S> {
             relocation.append(&job, records, now)?;
             state.stalled = false;
         }
-        // At the log end the future log has nearly caught up: it is missing only records appended in the meantime.
+        // The stage advances only once a step reaches the log end, when just the latest appends remain to be copied.
         match state.stage {
             _ if !job.reaches_end() => {}
             _ if self.repair_blocks_move(&entry.partition) => {
@@ -398,7 +396,7 @@ impl<S: Storage> LogDirectories<S> {
             MoveStage::Announced => {}
             MoveStage::Accepted => {
                 relocation.flush()?;
-                if self.store_log_start(&entry.partition, entry.target) {
+                if self.checkpoint_log_start(&entry.partition, entry.target) {
                     return self.swap_logs(entry, state);
                 }
             }
@@ -406,8 +404,8 @@ impl<S: Storage> LogDirectories<S> {
         Ok(if job.is_empty() { MoveProgress::Idle } else { MoveProgress::Copied(job.len()) })
     }
 
-    /// Reports the new directory to the controller. This is unconditional, because the response to an older assignment
-    /// may still be pending.
+    /// Reports the new directory to the controller, even if the metadata already shows it: an older assignment may
+    /// still be in flight.
     fn announce(&self, entry: &Move<S>) -> MoveStage {
         entry.announced.store(true, Ordering::Release);
         match self.dirs.get(entry.target).and_then(|dir| dir.id).filter(|_| self.can_assign()) {
@@ -432,11 +430,11 @@ impl<S: Storage> LogDirectories<S> {
             Ok(deleted) => {
                 self.schedule_dir_removal(source_index, deleted);
                 self.unregister_move(entry);
-                // Without this, power-loss recovery would truncate the log at a gap of more than 2^31 offsets.
+                // Checkpoint now, or power-loss recovery would truncate the log at a gap of more than 2^31 offsets.
                 self.write_checkpoint(Checkpoint::RecoveryPoints);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);
-                // The directory's failure may have been handled before the partition moved into it.
+                // If the target directory has just failed, its failure handling may have missed this partition.
                 if dir.is_offline() {
                     entry.partition.fail();
                 }
@@ -462,7 +460,7 @@ impl<S: Storage> LogDirectories<S> {
         let source_failed = entry.partition.is_failed();
         match error {
             RelocateError::Source(error) => entry.partition.report_failure(error),
-            // Renaming the log back to its original name failed.
+            // The swap failed, and so did renaming the current log back to its original name.
             RelocateError::Target(error) if source_failed && Shortage::of(error).is_some() => {
                 entry.partition.report_failure(error);
             }
@@ -477,9 +475,9 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.report_move_error(&entry.partition, entry.target, error);
         if source_failed {
-            // Between the two renames the future log may be the only log; the next startup resolves this.
+            // Keep the future log: if the swap failed halfway, it may be the only log. The next startup resolves this.
             self.abandon_move(entry, state);
-        } else if self.may_delete_future(&entry.partition) {
+        } else if self.make_log_name_durable(&entry.partition) {
             self.cancel_move(entry, state);
         } else {
             return MoveProgress::Idle;
@@ -528,8 +526,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// The checkpoint entries for the future logs, with their directory indexes. A future log that may replace the
-    /// current log uses that log's start offset.
+    /// The checkpoint entries for the future logs, with their directory indexes. Once a move is reported to the
+    /// controller, its future log is checkpointed with the current log's start offset.
     pub(super) fn future_log_entries(
         &self,
         which: Checkpoint,

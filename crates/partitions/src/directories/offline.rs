@@ -1,7 +1,7 @@
 //! Partitions that are assigned to this broker but that it cannot serve.
 //!
-//! Their logs may hold the only copy of acknowledged records, so they are never modified. The controller is notified
-//! through the replica's directory assignment (KIP-858), and elects another replica if one is eligible.
+//! Their logs may hold the only copy of acknowledged records, so they stay unmodified while offline. The controller is
+//! notified through the replica's directory assignment (KIP-858), and elects another replica if one is eligible.
 
 use ottla_log::{OpenError, PartitionLog, Shortage, Storage};
 use ottla_metadata::{ClusterImage, LeaderRecovery, PartitionState};
@@ -14,7 +14,6 @@ use super::open::OpenRequest;
 use super::{Assignment, LogDirectories};
 use crate::partitions::PartitionId;
 
-/// A partition that cannot be served.
 pub(super) struct OfflinePartition<S: Storage> {
     pub(super) name: TopicPartition,
     pub(super) reason: OfflineReason<S>,
@@ -111,8 +110,8 @@ impl<S: Storage> LogDirectories<S> {
             }
             _ => Some(DirectoryId::LOST),
         };
-        // After a restart the controller may already have the replica marked as lost, in which case no metadata change
-        // follows.
+        // Schedule the repair as a retry: after a restart the controller may already have the replica marked as lost,
+        // and then no metadata change would trigger it.
         let is_repairable = matches!(offline.reason, OfflineReason::Corrupt)
             && offline.found.as_ref().is_some_and(|found| !found.info.accept_damage)
             && is_replaceable(request.state, self.node.id());
@@ -132,7 +131,7 @@ impl<S: Storage> LogDirectories<S> {
             drop(offline_partitions);
             return Some(self.find_log(request));
         };
-        // A repair that failed, for example on a full disk, needs a new confirmation too.
+        // Retrying a repair that failed, for example on a full disk, needs a new confirmation from the leader too.
         let would_truncate = matches!(offline.reason, OfflineReason::Corrupt)
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
         let may_open = offline.may_open(request.state, self.node.id())
@@ -172,7 +171,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Records that the controller has accepted a replica as lost.
     pub(super) fn confirm_lost(&self, id: PartitionId) {
-        // If the replica was still marked as lost from an earlier repair, no metadata change follows.
+        // Schedule a retry, because the metadata does not change if an earlier repair left the replica marked lost.
         let is_repairing = self.corrupt.lock().contains_key(&id);
         if is_repairing {
             self.retry.lock().insert(id);

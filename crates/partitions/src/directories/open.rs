@@ -31,7 +31,7 @@ pub(super) struct OpenRequest<'a> {
     pub(super) name: TopicPartition,
     pub(super) state: &'a PartitionState,
     pub(super) config: Arc<PartitionConfig>,
-    /// Whether the partition was assigned to this broker before startup.
+    /// Whether the partition was assigned to this broker before startup, and so should already have a log.
     pub(super) log_expected: bool,
     /// Whether this is a retry for a partition that is currently offline.
     pub(super) is_retry: bool,
@@ -108,7 +108,7 @@ impl<S: Storage> LogDirectories<S> {
         opened
     }
 
-    /// Returns the log to serve, `Some(None)` if one must be created, or `None` if the partition is offline.
+    /// Returns `None` if the partition is offline. Otherwise the inner value is its log, or `None` to create one.
     fn assess_log(
         &self,
         request: &OpenRequest<'_>,
@@ -139,7 +139,7 @@ impl<S: Storage> LogDirectories<S> {
                 None
             }
         };
-        if self.must_wait_for_others(
+        if self.check_for_lost_records(
             request,
             log.as_ref().map(|(dir_index, log)| (*dir_index, &**log)),
         ) {
@@ -239,21 +239,21 @@ impl<S: Storage> LogDirectories<S> {
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_to(offset));
         partition.sync_soon();
         partition.track_flush_age();
-        let change_lock = self.lock_interrupted_move(&request.name);
+        let change_lock = self.lock_if_move_interrupted(&request.name);
         self.partitions.insert(partition.clone());
         self.offline.lock().remove(&request.id);
         if let Some(change_lock) = change_lock {
             self.resume_move(&change_lock, &partition, &request.config);
         }
-        // The directory's failure may have been handled before the partition was registered.
+        // If the directory has just failed, its failure handling may have missed this partition.
         if dir.is_offline() {
             partition.fail();
         }
         Some(partition)
     }
 
-    /// Replaces the previous run's checkpoint entries with the open partition's offsets, immediately if the log ends
-    /// below them.
+    /// Lets the open partition's offsets replace the previous run's checkpoint entries. Entries beyond the log end
+    /// offset are rewritten immediately.
     fn adopt_checkpoints(&self, partition: &Partition<S>) {
         let (dir_index, name) = (partition.directory(), partition.topic_partition());
         let end = partition.with_log(|log| log.end_offset());
@@ -270,7 +270,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Finishes applying a metadata change, once all of its partitions are open.
     pub(crate) fn on_metadata_applied(&self, delta: &ImageDelta, image: &ClusterImage) {
         if delta.partitions.len() > LARGE_CHANGE_PARTITIONS {
-            self.metadata_loaded.store(true, Ordering::Release);
+            self.should_release_memory.store(true, Ordering::Release);
         }
         // An unfenced broker has all metadata up to its registration. Before that, a partition found on disk may be
         // unknown only because its metadata records have not arrived yet.
@@ -360,8 +360,8 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.get(dir_index).is_some_and(|dir| dir.handle.shortage() != Some(Shortage::Space))
     }
 
-    /// The directory with the fewest partitions among those with free space. If all were cordoned after the controller
-    /// chose this broker, returns the first online directory, as Kafka does.
+    /// The uncordoned directory with the fewest partitions, preferring those with free space. If all were cordoned
+    /// after the controller chose this broker, returns the first online directory, as Kafka does.
     fn least_loaded_dir(&self) -> Option<usize> {
         let mut counts = vec![0_usize; self.dirs.len()];
         for partition in self.partitions.all() {

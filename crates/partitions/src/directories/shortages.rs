@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Hands leadership over from the replicas that still cannot write because of a resource shortage.
+    /// Reports the replicas that a resource shortage keeps from writing, so that the controller elects other leaders.
     pub(crate) fn hand_over_starved(&self) {
         let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved_partitions());
         starved
@@ -85,7 +85,7 @@ impl<S: Storage> LogDirectories<S> {
         self.retry_due.notified().await;
     }
 
-    /// Adds the partitions whose open, recovery or repair must be retried to a metadata delta, as unchanged entries.
+    /// Adds an entry with unchanged state to `delta` for each partition whose open, recovery or repair must be retried.
     /// The retries thus run on the thread that applies the metadata, and the coordinators are notified of them.
     pub fn add_retries(&self, delta: &mut ImageDelta, image: &ClusterImage) {
         let mut ids: BTreeSet<PartitionId> = std::mem::take(&mut *self.retry.lock());
@@ -113,13 +113,13 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Recovers a partition's log that failed because of a resource shortage. Returns whether it was recovered.
-    pub(crate) fn recover_failed(&self, partition: &Arc<Partition<S>>) -> bool {
+    pub(crate) fn recover_failed_log(&self, partition: &Arc<Partition<S>>) -> bool {
         let dir = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline());
         let Some(dir) = dir.filter(|_| partition.needs_recovery()) else { return false };
         let name = partition.topic_partition();
         match partition.recover(self.node.clock.wall()) {
             Ok(recovered) => {
-                tracing::info!(partition = %name, "recovered the log");
+                tracing::info!(partition = %name, "recovered the log after a resource shortage");
                 self.write_checkpoints_soon();
                 recovered
             }

@@ -26,8 +26,8 @@ pub enum Truncation {
 pub type Truncations<S> = Vec<(Arc<Partition<S>>, Position, Truncation)>;
 
 impl Truncation {
-    /// Upper bound on the new log end offset, if records are removed. Truncating an epoch without records changes no
-    /// file.
+    /// Upper bound on the new log end offset. Returns `None` if no records are removed, as when only an empty leader
+    /// epoch is dropped; the checkpoints then need no lowering.
     fn limit(self, fetch_position: &Position) -> Option<Offset> {
         match self {
             Self::To(to) => (to < fetch_position.offset).then_some(to),
@@ -40,7 +40,7 @@ impl Truncation {
 impl<S: Storage> LogDirectories<S> {
     /// Applies the truncations and returns the partitions for which they failed. Blocks on disk I/O.
     pub fn truncate_logs(&self, truncations: Truncations<S>) -> Vec<Arc<Partition<S>>> {
-        // Announce all truncations first, so that each checkpoint is written only once.
+        // Set the checkpoint limits of all partitions first, so that each checkpoint file is written only once.
         let announce = |(partition, fetch_position, truncation): &(
             Arc<Partition<S>>,
             Position,
@@ -75,7 +75,7 @@ impl<S: Storage> LogDirectories<S> {
         failed
     }
 
-    /// Lowers the checkpoints for an announced truncation. On failure, cancels the truncation and returns false.
+    /// Lowers the checkpoints to `limits` before a truncation. On failure, cancels the truncation and returns false.
     pub(super) fn prepare_truncation(
         &self,
         partition: &Partition<S>,

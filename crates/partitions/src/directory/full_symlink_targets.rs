@@ -1,7 +1,7 @@
-//! Tracks partitions that are symbolic links to another file system that is full, while their log directory is not.
+//! Tracks partitions whose directory is a symbolic link to a full file system, while the log directory has space.
 //!
-//! Each such partition is starved individually. The directory's space reserve cannot help it, and the directory's other
-//! partitions keep working.
+//! Only these partitions reject writes; the log directory's other partitions keep working. The directory's space
+//! reserve cannot help them, because it is on a different file system.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +32,7 @@ const RESUME_BYTES_MAX: u64 = 64 << 20;
 const PROBE_FILE: &str = "ottla-probe.tmp";
 
 impl<S: Storage> DirectoryHandle<S> {
-    /// Like [`DirectoryHandle::report_error`], but for an error on a partition's files.
+    /// Like [`DirectoryHandle::report_error`], but a full link target affects only this partition, not the directory.
     pub(crate) fn report_partition_error(&self, partition: &Partition<S>, error: &io::Error) {
         let path = Path::new(&self.path).join(partition.topic_partition().to_string());
         let is_link = |storage: &S| matches!(storage.link_target(&path), Ok(Some(_)));
@@ -64,7 +64,7 @@ impl<S: Storage> DirectoryHandle<S> {
         self.full_symlink_targets.paths.lock().keys().copied().collect()
     }
 
-    /// Drops the links whose targets have space again or no longer exist.
+    /// Stops tracking the links whose targets have space again or no longer exist.
     pub(super) fn check_full_links(&self) {
         let links = self.full_symlink_targets.paths.lock().clone();
         for (partition, path) in links {
@@ -98,6 +98,6 @@ fn probe<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
     if_exists(storage.remove_file(&path))?;
     let file = storage.create(&path)?;
     let allocated = file.allocate(needed);
-    // XFS frees the blocks of a removed file only in the background.
+    // Truncate before removing, because XFS frees the blocks of a removed file only in the background.
     file.set_len(0).and_then(|()| storage.remove_file(&path)).and(allocated)
 }

@@ -12,8 +12,8 @@ use ottla_types::MonoTime;
 
 /// A partition that may have files open.
 pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
-    /// Closes the files unless a sync is still pending, and returns whether they are closed. Only an open file reports
-    /// failed writes at its next sync, so records that are durable only in the journal are first synced in the files.
+    /// Closes the files unless a sync is still pending, and returns whether they are closed. Records that are durable
+    /// only in the journal must be synced in the files first, because closing a file may lose a pending write error.
     fn close_files(self: Arc<Self>) -> bool;
 
     /// Syncs the files on the calling thread, so that they can be closed.
@@ -31,8 +31,8 @@ pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     soft_limit: usize,
-    /// Above this limit, an append waits for another partition's files to be synced and closed, because a sync needs
-    /// file descriptors too.
+    /// Above this limit, an append first syncs and closes another partition's files, so that file descriptors remain
+    /// for the syncs themselves.
     hard_limit: AtomicUsize,
     partitions: Mutex<VecDeque<Weak<dyn FileOwner>>>,
     /// Number of partitions that threads have dequeued in order to close their files. Modified only under the queue's
@@ -114,7 +114,7 @@ mod tests {
     use crate::testing::{partition_config, single_replica};
 
     const NOW: WallTime = WallTime::from_millis(1);
-    const LIMIT: std::time::Duration = std::time::Duration::from_secs(20);
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
     fn partition(
         dir: &TempDir,
@@ -261,12 +261,12 @@ mod tests {
         let all: Vec<_> =
             (0..4).map(|at| partition(&dir, &directory, at, Durability::Fsync)).collect();
         let settled = |p: &Arc<Partition>| p.with_log(|log| log.is_settled()).unwrap();
-        wait_until("partitions to share a sync", LIMIT, || {
+        wait_until("partitions to share a sync", TIMEOUT, || {
             all.iter().for_each(append);
             !all.iter().all(settled)
         })
         .unwrap();
-        wait_until("files to be closed", LIMIT, || all.iter().all(|p| p.clone().close_files()))
+        wait_until("files to be closed", TIMEOUT, || all.iter().all(|p| p.clone().close_files()))
             .unwrap();
         assert!(all.iter().all(settled));
         directory.close();

@@ -27,8 +27,8 @@ pub(super) struct Shortages<S> {
     descriptors_suspect: AtomicBool,
     /// Whether the last check confirmed that file descriptors are exhausted.
     descriptors_exhausted: AtomicBool,
-    /// Whether an append may probe for free space. Allowed only once between two housekeeping checks, because the file
-    /// system keeps reporting free space when a quota is exhausted.
+    /// Whether an append may probe for free space. Limited to once per housekeeping check: with an exhausted quota the
+    /// file system still reports free space, so every append would probe.
     may_probe: AtomicBool,
     rejected_appends: AtomicU64,
     starved: Mutex<BTreeSet<PartitionId>>,
@@ -78,7 +78,7 @@ impl<S: Storage> DirectoryHandle<S> {
         self.reserve().is_some_and(Reserve::is_low)
     }
 
-    /// Whether records of regular topics may be written. Detects immediately when space has been freed.
+    /// Whether records of non-internal topics may be written. On a full disk, first probes whether space was freed.
     pub(crate) fn admits_records(&self) -> bool {
         let Some(reserve) = self.reserve().filter(|reserve| reserve.is_full()) else { return true };
         let may_probe = &self.shortages.may_probe;
@@ -105,7 +105,7 @@ impl<S: Storage> DirectoryHandle<S> {
         }
     }
 
-    /// Records that a call failed because of a resource shortage.
+    /// Records that an I/O operation failed because of a resource shortage.
     pub(super) fn record_shortage(&self, shortage: Shortage) {
         if shortage != Shortage::Space {
             return self.shortages.descriptors_suspect.store(true, Ordering::Release);
@@ -188,7 +188,7 @@ impl<S: Storage> DirectoryHandle<S> {
         !opened.is_err_and(|error| Shortage::of(&error).is_some())
     }
 
-    /// Tries to replenish the reserve, and returns whether the disk has space.
+    /// Tries to reallocate the released part of the reserve, and returns whether the disk has space.
     fn replenish(&self) -> bool {
         self.log_space_change();
         let has_space = self.reserve().map_or(Ok(true), Reserve::replenish);

@@ -1,6 +1,6 @@
-//! Repairs a follower's log that is not contained in the leader's. After a leader change it may have records that were
-//! never committed, which are truncated. After a long absence the leader may have deleted the next records, in which
-//! case the log is fully truncated and restarts at the leader's log start offset.
+//! Truncates a follower's log when it does not match the leader's. After a leader change, records that were never
+//! committed are removed. After a long absence the leader may have deleted the records that the follower needs next, in
+//! which case the log is fully truncated and restarts at the leader's log start offset.
 
 use std::sync::Arc;
 
@@ -138,7 +138,7 @@ impl<S: Storage> FetcherTask<S> {
         let directories = self.directories.clone();
         let failed =
             tokio::task::spawn_blocking(move || directories.truncate_logs(truncations)).await;
-        // Partitions whose logs have failed have no position, and are omitted from the next Fetch.
+        // Have the next Fetch reread these positions. A failed log has no position, so it is omitted.
         keys.into_iter().for_each(|key| self.core.moved(key));
         let max_backoff = self.node.config.load().replication.fetch_backoff;
         match failed {

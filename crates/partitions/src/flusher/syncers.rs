@@ -1,5 +1,5 @@
-//! Threads that sync the files of several partitions concurrently: partitions that cannot use the journal, and
-//! partitions with records in a full journal file, which can then be reused.
+//! Threads that sync the files of several partitions concurrently. They sync the partitions that cannot use the
+//! journal, and those with records in a full journal file, so that the file can be reused.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -144,7 +144,7 @@ impl<S: Storage> SyncersShared<S> {
             if let Some(partition) = work.urgent.pop_front() {
                 return Some(SyncTask::Urgent(partition));
             }
-            // A shutdown syncs everything anyway.
+            // Skip the recycling, because the shutdown syncs every partition anyway.
             if work.closed {
                 return None;
             }
@@ -154,7 +154,7 @@ impl<S: Storage> SyncersShared<S> {
                     return Some(SyncTask::Recycle(partition));
                 }
                 if recycling.running == 0 && recycling.postponed.is_empty() {
-                    // Release the file under the lock, or the flusher could see a full file that nothing is recycling.
+                    // Release the file while holding the lock, or the flusher could start recycling it a second time.
                     if let Err(error) = recycling.journal.release(recycling.file) {
                         tracing::error!(%error, "failed to release a journal file for reuse");
                     }

@@ -48,7 +48,7 @@ pub struct ClientBatch {
     pub version: i16,
     /// The producer's `acks` setting.
     pub acks: Acks,
-    /// Whether the batch may start a transaction in this partition.
+    /// The transaction verification result, which a transaction's first batch in this partition needs.
     pub admission: Admission,
 }
 
@@ -59,7 +59,7 @@ pub struct CoordinatorBatch {
     pub records: Bytes,
     /// The origin of the write, which determines how the log validates it.
     pub origin: AppendOrigin,
-    /// Whether the batch may start a transaction in this partition.
+    /// The transaction verification result, which a transaction's first batch in this partition needs.
     pub admission: Admission,
 }
 
@@ -82,7 +82,7 @@ pub struct AppendResult {
     pub(super) truncations: u64,
 }
 
-/// Which disk space an append may use.
+/// Whether an append may use only free disk space, or the directory's reserve too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SpacePolicy {
     Free,

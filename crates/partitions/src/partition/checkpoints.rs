@@ -14,9 +14,9 @@ const MAX_REPORTED_EPOCHS: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckpointLimits {
     end: Offset,
-    /// An offset that the log is guaranteed to reach after any crash. It is a segment's base offset, because `end` may
-    /// be inside a batch. It must not be any lower than that, because recovery mistakes compaction gaps after the
-    /// recovery point for lost writes.
+    /// An offset that the log still reaches after a crash during the truncation: the base offset of the segment that
+    /// contains `end`, since `end` may be inside a batch. A lower value would make recovery mistake compaction gaps
+    /// after the recovery point for lost writes.
     guaranteed_end: Offset,
 }
 
@@ -37,7 +37,7 @@ impl<S: Storage> Partition<S> {
         let offset = match which {
             Checkpoint::RecoveryPoints => replica.log().recovery_point(),
             Checkpoint::LogStarts => replica.log().requested_start(),
-            // A follower that is catching up adopts the leader's high watermark before syncing.
+            // Cap it at the durable offset, because a follower adopts the leader's high watermark before syncing.
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
             Checkpoint::CleanerOffsets => self.cleaned_to()?,
         };
@@ -46,9 +46,9 @@ impl<S: Storage> Partition<S> {
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
-    /// Announces a truncation to `to`; `empties` means that it removes the entire log. From now on
-    /// [`Partition::checkpoint`] stays within the returned limits. The caller must write the checkpoints before
-    /// truncating, or a crash could leave a checkpoint that refers to the removed records.
+    /// First step of a truncation to `to` (of the entire log if `empties`): from now on [`Partition::checkpoint`] stays
+    /// within the returned limits. The caller must then write the checkpoints before truncating, or a crash could leave
+    /// a checkpoint that refers to the removed records.
     pub(crate) fn announce_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));

@@ -60,8 +60,8 @@ impl<S: Storage> Partition<S> {
         (offset != NEVER_CLEANED).then_some(Offset(offset))
     }
 
-    /// Stores the result of a pass, unless the log was truncated or moved since its last segments were replaced.
-    pub(crate) fn finish_compaction(&self, job: &CompactionJob<S>) {
+    /// Stores the offset up to which a pass has compacted the log, unless a truncation or move has aborted the pass.
+    pub(crate) fn record_cleaned_offset(&self, job: &CompactionJob<S>) {
         let state = self.state.lock();
         if state.log().is_some_and(|log| log.is_compacting()) {
             self.set_cleaned_to(job.cleaned_to());
@@ -85,7 +85,7 @@ impl<S: Storage> Partition<S> {
         directory.is_low_on_space() || directory.has_full_link(self.id())
     }
 
-    /// Whether the topic is compacted, no thread is compacting the partition and no earlier pass has failed.
+    /// Whether the topic is compacted, and the partition's compaction is not running, paused or marked as failed.
     pub(crate) fn may_be_compacted(&self) -> bool {
         self.config.load().log.compact
             && !self.compaction.busy.load(Ordering::Acquire)
@@ -101,7 +101,6 @@ impl<S: Storage> Partition<S> {
         state.log_mut().into_iter().for_each(|log| log.abort_compaction());
     }
 
-    /// Undoes [`Partition::pause_compaction`].
     pub(crate) fn resume_compaction(&self) {
         self.compaction.paused.store(false, Ordering::Release);
     }
@@ -112,7 +111,6 @@ impl<S: Storage> Partition<S> {
         (!busy).then(|| CompactionClaim(self.clone()))
     }
 
-    /// Whether compaction has failed.
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.compaction.uncleanable.load(Ordering::Acquire)
     }
@@ -122,7 +120,7 @@ impl<S: Storage> Partition<S> {
         self.compaction.uncleanable.store(is_uncleanable, Ordering::Release);
     }
 
-    /// Whether the topic is compacted, or this log has been.
+    /// Whether the topic has `cleanup.policy=compact` now, or this log was compacted under an earlier policy.
     pub(crate) fn is_or_was_compacted(&self) -> bool {
         self.config.load().log.compact || self.cleaned_to().is_some()
     }
@@ -136,7 +134,7 @@ impl<S: Storage> Partition<S> {
         let cleanable = log.cleanable(self.cleaned_to(), high_watermark, now);
         drop(state);
         if sealed_unsynced {
-            // Only synced segments are compacted; the next scan will pick these up.
+            // Only synced segments are compacted, so sync the closed segments in time for the next scan.
             self.request_flush(false);
         }
         if let Ok(Cleanable { restarts: true, first_dirty, .. }) = &cleanable {

@@ -1,4 +1,4 @@
-//! Truncates corrupt records that the leader still has, and rebuilds corrupt indexes.
+//! Detects and repairs corruption in one log: truncates corrupt records for re-replication, and rebuilds indexes.
 
 use std::sync::atomic::Ordering;
 
@@ -9,8 +9,8 @@ use ottla_types::{MonoTime, Offset, WallTime};
 
 use super::{Partition, usable_replica};
 
-/// A follower fetches this many bytes at a time (`replica.fetch.max.bytes`), and rejects them all if any part is
-/// corrupt.
+/// Bytes to check at a stuck follower's offset. This matches the default `replica.fetch.max.bytes`, because a follower
+/// rejects the whole fetch if any batch is corrupt.
 const CHECK_BYTES: usize = 1 << 20;
 
 impl<S: Storage> Partition<S> {
@@ -61,8 +61,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. The
-    /// truncation must have been announced. On failure, returns the offset to use in the next attempt.
+    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. Call
+    /// [`Partition::announce_truncation`] first. On failure, returns the `from` offset for the next attempt.
     pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> Result<(), Offset> {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);

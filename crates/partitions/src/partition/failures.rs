@@ -1,5 +1,5 @@
-//! Handles errors of a partition's log: disk failures, resource shortages, and recovery after a shortage has failed the
-//! log.
+//! Handles errors of a partition's log: disk failures and resource shortages. Also recovers a log that failed because
+//! of a shortage.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -120,15 +120,15 @@ impl<S: Storage> Partition<S> {
             && directory.reserve().is_some_and(|it| it.release(priority, attempt))
     }
 
-    /// Recovers a log that a resource shortage left partially modified, and returns whether it succeeded. Returns false
-    /// if the log directory fails or the partition is deleted in the meantime.
+    /// Recovers a log that a resource shortage left partially modified. Returns false if there is nothing to recover,
+    /// or if the log directory fails or the partition is deleted in the meantime.
     pub(crate) fn recover(&self, now: WallTime) -> Result<bool, OpenError> {
         let directory = self.directory.load_full();
         let recover = || {
             let prepared = self.with_log(|log| log.is_failed().then(|| log.prepare_recovery(now)));
             let Some(unrecovered) = prepared.flatten().transpose()? else { return Ok(None) };
             let (mut log, _) = unrecovered.recover()?;
-            // A follower's next fetch implies that all its records are durable.
+            // Sync the recovered log, because a follower's next fetch implies that all its records are durable.
             log.flush().map_err(|error| OpenError::Disk {
                 path: log.dir().to_owned(),
                 source: match error {
@@ -148,7 +148,7 @@ impl<S: Storage> Partition<S> {
         else {
             return Ok(false);
         };
-        // The directory's failure may have been handled before the recovered log was installed.
+        // Do not bring the log back online if its directory has failed during the recovery.
         if directory.is_failed() {
             return Ok(false);
         }

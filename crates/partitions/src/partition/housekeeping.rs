@@ -55,7 +55,6 @@ fn retention_percent<S: Storage>(log: &PartitionLog<S>) -> u64 {
 }
 
 impl<S: Storage> Partition<S> {
-    /// Applies a changed configuration.
     pub(crate) fn set_config(self: &Arc<Self>, config: Arc<PartitionConfig>) {
         let mut state = self.state.lock();
         self.config.store(config.clone());
@@ -69,7 +68,7 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Registers a log with unsynced records as having open files, so that `flush.ms` is checked.
+    /// Adds a log with unsynced records to the open-files list, because `flush.ms` is checked only for that list.
     pub(crate) fn track_flush_age(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let dirty = state.log().is_some_and(|log| log.flushed_to() < log.end_offset());
@@ -123,7 +122,7 @@ impl<S: Storage> Partition<S> {
                     continue;
                 }
                 Some(Err(error)) => {
-                    // The next attempt may need reserved space to create an empty segment.
+                    // Release reserved space, which the next attempt may need to create an empty segment.
                     self.release_reserve_for(&error, Priority::Housekeeping, 0);
                     self.handle_log_error(&mut state, &error);
                 }
@@ -243,9 +242,9 @@ impl<S: Storage> FileOwner for Partition<S> {
         let mut state = self.state.lock();
         let Some(log) = state.healthy_log() else { return };
         if log.flushed_to() == log.end_offset() {
-            state.clean_at = now;
-        } else if age <= now.since(state.clean_at) {
-            state.clean_at = now;
+            state.flush_age_start = now;
+        } else if age <= now.since(state.flush_age_start) {
+            state.flush_age_start = now;
             drop(state);
             self.request_flush(false);
         }

@@ -20,7 +20,7 @@ pub enum OffsetSpec {
     Earliest,
     /// The record with the largest timestamp.
     MaxTimestamp,
-    /// An offset that exists only with tiered storage.
+    /// A lookup that applies only to tiered storage; it never finds an offset.
     TieredOnly,
 }
 
@@ -89,8 +89,8 @@ impl<S: Storage> Partition<S> {
         Ok(end.map(|epoch_end| (epoch_end.epoch, epoch_end.end)))
     }
 
-    /// The offset below which [`Partition::delete_records`] would delete if all records were committed. Returns `None`
-    /// if this broker is not the leader or the offset is out of range.
+    /// Resolves a DeleteRecords offset as if all records were committed: -1 means the log end offset. Returns `None` if
+    /// this broker is not the leader or the offset is out of range.
     pub fn deletion_end_offset(&self, offset: i64) -> Option<Offset> {
         let end =
             self.with_replica(|replica| replica.leader().map(|_| replica.log().end_offset()))??;

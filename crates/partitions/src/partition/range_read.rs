@@ -16,7 +16,7 @@ use super::{ANY_EPOCH, FetchIsolation, Partition, leader_replica};
 pub struct RangeRead {
     /// The log start offset. Nothing is read if the range starts below it.
     pub log_start: Offset,
-    /// Every offset of the range below this one is either in `records` or in `absent`.
+    /// End of the part that was read. Each requested offset below it is in `records` or in `absent`.
     pub end: Offset,
     /// The batches.
     pub records: RecordData,

@@ -68,8 +68,8 @@ pub enum Reader {
         /// Whether it may read from a follower (KIP-392).
         may_read_follower: bool,
     },
-    /// A follower, with the position that its fetch reports. The position is `None` when the same request is read
-    /// again.
+    /// A follower, with its reported state and the time of its fetch. That pair is `None` when a delayed fetch reads
+    /// the partition again, so that the fetch is recorded only once.
     Replica(NodeId, Option<(Fetched, MonoTime)>),
 }
 
@@ -176,7 +176,7 @@ impl<S: Storage> Partition<S> {
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
-            // An ISR change is signalled only once and must not be lost, so the error is left to the next fetch.
+            // An error would lose `needs_isr_change`, which is set only once. Let the next fetch report the error.
             read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
         }
         Ok(outcome)

@@ -33,7 +33,7 @@ impl<S: Storage> Partition<S> {
         match transition {
             RoleChange::LeadsOn => {}
             RoleChange::Leads => waiting.wake_fetches(),
-            // The sync in progress still commits the last records, so their producers get a normal response.
+            // A sole replica's pending sync still commits its last records, so their producers keep waiting for it.
             RoleChange::Follows { .. } if replica.may_commit() => {
                 waiting.wake_fetches();
                 drop(state);
@@ -58,7 +58,7 @@ impl<S: Storage> Partition<S> {
         *ineligible_followers = followers;
     }
 
-    /// Applies `update_replica` to the replica and wakes the affected requests. Returns true if an ISR change must be
+    /// Applies `change` to the replica and wakes the affected requests. Returns true if an ISR change must be
     /// requested.
     fn update_replica(
         &self,
@@ -195,8 +195,8 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    /// Wakes `wait` once the log is durable up to its end offset, as defined by `ottla.durability`. Returns false if it
-    /// already is.
+    /// Wakes `wait` once the log is durable up to its end offset, as defined by `ottla.durability`. Returns false,
+    /// without registering `wait`, if the log is already durable, has failed or is deleted.
     pub fn wake_when_durable(self: &Arc<Self>, wait: &Arc<RequestWaiter>) -> bool {
         let mut state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
@@ -247,7 +247,7 @@ impl<S: Storage> Partition<S> {
             Ok(truncated) => truncated,
             Err(TruncateError::Moved) => return Err(FollowError::Moved),
             Err(TruncateError::Log(error)) => {
-                // The next attempt may need reserved space to create an empty segment before it frees the others.
+                // Release reserved space: the next attempt may have to create an empty segment before deleting any.
                 self.release_reserve_for(&error, Priority::Housekeeping, 0);
                 self.handle_log_error(&mut state, &error);
                 return Err(FollowError::Failed);

@@ -22,16 +22,16 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, max_bytes))
     }
 
-    fn complete_journal_append(&self, share: &JournalAppend<S::File>) -> bool {
-        if let Some(error) = share.read_error() {
-            // A truncation causes the same error, so only the sync reveals whether the disk has failed.
+    fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool {
+        if let Some(error) = append.read_error() {
+            // Do not fail the directory: a truncation causes the same error. The sync detects a real disk failure.
             tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");
         }
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return true;
         };
-        let changes = replica.complete_share(share);
+        let changes = replica.complete_share(append);
         if let Some(changes) = &changes {
             self.notify_waiters(waiting, changes);
         }
@@ -56,7 +56,7 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
 }
 
 impl<S: Storage> Partition<S> {
-    /// Returns false if the log revoked the sync, which must then be retried.
+    /// Runs one sync. Returns false if the log cancelled it, for example for a truncation, so that it must be retried.
     fn flush_once(&self) -> Result<bool, LogError> {
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {

@@ -28,7 +28,7 @@ pub enum FollowError {
     /// Either the first batch begins below the local or the leader's log start offset, or the leader has deleted all
     /// records that this log has.
     Begins(Offset),
-    /// The log rejected the records. If they are corrupt or do not fit, another fetch may succeed.
+    /// The log rejected the records. If they were corrupt or the disk was full, a later fetch may succeed.
     Refused(AppendError),
     /// The log has failed.
     Failed,
@@ -37,8 +37,8 @@ pub enum FollowError {
 /// Why a follower's log was not truncated.
 #[derive(Debug)]
 pub enum TruncateError {
-    /// The role or the log has changed since the fetch was sent, or the truncation was not announced. The next fetch
-    /// reveals whether a truncation is still needed.
+    /// The role or the log has changed since the fetch was sent, or [`Replica::distrust_recovery_point`] was not called
+    /// first. The next fetch reveals whether a truncation is still needed.
     Moved,
     /// The log failed during this call or earlier.
     Log(LogError),
@@ -118,8 +118,8 @@ impl<S: Storage> Replica<S> {
         truncation(leader_epoch_end, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
     }
 
-    /// Announces a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
-    /// before truncating the log, or a power loss could leave a recovery point beyond the log end offset.
+    /// Prepares a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
+    /// value before truncating, or a power loss could leave a recovery point beyond the log end offset.
     pub fn distrust_recovery_point(&mut self) {
         self.truncation_pending = true;
     }

@@ -32,7 +32,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Makes the current log's directory name durable. Returns false if that fails, because a power loss could then
     /// leave the future log as the only log.
-    pub(super) fn may_delete_future(&self, partition: &Partition<S>) -> bool {
+    pub(super) fn make_log_name_durable(&self, partition: &Partition<S>) -> bool {
         let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
         let dir = self.dirs.get(partition.directory());
         secured
