@@ -1,8 +1,8 @@
 //! Registers this controller with the active controller (KIP-919).
 //!
-//! The registrations give clients of a controller listener the controller endpoints, and give feature updates the
-//! levels that each controller supports. One task sends a registration whenever the metadata contains none for this
-//! incarnation. The quorum does not depend on it: a controller votes whether or not it is registered.
+//! Registrations provide the controller endpoints for clients of a controller listener, and each controller's supported
+//! feature levels for validating feature updates. One task sends a registration whenever the metadata has none for this
+//! incarnation. The quorum does not depend on it: an unregistered controller still votes.
 
 use std::sync::Arc;
 use std::time::Duration;

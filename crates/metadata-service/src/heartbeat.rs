@@ -1,8 +1,8 @@
-//! A BrokerHeartbeat request that also reports the broker's replica logs for leaderless partitions.
+//! A BrokerHeartbeat request that also reports the state of the broker's logs for leaderless partitions.
 //!
-//! The logs are sent in an Ottla-specific tagged field, which Kafka controllers and older releases skip. The field is
-//! not in the protocol schema, so a request without logs is byte-for-byte identical to Kafka's. See
-//! `docs/formats/quorum.md` for the layout.
+//! The reports, used for unclean recovery, are sent in an Ottla-specific tagged field that Kafka controllers and older
+//! releases skip. The field is not in the protocol schema, so a request without reports is byte-for-byte identical to
+//! Kafka's. See `docs/formats/quorum.md` for the layout.
 
 use ottla_client::Request;
 use ottla_codec::{
@@ -14,20 +14,20 @@ use ottla_node_context::Downgrade;
 use ottla_protocol::{ApiKey, BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
-/// A heartbeat together with the replica logs it reports.
+/// A BrokerHeartbeat request together with the broker's log reports.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportingHeartbeat {
     /// The standard Kafka request.
     pub heartbeat: BrokerHeartbeatRequest,
-    /// The broker's replica logs for leaderless partitions.
+    /// End offsets and epochs of the broker's logs for leaderless partitions.
     pub logs: Vec<ReplicaLog>,
 }
 
 /// Tag of the logs field, far above the tags that Kafka uses. A new layout requires a new tag.
 const LOGS_TAG: u32 = 20_000;
-/// Byte position of the tagged field count in all versions: after an id, an epoch, an offset and two flags.
+/// Position of the tagged field count in all versions: after broker id, epoch, metadata offset and two flags.
 const TAG_COUNT_POSITION: usize = 4 + 8 + 8 + 1 + 1;
-/// Encoded sizes of a log without epochs and of one epoch entry.
+/// Encoded size of one log report without its epoch entries, and of one epoch entry.
 const LOG_LEN: usize = 16 + 4 + 4 + 16 + 1 + 8 + 1;
 const EPOCH_LEN: usize = 4 + 8;
 /// The log conditions, indexed by wire code.
@@ -57,7 +57,7 @@ impl Message for ReportingHeartbeat {
             return self.heartbeat.encode(version, sink);
         }
         let mut encoded = encode_to_bytes(&self.heartbeat, version)?.to_vec();
-        // Kafka defines only two tagged fields, so the count fits in one byte.
+        // Count the extra tagged field. Kafka defines only two, so the varint count still fits in one byte.
         *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += 1;
         sink.put(&encoded);
         let mut size = Counter::default();

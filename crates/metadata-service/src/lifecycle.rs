@@ -57,7 +57,7 @@ pub struct LifecycleArgs {
     pub replicas: Arc<ReplicaManager>,
     /// Sends requests to the active controller.
     pub forwarder: Forwarder,
-    /// The advertised listeners. A change amends the registration.
+    /// The advertised listeners. When they change, the broker updates its registration.
     pub listeners: watch::Receiver<Vec<AdvertisedListener>>,
     /// Broker epoch of the previous run, if it shut down cleanly.
     pub previous_epoch: Option<BrokerEpoch>,
@@ -89,7 +89,7 @@ impl Lifecycle {
     }
 
     /// Requests controlled shutdown and waits for the controller's approval, or until `timeout` elapses or
-    /// `no_controller_left` completes. Skips the request if there is no timeout (`controlled.shutdown.enable=false`).
+    /// `no_controller_left` completes. If `timeout` is `None` (`controlled.shutdown.enable=false`), does not wait.
     pub async fn shut_down(
         self,
         timeout: Option<Duration>,
@@ -149,7 +149,6 @@ impl DirectoryFailures {
     }
 }
 
-/// Initial retry backoff.
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -164,14 +163,14 @@ impl LifecycleTask {
             match self.send_heartbeat(epoch, stopping).await {
                 Ok(response) => {
                     unregistered = false;
-                    // The controller's session timeout for this broker starts no earlier than this.
+                    // Record the send time, because the controller cannot have renewed the session earlier than that.
                     self.node.registration.record_heartbeat(sent);
                     if self.supports_directories() {
                         failures.mark_reported(
                             self.args.replicas.directories.offline_directory_count(),
                         );
                     }
-                    self.check_directory_failures(&mut failures);
+                    self.stop_if_failure_unreported(&mut failures);
                     self.update_phase(&response, stopping);
                     if *self.node.registration.phase.borrow() == BrokerPhase::Stopped {
                         return;
@@ -198,18 +197,18 @@ impl LifecycleTask {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "broker heartbeat failed");
-                    self.check_directory_failures(&mut failures);
+                    self.stop_if_failure_unreported(&mut failures);
                     tokio::time::sleep(BACKOFF_MAX).await;
                 }
             }
         }
     }
 
-    /// Re-registers if the registration lacks log directories or the listeners have changed; the broker epoch stays the
-    /// same. Returns whether the listeners were amended.
+    /// Re-registers, keeping the broker epoch, if the registration lacks log directories or the listeners have changed.
+    /// Returns true only if changed listeners were registered.
     async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
         let listeners = self.args.listeners.borrow_and_update().clone();
-        if !self.lacks_directories() && listeners == self.listeners {
+        if !self.must_register_directories() && listeners == self.listeners {
             return false;
         }
         let registered = std::mem::replace(&mut self.listeners, listeners);
@@ -226,8 +225,8 @@ impl LifecycleTask {
         }
     }
 
-    /// Waits while this process is not registered: either the operator unregistered it or another process registered
-    /// with its id. As in Kafka, it does not re-register automatically, because that would undo either action.
+    /// Waits one heartbeat interval, or until shutdown, after the operator has unregistered this broker or another
+    /// process has taken its id. As in Kafka, it does not re-register, because that would undo either action.
     async fn wait_while_unregistered(&mut self, is_first_rejection: bool) {
         if is_first_rejection {
             self.node.registration.phase.send_replace(BrokerPhase::Unregistered);
@@ -237,7 +236,6 @@ impl LifecycleTask {
             );
         }
         let interval = self.node.config.load().lifecycle.heartbeat_interval;
-        // On timeout the next heartbeat is sent.
         let _ = tokio::time::timeout(interval, self.stopping.wait_for(|stopping| *stopping)).await;
     }
 
@@ -248,7 +246,7 @@ impl LifecycleTask {
     }
 
     /// Whether this process registered before the metadata supported log directories and must now add them.
-    fn lacks_directories(&self) -> bool {
+    fn must_register_directories(&self) -> bool {
         let node = &self.node;
         let image = node.image.load();
         let registration = image.broker(node.id());
@@ -260,7 +258,7 @@ impl LifecycleTask {
 
     /// Stops the node if a log directory failure cannot be reported to the controller in time. Otherwise this broker
     /// would remain the leader of the partitions in that directory.
-    fn check_directory_failures(&self, failures: &mut DirectoryFailures) {
+    fn stop_if_failure_unreported(&self, failures: &mut DirectoryFailures) {
         let node = &self.node;
         let limit = node.config.load().lifecycle.directory_failure_timeout;
         let offline = self.args.replicas.directories.offline_directory_count();
@@ -299,8 +297,8 @@ impl LifecycleTask {
     }
 
     fn update_phase(&self, response: &BrokerHeartbeatResponse, stopping: bool) {
-        // Partition leaders are elected together with the record that unfences a broker. Until that record is applied
-        // locally, this broker would reject requests for partitions that it leads.
+        // Stay fenced until the unfencing record is applied locally. The leader changes are committed with that record,
+        // so until then this broker would reject requests for partitions that it leads.
         let node = &self.node;
         let is_fenced = response.is_fenced || !node.image.load().is_active(node.id());
         let phase = match (stopping, response.is_caught_up, is_fenced) {
@@ -338,7 +336,7 @@ impl LifecycleTask {
             match self.try_to_register().await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
-                    // Log each reason only once: the session of a killed process takes seconds to expire.
+                    // Log only a changed reason: retries last for seconds until a killed process's session expires.
                     if last_logged.replace(code) != Some(code) {
                         tracing::warn!(%code, "the controller rejected the broker registration: {}", rejection_reason(code));
                     }
@@ -356,15 +354,15 @@ impl LifecycleTask {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 self.node.registration.set_epoch(response.broker_epoch);
-                tracing::debug!(epoch = response.broker_epoch, "registered");
+                tracing::debug!(epoch = response.broker_epoch, "registered the broker");
                 Ok(response.broker_epoch)
             }
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
         }
     }
 
-    /// Re-registering keeps the already registered directories, because the controller moves leadership only when a
-    /// heartbeat reports a directory as failed.
+    /// The online log directories, or when re-registering, the already registered ones. Omitting a failed directory
+    /// here would hide the failure: the controller moves leadership only when a heartbeat reports it.
     fn directories_to_register(&self) -> Vec<DirectoryId> {
         let (node, image) = (&self.node, self.node.image.load());
         let registration = image
@@ -460,7 +458,7 @@ impl LifecycleTask {
                 let (accepted, rejected): (Vec<_>, Vec<_>) =
                     assignments.into_iter().partition(|assignment| code(assignment) == 0);
                 self.args.replicas.directories.on_assignments_accepted(&accepted);
-                // A replica unknown to the controller is deleted or about to be, so its assignment is not retried.
+                // Do not retry for a replica that the controller does not know: it is deleted or about to be.
                 rejected.into_iter().filter(|assignment| is_retriable(code(assignment))).collect()
             }
             Ok(response) => {

@@ -36,7 +36,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Number of times a peer is probed after its connection closes.
 const PROBE_ATTEMPTS: u32 = 5;
 /// How long a peer may take to accept a connection or acknowledge sent bytes before this node reconnects. A shorter
-/// timeout would make elections fail; a longer one would delay them.
+/// timeout would drop slow connections and fail elections; a longer one would delay elections.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Peers {
@@ -99,7 +99,7 @@ impl PeerContext {
                     () = open.closed() => {
                         connection = self.probe(to).await;
                         if connection.is_some() {
-                            // Back off further in case the new connection also closes unused.
+                            // Back off, so that a peer that keeps closing idle connections causes no busy loop.
                             tokio::time::sleep(backoff).await;
                             backoff = (backoff * 2).min(BACKOFF_MAX);
                         }
@@ -150,13 +150,12 @@ impl PeerContext {
         }
     }
 
-    /// Probes a peer whose connection has closed. If connections are refused, the peer process has exited and the
-    /// quorum need not wait for a timeout to detect that.
+    /// Reconnects to a peer whose connection has closed. If connections are refused, reports to the quorum that the
+    /// peer's process has exited, so that the quorum need not wait for a timeout.
     ///
-    /// A process that is being killed may accept connections a moment longer, and a proxy in front of it keeps
-    /// accepting them. So a peer that accepts connections and immediately closes them is also considered down. On a
-    /// busy machine the process can take long to exit, so a connection that stays open is returned for the caller to
-    /// monitor.
+    /// A peer that accepts every connection but closes it immediately is also reported: that is how a process behaves
+    /// while it is being killed, and how a proxy in front of a dead one behaves. A connection that stays open is
+    /// returned, and the caller must keep watching it, because on a busy machine a killed process can be slow to exit.
     async fn probe(&self, peer: NodeId) -> Option<Outbound> {
         for _ in 0..PROBE_ATTEMPTS {
             let address = self.controllers.remote_address(&self.node, peer);
@@ -203,9 +202,8 @@ pub(crate) enum SendHelloError {
     Send(#[from] CallError),
 }
 
-/// Sends a hello message to a controller that was reported as the leader. The leader does not respond on this
-/// connection; it starts sending messages over its own. Keep the returned connection open until the message has been
-/// sent.
+/// Sends a hello message to the presumed leader, which does not respond but starts replicating over its own connection.
+/// Keep the returned connection open until the message has been sent.
 pub(crate) async fn send_hello(
     node: &NodeContext,
     address: &HostPort,

@@ -1,4 +1,4 @@
-//! Publishes committed metadata to the node, which applies it.
+//! Passes the image of the committed metadata to the rest of the node.
 //!
 //! Runs on a dedicated thread because opening logs is slow. Intermediate images that arrive while the thread is busy
 //! are skipped: it always applies the delta between the last applied image and the newest one.
@@ -40,8 +40,8 @@ impl Publisher {
         self.0.wakeup.notify_one();
     }
 
-    /// Starts the thread. `apply` receives the last applied image and the newest one, and returns whether this node
-    /// applied it.
+    /// Starts the thread. `apply` receives the last applied image and the newest one, and returns whether it applied
+    /// the newest; if not, the next call receives the same last applied image.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.

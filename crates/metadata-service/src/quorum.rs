@@ -60,7 +60,7 @@ pub struct QuorumArgs {
     pub disk: MetadataDisk,
     /// Bootstrap metadata for a new cluster.
     pub bootstrap: Option<Bootstrap>,
-    /// This node. Any other incarnation registered under its id is dead.
+    /// This node. The controller treats a broker with this node's id but another incarnation as dead.
     pub node: Arc<NodeContext>,
     /// Receives updates of the quorum state.
     pub controllers: Arc<ControllerView>,
@@ -257,8 +257,8 @@ impl QuorumDriver {
             Command::ObserverFetched(key, end) => self.quorum.observer_fetched(now, key, end),
             Command::PeerMessage(message) => {
                 if self.voter_changes.is_in_progress() {
-                    // The quorum appends control records once a new voter has caught up, so propose the controller's
-                    // pending decisions first.
+                    // This message may show that a new voter has caught up, and the quorum then appends control records
+                    // at the next offset. Propose the controller's pending batches first: their offsets are fixed.
                     self.propose_decisions();
                 }
                 match self.quorum.handle(now, Input::Message(message)) {
@@ -298,17 +298,17 @@ impl QuorumDriver {
     /// starts replicating the log to that controller.
     fn handle_hello(&mut self, hello: Bytes) {
         let now = self.now();
-        let guest = match self.quorum.greeted(now, hello) {
-            Ok(guest) => guest,
+        let follower = match self.quorum.greeted(now, hello) {
+            Ok(follower) => follower,
             Err(error) => {
                 return tracing::warn!(%error, "rejected a hello message from a controller");
             }
         };
-        let Some(guest) = guest else { return };
-        tracing::info!(guest = %guest.key, "a controller without a leader is now following this node");
-        if let Some(endpoint) = guest.endpoints.first() {
+        let Some(follower) = follower else { return };
+        tracing::info!(follower = %follower.key, "started replicating to a controller that had no leader");
+        if let Some(endpoint) = follower.endpoints.first() {
             let address = HostPort::new(endpoint.host.clone(), endpoint.port);
-            self.controllers.learn_address(guest.key.node, address);
+            self.controllers.learn_address(follower.key.node, address);
         }
     }
 
@@ -335,7 +335,7 @@ impl QuorumDriver {
         self.controllers.set_leader_and_voters(leader, &status.voters);
     }
 
-    /// Executes the controller's pending decisions; returns whether there were any.
+    /// Proposes the controller's pending batches and sends its released responses; returns whether there were any.
     fn propose_decisions(&mut self) -> bool {
         let mut any = false;
         while let Some(decision) = self.controller.as_mut().and_then(Controller::poll_output) {
@@ -345,8 +345,7 @@ impl QuorumDriver {
         any
     }
 
-    /// Advances the controller's next offset past the quorum's control records. The controller's earlier decisions have
-    /// already been proposed.
+    /// Advances the controller's next offset past the quorum's control records. Call `propose_decisions` first.
     fn skip_control_records(&mut self) {
         let Some(controller) = &mut self.controller else { return };
         if let (Some(next), Some(controller_next)) =
@@ -504,7 +503,7 @@ impl QuorumDriver {
     fn notify_quorum(&mut self, input: Input) {
         let now = self.now();
         if let Err(error) = self.quorum.handle(now, input) {
-            tracing::error!(%error, "the quorum rejected a local acknowledgement");
+            tracing::error!(%error, "the quorum rejected the result of a write or snapshot fetch");
         }
     }
 
@@ -524,7 +523,7 @@ impl QuorumDriver {
         self.publisher.publish(Arc::new(image.clone()));
         self.controllers.set_committed(committed.end);
         if let Some(controller) = &mut self.controller {
-            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
+            // The controller does not count the quorum's control batches, so cap the offset at its next offset.
             let next = controller.next_offset().unwrap_or(committed.end);
             controller.committed(committed.end.min(next));
         }
@@ -542,8 +541,8 @@ impl QuorumDriver {
     }
 }
 
-/// Writes a snapshot of the committed metadata and deletes metadata past retention. A failure only slows down the next
-/// startup.
+/// Writes a snapshot of the committed metadata and enforces metadata retention. Failures are only logged, because a
+/// missing snapshot merely slows down the next startup.
 fn write_snapshot(disk: &mut MetadataDisk, now: Now, control: &ControlState) -> Option<SnapshotId> {
     let written = disk.write_snapshot(now, control);
     match &written {
@@ -565,7 +564,7 @@ fn exit_on_error(operation: &str, result: Result<(), MetadataDiskError>) {
         // Log the whole error chain: only the root cause shows, for example, that the disk is full.
         let error: &(dyn std::error::Error + 'static) = &error;
         tracing::error!(error, "{operation} failed; terminating the process");
-        // The on-disk state is unknown, so no destructor may act on the in-memory state.
+        // Exit without running destructors: the on-disk state is unknown, and they could write to it.
         std::process::exit(DISK_FAILURE_EXIT_CODE);
     }
 }

@@ -112,7 +112,7 @@ impl Bootstrap {
         Ok(Self { levels, extra })
     }
 
-    /// Adds a record that is neither a feature nor a control record (a SCRAM credential).
+    /// Adds a record other than a feature level, such as a SCRAM credential.
     pub fn push(&mut self, record: Record) {
         self.extra.push(record);
     }

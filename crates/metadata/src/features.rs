@@ -278,8 +278,8 @@ impl Feature {
         }
     }
 
-    /// All levels in Kafka 4.3, ascending, plus 4.4's `share.version=2` (dead-letter queues), which is never the
-    /// default for a new cluster.
+    /// All levels of the feature in Kafka 4.3, ascending. `share.version` also has Kafka 4.4's level 2 (dead-letter
+    /// queues), which a new cluster never gets by default.
     pub fn levels(self) -> &'static [FeatureLevel] {
         const ELR_1: FeatureLevel =
             FeatureLevel { level: 1, since: MetadataVersion(26), needs: &[(METADATA_VERSION, 23)] };

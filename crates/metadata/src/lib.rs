@@ -37,7 +37,7 @@ pub const SCHEMA: &str = include_str!("../schemas/metadata.schema");
 #[allow(deprecated, reason = "kept for backward compatibility")]
 pub use image::KeptKey;
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. They are re-exports because type aliases break constructors and variant imports.
 #[deprecated(since = "0.1.2", note = "renamed to `ImageStats`")]
 #[doc(hidden)]
 pub use ImageStats as Figures;

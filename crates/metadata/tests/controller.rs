@@ -79,7 +79,7 @@ fn eligible_replica_is_elected_after_last_isr_member_loses_power() {
 ///   an election.
 /// - `late`: the last leader is intact, and is elected after waiting for the other live brokers. A stale report is
 ///   ignored.
-/// - `silent`: only the incomplete replica reports. The operator's election prefers a replica that has not reported.
+/// - `silent`: only a replica with an incomplete log reports, so the operator's election picks another replica.
 #[test]
 fn the_longest_log_is_elected_when_no_replica_is_eligible() {
     check_golden("longest_log", &run(include_str!("testdata/longest_log.script")));
@@ -143,7 +143,7 @@ fn leadership_and_commits_match_golden_file() {
     check_golden("leadership", &run(include_str!("testdata/leadership.script")));
 }
 
-/// Runs a script; returns its lines, each followed by its results.
+/// Runs a script; returns a transcript in which each script line is followed by its records and response.
 fn run(script: &str) -> String {
     run_with(script, &BTreeMap::new())
 }

@@ -82,7 +82,7 @@ fn check_partition(image: &ClusterImage, name: &str, state: &PartitionState) {
     assert!(!state.elr.iter().any(|node| state.isr.contains(node)), "{name}: {state:?}");
     if let Some(leader) = state.leader {
         assert!(state.isr.contains(&leader), "{name}: {state:?}");
-        // A broker that asked to shut down and then continues is unfenced but still in controlled shutdown.
+        // A leader must be unfenced, but may be in controlled shutdown if it asked to stop and then kept running.
         let fenced = image.broker(leader).is_none_or(|broker| broker.fenced);
         assert!(!fenced, "{name} is led by a fenced broker: {state:?}");
         assert!(state.last_known_elr.is_empty(), "{name}: {state:?}");

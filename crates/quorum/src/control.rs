@@ -118,8 +118,8 @@ pub struct ControlState {
     pub kraft_version: KRaftVersion,
     /// The latest voter set, if one was recorded.
     pub voters: Option<VoterSet>,
-    /// Whether that voter set is in the log, or in a snapshot of it. If only the bootstrap checkpoint (`0-0`) has the
-    /// voters, the first leader must write them to the log, because observers never receive that checkpoint.
+    /// Whether `voters` came from the log or a snapshot of it. False if they came only from the bootstrap checkpoint
+    /// (`0-0`): observers never receive that checkpoint, so the first leader must write the voters to the log.
     pub in_log: bool,
 }
 
@@ -152,13 +152,13 @@ pub(crate) struct EpochStart<'a> {
     pub(crate) leader: NodeId,
     pub(crate) voters: &'a VoterSet,
     pub(crate) granting_voters: &'a [NodeId],
-    /// The voters to write; set if the log lacks them, or if the leader's own entry has changed.
+    /// The voter set to append; `Some` if the log has none yet, or if the leader's own endpoints have changed.
     pub(crate) voters_to_write: Option<(KRaftVersion, &'a VoterSet)>,
 }
 
 impl EpochStart<'_> {
     pub(crate) fn build(&self) -> Bytes {
-        // Kafka 4.3 writes version 0, which has no directory ids, even for dynamic quorums.
+        // Kafka 4.3 writes LeaderChangeMessage version 0, which has no directory ids, even for dynamic quorums.
         let voter = |node: NodeId| leader_change::Voter {
             voter_id: node.to_wire(),
             voter_directory_id: Uuid::ZERO,

@@ -31,7 +31,7 @@ pub struct LogEntry {
     pub index: u64,
     /// Raft's term: the epoch of the leader that proposed the entry.
     pub term: u64,
-    /// Offset of the first record; the log end offset if there are no records.
+    /// Offset of the first record. An empty entry has `base == end`, the log end offset at that point.
     pub base: Offset,
     /// Offset after the last record.
     pub end: Offset,
@@ -41,7 +41,7 @@ pub struct LogEntry {
     pub batch: Bytes,
 }
 
-/// An entry that a correct leader cannot have proposed.
+/// Why an entry is invalid; a correct leader never proposes such an entry.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntryError {
@@ -141,8 +141,8 @@ pub(crate) fn raft_entry((index, term): (u64, u64), kind: EntryKind, batch: &Byt
 const ADD_NODE: i32 = 0;
 const REMOVE_NODE: i32 = 1;
 
-// The fields of raft's `ConfChange` that Ottla uses. This type parses received bytes and raft parses only bytes encoded
-// here, so raft's protobuf library never reads bytes from the network.
+// The fields of raft's `ConfChange` that Ottla uses. Bytes from the network are parsed with this type and then
+// re-encoded, so raft's protobuf library only ever parses bytes that this node produced.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ConfChange {
     #[prost(int32, tag = "2")]
@@ -157,7 +157,7 @@ fn set_conf_change(entry: &mut Entry, change_type: i32, id: RaftId, batch: &Byte
     entry.context = batch.clone();
 }
 
-/// The effect and the batch of an entry; `None` if its type is never proposed.
+/// Returns an entry's kind and batch; `None` for an entry type that Ottla never proposes.
 pub(crate) fn decode_entry(entry: &Entry) -> Option<(EntryKind, Bytes)> {
     match entry.get_entry_type() {
         EntryType::EntryNormal if entry.data.is_empty() => Some((EntryKind::Empty, Bytes::new())),

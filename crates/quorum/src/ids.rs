@@ -99,8 +99,8 @@ impl fmt::Debug for ReplicaKey {
 
 /// The raft ids of all replicas that this node has ever known as voters.
 ///
-/// Initial voters get `node id + 1`; a voter that joins later gets a hash of its node id and directory id. A quorum
-/// that becomes dynamic keeps its raft ids ([`IdTable::learn`]).
+/// Initial voters get `node id + 1`; a voter that joins later gets a hash of its node id and directory id. An upgrade
+/// from a static to a dynamic quorum adds directory ids but keeps the raft ids ([`IdTable::learn`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdTable {
     keys: BTreeMap<RaftId, ReplicaKey>,
@@ -151,16 +151,16 @@ impl IdTable {
         RaftId::initial(node)
     }
 
-    /// Removes replicas with unknown directories; call it once the voters of a dynamic quorum are in the table. Such
-    /// entries date from the static quorum, and each would match any disk of its node. Returns whether the table
-    /// changed.
+    /// Removes the entries that have no directory id, and returns whether there were any. Call it once the voters of a
+    /// dynamic quorum are in the table: these entries are left over from the static quorum, and would match any disk of
+    /// their node.
     pub fn forget_unknown(&mut self) -> bool {
         let before = self.keys.len();
         self.keys.retain(|_, key| key.directory.is_some());
         self.keys.len() < before
     }
 
-    /// Maps this raft id to the replica; returns whether the table changed.
+    /// Maps this raft id to the replica, or adds a missing directory id; returns whether the table changed.
     ///
     /// # Panics
     /// Panics if the id already belongs to a different replica.
@@ -207,7 +207,7 @@ mod tests {
         let other = ReplicaKey::new(NodeId(0), directory(10));
         assert_eq!(table.find(other), None);
         assert!(table.number_for(other).unwrap().to_wire() >= 1 << 63);
-        // Node 1 was lost before the upgrade; its new disk is a different replica too.
+        // Node 1 was lost before the upgrade. Its new disk matches the old raft id until `forget_unknown` is called.
         let new = ReplicaKey::new(NodeId(1), directory(11));
         assert_eq!(table.number_for(new).unwrap().to_wire(), 2);
         assert!(table.forget_unknown() && !table.forget_unknown());

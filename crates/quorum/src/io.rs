@@ -34,7 +34,7 @@ pub struct QuorumConfig {
     pub endpoints: Vec<Endpoint>,
     /// `controller.quorum.voters`; empty for a dynamic quorum.
     pub static_voters: VoterSet,
-    /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for its leader, and a leader for a majority.
+    /// `controller.quorum.fetch.timeout.ms`: how long a follower or leader may go without hearing from the quorum.
     pub fetch_timeout: Duration,
     /// `controller.quorum.election.timeout.ms`: how long a candidate waits for votes.
     pub election_timeout: Duration,
@@ -44,7 +44,7 @@ pub struct QuorumConfig {
     pub seed: Seed,
     /// Size of the write-ahead log above which it is trimmed, in bytes.
     pub trim_from: usize,
-    /// Bytes of entries to retain for slow peers; a peer that needs older entries gets a snapshot.
+    /// Maximum bytes of entries to retain for lagging peers; a peer that needs older entries gets a snapshot.
     pub keep_for_peers: usize,
     /// Maximum total size of uncommitted proposals, in bytes.
     pub uncommitted_max: usize,
@@ -80,7 +80,7 @@ impl QuorumConfig {
 /// An event that the caller reports.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A raw message from a peer. If it is rejected, the error should be logged.
+    /// An encoded message from a peer. The caller should log the error if the message is rejected.
     Message(Bytes),
     /// All writes of the [`Persist`] with this number are durable.
     Persisted(PersistNumber),
@@ -204,7 +204,7 @@ pub struct Committed {
     pub batch: Bytes,
 }
 
-/// Why a batch was not proposed; its offsets can be reused.
+/// Why a batch was not proposed. A rejected batch uses up no offsets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError {
@@ -234,7 +234,7 @@ impl ProposeError {
     /// The party responsible for the error.
     pub fn blame(&self) -> Blame {
         match self {
-            // The proposer rebuilds the batch, for the next offset or for another leader.
+            // The caller can retry with a batch built for the next offset, or on another leader.
             Self::NotLeader { .. } | Self::Offset { .. } | Self::Full => Blame::Client,
             Self::Batch(_) => Blame::Bug,
         }
@@ -279,6 +279,6 @@ pub enum VoterChange {
     Remove(ReplicaKey),
     /// Change the endpoints or supported versions of a voter.
     Update(Voter),
-    /// Upgrade from static voters to these voters at kraft.version 1; the nodes must be the same.
+    /// Upgrade a static quorum to kraft.version 1 with this voter set, which must have the same node ids.
     Upgrade(VoterSet),
 }

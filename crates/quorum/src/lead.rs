@@ -21,8 +21,7 @@ use crate::peer::{PeerError, PeerHello};
 use crate::quorum::Quorum;
 use crate::voters::{KRaftVersion, Voter, VoterSet};
 
-// How long a new voter may take to catch up, in ticks (the fetch timeout is 20). Shorter than a client's request
-// timeout.
+// How long a new voter may take to catch up, in ticks: 25 s by default, less than a client's request timeout.
 const CATCH_UP_TICKS: u32 = 250;
 // Maximum number of non-voting controllers (raft learners) that follow a leader.
 const LEARNERS_MAX: usize = 64;
@@ -135,8 +134,8 @@ impl Quorum {
 
     pub(crate) fn start_leading(&mut self) {
         let epoch = self.epoch();
-        // A node becomes leader only when its entire log is on disk, and the entry that raft appends on election is
-        // empty, so this is the log end offset.
+        // The store's end offset is current: a node is elected only once its entire log is on disk, and the entry that
+        // raft appends on election occupies no offset.
         let base_offset = self.raw.store().end();
         let stage = LeaderStage::Starting;
         self.leading = Some(LeaderState {
@@ -192,7 +191,7 @@ impl Quorum {
         if leading.change.is_some() {
             self.finish_voter_change(Err(VoterChangeError::NotLeader));
         }
-        self.set_conf_state();
+        self.set_raft_voters();
     }
 
     pub(crate) fn on_entry_applied(&mut self, entry: &LogEntry) {
@@ -217,7 +216,7 @@ impl Quorum {
             self.stop_leading();
             return;
         }
-        // The removed voter continues as an observer, and must learn of its removal.
+        // Keep replicating to the removed voter as a learner, so that it finds out that it was removed.
         if let EntryKind::RemoveVoter(id) = entry.kind
             && let Some(key) = self.state.ids.key(id)
             && self.find_learner(key.node).is_none()
@@ -226,8 +225,8 @@ impl Quorum {
         }
     }
 
-    /// Handles the hello message from a controller that has no leader. If this node is the leader, it starts
-    /// replicating its log to that controller, and returns the controller's identity and endpoints.
+    /// Handles the hello message of a controller that has no contact with a leader. If this node is the leader, it
+    /// starts replicating its log to the sender, and returns the sender's key and endpoints.
     ///
     /// # Errors
     /// The hello message was rejected; nothing changed.
@@ -300,7 +299,10 @@ impl Quorum {
                 check_kraft_version(&voter)?;
                 let key = voter.key;
                 let voters = self.voters.updated(voter);
-                self.commit_voters(EntryKind::Batch, voters.ok_or(VoterChangeError::NotFound(key))?)
+                self.propose_voters(
+                    EntryKind::Batch,
+                    voters.ok_or(VoterChangeError::NotFound(key))?,
+                )
             }
             VoterChange::Upgrade(voters) => self.upgrade(&voters),
         };
@@ -331,7 +333,7 @@ impl Quorum {
             return Err(VoterChangeError::LastVoter);
         }
         let id = self.state.ids.find(key).ok_or(VoterChangeError::NotFound(key))?;
-        self.commit_voters(EntryKind::RemoveVoter(id), voters)
+        self.propose_voters(EntryKind::RemoveVoter(id), voters)
     }
 
     fn upgrade(&mut self, voters: &VoterSet) -> Result<(), VoterChangeError> {
@@ -343,10 +345,14 @@ impl Quorum {
             let unknown = voters.keys().find(|key| !self.voters.is_voter(*key));
             return Err(VoterChangeError::NotFound(unknown.unwrap_or(self.config.own)));
         }
-        self.commit_voters(EntryKind::Batch, voters.clone())
+        self.propose_voters(EntryKind::Batch, voters.clone())
     }
 
-    fn commit_voters(&mut self, kind: EntryKind, voters: VoterSet) -> Result<(), VoterChangeError> {
+    fn propose_voters(
+        &mut self,
+        kind: EntryKind,
+        voters: VoterSet,
+    ) -> Result<(), VoterChangeError> {
         let leading = self.leading.as_mut().expect("only a leader changes voters");
         let base_offset = leading.next_offset;
         let mut batch = ControlBatch::new(base_offset, leading.epoch, self.now.wall);
@@ -394,7 +400,7 @@ impl Quorum {
             _ => return,
         };
         let voters = self.voters.with(joined).expect("the node id is still free");
-        if self.commit_voters(EntryKind::AddVoter(id), voters).is_err() {
+        if self.propose_voters(EntryKind::AddVoter(id), voters).is_err() {
             self.finish_voter_change(Err(VoterChangeError::Busy));
         }
     }
@@ -416,7 +422,7 @@ impl Quorum {
         }
     }
 
-    // Removes learners that have stopped responding, because they would prevent the write-ahead log from being trimmed.
+    // Removes learners that have stopped responding, because their lag would delay trimming the write-ahead log.
     fn remove_inactive_learners(&mut self) {
         let Some(leading) = &self.leading else { return };
         let joiner = match &leading.change {
@@ -437,8 +443,8 @@ impl Quorum {
         }
     }
 
-    /// Transfers leadership to the active voter with the longest log, for example before a shutdown; returns whether
-    /// there is such a voter.
+    /// Starts transferring leadership, for example before a shutdown, to the voter with the longest log, preferring
+    /// voters that responded recently. Returns false if this node is not the leader or there is no other voter.
     pub fn resign(&mut self, now: crate::Now) -> bool {
         self.now = now;
         let Some(leading) = &self.leading else { return false };
@@ -461,7 +467,7 @@ impl Quorum {
         self.leading.is_some()
     }
 
-    /// Index of the last entry that all peers have; `None` if there are no peers.
+    /// Index of the last entry that all peers have; `None` if this node is not the leader or has no peers.
     pub(crate) fn min_matched_index(&self) -> Option<u64> {
         self.leading.as_ref()?;
         let peers = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.local_id.to_wire());

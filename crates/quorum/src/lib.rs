@@ -16,13 +16,13 @@
 //! later outputs proceed, but an [`Output::Append`] or [`Output::InstallSnapshot`] must wait for the preceding writes.
 //! At most one [`Output::Persist`] is in progress at a time.
 //!
-//! **Durability.** [`Input::Persisted`] confirms that every write with that number is on disk, with the directory
-//! synced after a rename. A failed write leaves the file in an unknown state, so the node must stop; there is no input
-//! to report it. The metadata log needs no sync except for [`Output::SyncLog`], because the write-ahead log still has
-//! any batches that a crash may lose.
+//! **Durability.** [`Input::Persisted`] confirms that every write of a [`Persist`] is on disk, including the directory
+//! sync after a rename. There is no input for a failed write: it leaves the file in an unknown state, so the node must
+//! stop. The metadata log is synced only on [`Output::SyncLog`]; until then, the write-ahead log still has any batches
+//! that a crash may lose.
 //!
-//! **Time.** [`Now`] carries both clocks. The monotonic clock must not go backwards; a late call counts as one tick,
-//! not several.
+//! **Time.** [`Now`] carries the monotonic clock and the wall clock. The monotonic clock must not go backwards. A late
+//! [`Quorum::handle_timeout`] call counts as one tick, not several.
 //!
 //! **Trust.** Peer messages must come from authenticated controllers. A message that contradicts this node's log is
 //! rejected with an error that the caller should log, and changes nothing.
@@ -88,7 +88,7 @@ pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};
 #[doc(hidden)]
 pub use ObserverAction as Next;
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. They are re-exports because type aliases break constructors and variant imports.
 #[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchPosition`")]
 #[doc(hidden)]
 pub use MetadataFetchPosition as FetchPlace;

@@ -1,4 +1,4 @@
-//! An observer, which replicates the metadata log without being a voter: builds its next request and handles responses.
+//! The state machine of an observer, a non-voter that replicates the metadata log by sending Fetch requests.
 //!
 //! Observers use Kafka's own requests, so an Ottla broker can follow both Ottla and Java controllers. Java controllers
 //! also send uncommitted batches. These stay in memory until the high watermark passes them, so the log on disk holds
@@ -63,9 +63,9 @@ pub struct MetadataFetchResponse {
 /// Result of a Fetch for the requested position.
 #[derive(Clone, Debug)]
 pub enum FetchOutcome {
-    /// No result: the node is not the leader, or not in the requested epoch.
+    /// The node is not the leader, or its epoch differs from the epoch in the request.
     NotLeader,
-    /// The records that follow; may be empty.
+    /// The records from the fetch offset on; may be empty.
     Records(Bytes),
     /// The requested records were deleted; read this snapshot instead.
     Snapshot(SnapshotId),
@@ -89,14 +89,14 @@ pub enum ObserverAction {
         /// The snapshot.
         id: SnapshotId,
     },
-    /// The log on disk has batches that were never committed: truncate it to where it diverges from this position, then
-    /// call [`Observer::continue_at`] with its new end.
+    /// The log on disk has batches that were never committed. Truncate it to where it diverges from the leader's log,
+    /// in which `epoch` ends at `end`; then call [`Observer::continue_at`] with the new log end.
     Truncate(OffsetAndEpoch),
     /// There is no leader, or none is known: pause before the next request.
     Pause,
 }
 
-/// A response that contradicts committed records.
+/// Why a Fetch response is inconsistent with this node's log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObserverError {
@@ -139,9 +139,9 @@ pub struct Observer {
     attempts: usize,
     /// End of the log on disk.
     committed: OffsetAndEpoch,
-    /// Later batches that are not yet known to be committed.
+    /// Fetched batches after `committed` that the high watermark has not passed yet; held only in memory.
     pending: VecDeque<Batch>,
-    /// `None` until a leader has confirmed the log on disk.
+    /// `None` until a leader has returned records for this node's position, which shows that the logs match.
     high_watermark: Option<Offset>,
 }
 
@@ -248,7 +248,7 @@ impl Observer {
             let batch = batch.map_err(|error| records_error(at, error.to_string()))?;
             let header = batch.header();
             if header.base_offset != at {
-                let reason = format!("a batch begins at {}", header.base_offset);
+                let reason = format!("a batch begins at offset {}", header.base_offset);
                 return Err(records_error(at, reason));
             }
             at = header.next_offset();
@@ -355,7 +355,7 @@ mod tests {
         }
     }
 
-    /// Feeds the responses in one by one; each line shows the resulting action and the next request.
+    /// Passes each response to the observer; each line of `expected` is the resulting action and the next request.
     fn check(mut observer: Observer, responses: Vec<MetadataFetchResponse>, expected: &str) {
         let mut transcript = String::new();
         for response in responses {
@@ -454,7 +454,7 @@ pause; Anybody(2) in 5 at 8 (3)
 append []; Leader(NodeId(3)) in 6 at 8 (3)
 pause; Leader(NodeId(3)) in 6 at 8 (3)
 snapshot 00000000000000000040-0000000006 from 3; Leader(NodeId(3)) in 6 at 40 (6)
-the leader sent records that do not follow offset 40: a batch begins at 42; Leader(NodeId(3)) in 6 at 40 (6)
+the leader sent records that do not follow offset 40: a batch begins at offset 42; Leader(NodeId(3)) in 6 at 40 (6)
 ",
         );
     }

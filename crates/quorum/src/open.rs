@@ -37,10 +37,10 @@ pub struct Disk {
     pub snapshot: Option<SnapshotId>,
     /// The state after applying the control records of that snapshot and of the log that follows it.
     pub control: ControlState,
-    /// Complete snapshots that end beyond the log, with their own control records. If a crash lost unsynced batches
-    /// that such a snapshot covers, or interrupted its installation, [`crate::Output::InstallSnapshot`] follows.
-    /// Snapshots that were fetched but never installed are ignored. A caller that only has locally written snapshots
-    /// may always put the newest into `snapshot` and `control` instead.
+    /// Complete snapshots that end beyond the log end offset, each with its control state. If a crash lost unsynced
+    /// batches that one of them covers, or interrupted its installation, the quorum emits
+    /// [`crate::Output::InstallSnapshot`] for it. Snapshots that were fetched but never installed are ignored. A caller
+    /// that never fetches snapshots may leave this empty and pass its newest one in `snapshot` and `control`.
     pub ahead: Vec<(SnapshotId, ControlState)>,
 }
 
@@ -56,8 +56,8 @@ impl Disk {
     }
 }
 
-/// Splits complete snapshots into the newest one that does not end beyond the log, from which the state is loaded, and
-/// those that do ([`Disk::ahead`]).
+/// Returns the snapshot to load, which is the newest one that ends at or before `log_end`, and all snapshots that end
+/// beyond `log_end` ([`Disk::ahead`]).
 pub fn choose_snapshots(
     complete: impl IntoIterator<Item = SnapshotId>,
     log_end: Offset,
@@ -101,7 +101,7 @@ pub enum OpenError {
         expected: u64,
     },
     /// The metadata log has lost records that were synced.
-    #[error("the metadata log ends at offset {end}, but had been synced up to {synced}")]
+    #[error("the metadata log ends at offset {end}, but had been synced up to offset {synced}")]
     LogBehind {
         /// End of the log.
         end: Offset,
@@ -120,8 +120,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The party responsible for the error. Intact files in another format are an operator error: they need a different
-    /// program or release.
+    /// The party responsible for the error. An intact file in an unsupported format is an operator error: the wrong
+    /// program or release was started on the directory.
     pub fn blame(&self) -> Blame {
         match self {
             Self::State(StateFileError::Format | StateFileError::Newer(_))
@@ -189,12 +189,12 @@ pub(crate) fn open(
         opened.state.ids = IdTable::initial(opened.voters.keys());
         opened.write_state = true;
     }
-    learn_voters(&mut opened);
+    update_id_table(&mut opened);
     Ok(opened)
 }
 
-// After a truncation the log may be empty, with a snapshot that covers everything before it; the last epoch is then the
-// snapshot's.
+// Returns `disk` with the log's last epoch taken from the snapshot, if the log is empty and the snapshot ends at its
+// end offset, as is the case after a full truncation.
 fn with_snapshot_epoch(disk: &Disk) -> Disk {
     let mut disk = disk.clone();
     let covers = disk.snapshot.filter(|id| id.end > Offset::ZERO && id.end == disk.log.end);
@@ -284,7 +284,7 @@ fn adopt(
     Ok(OpenedState { install, adopted: true, ..opened })
 }
 
-// The inner error is the evidence that another implementation has written to the directory.
+// Returns `Ok(Err(evidence))` if the files show that another implementation has written to the directory.
 fn resume(
     state: StateFile,
     wal: Option<WalContents>,
@@ -292,7 +292,7 @@ fn resume(
     quorum_epoch: Option<LeaderEpoch>,
 ) -> Result<Result<OpenedState, String>, OpenError> {
     let trimmed = state.trimmed;
-    // An obsolete or missing write-ahead log results from a crash between writing the state file and writing the log.
+    // A crash after the state file was written, but before the new write-ahead log, leaves an obsolete log or none.
     let valid = wal.filter(|wal| wal.generation == state.generation);
     let missing = valid.is_none();
     let WalContents { mut entries, last_write, torn, .. } = valid.unwrap_or_default();
@@ -305,7 +305,7 @@ fn resume(
     }
     let newest = disk.log.last_epoch.max(quorum_epoch);
     if let Some(newer) = newest.filter(|epoch| u64::from(epoch.0) > state.term) {
-        return Ok(Err(format!("epoch {newer} is newer than {}", state.term)));
+        return Ok(Err(format!("epoch {newer} is newer than Ottla's term {}", state.term)));
     }
     let log = disk.log;
     if let Some((id, control, point)) = snapshot_to_reinstall(disk, trimmed, &entries) {
@@ -344,8 +344,8 @@ fn resume(
     Ok(Ok(OpenedState { last_write, write_state: false, write_wal: torn || missing, ..opened }))
 }
 
-// Finds a snapshot beyond the log end whose raft index is known: the snapshot after which the write-ahead log starts,
-// or a locally written snapshot of batches that the log later lost.
+// Finds a snapshot that ends beyond the log and whose raft index is known. It either ends at the trim point (its
+// installation was interrupted) or at a write-ahead log entry (the metadata log lost unsynced batches).
 fn snapshot_to_reinstall<'a>(
     disk: &'a Disk,
     trimmed: LogPoint,
@@ -363,8 +363,8 @@ fn snapshot_to_reinstall<'a>(
     disk.ahead().into_iter().find_map(locate)
 }
 
-// Adds voter changes that are in the metadata log but not yet in the state file.
-fn learn_voters(opened: &mut OpenedState) {
+// Adds the raft ids and directory ids of voters that are in the metadata log but not yet in the state file.
+fn update_id_table(opened: &mut OpenedState) {
     use crate::entry::EntryKind;
     let applied = opened.applied.index;
     for entry in opened.entries.iter().filter(|entry| entry.index <= applied) {

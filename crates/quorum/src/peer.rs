@@ -136,7 +136,7 @@ pub struct PeerId {
     pub directory: Bytes,
 }
 
-/// The hello message that a controller without a leader sends to the current leader.
+/// The message with which a controller that has no contact with a leader asks the leader to replicate to it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerHello {
     /// The sender's cluster id.
@@ -175,7 +175,7 @@ pub enum PeerError {
     #[error("malformed quorum message")]
     Form(#[from] prost::DecodeError),
     /// The message is too long, or has too many entries.
-    #[error("quorum message of {len} bytes or {elements} entries is too large")]
+    #[error("quorum message is too large ({len} bytes, {elements} entries counted)")]
     TooLarge {
         /// Size in bytes.
         len: usize,
@@ -240,7 +240,7 @@ impl PeerMessage {
         replica_key(self.from_node, &self.from_directory)
     }
 
-    /// Converts to raft's type, with the entries.
+    /// Converts to raft's message type.
     pub(crate) fn to_raft(&self) -> Result<Message, PeerError> {
         let mut message = Message {
             from: self.from,

@@ -28,8 +28,8 @@ use crate::store::RaftStore;
 use crate::transfer::SnapshotTransfer;
 use crate::voters::{Voter, VoterSet};
 
-// Ticks per `controller.quorum.fetch.timeout.ms`. The tick is shortened to fit `ELECTION_TICKS` into the election
-// timeout: with longer ticks, a node that gets a vote request just before its tick would soon become a candidate too.
+// Minimum number of ticks per fetch timeout and per election timeout; the tick is the shorter of the two results. With
+// longer ticks, a node that gets a vote request just before its tick would soon become a candidate too.
 const FETCH_TIMEOUT_TICKS: u32 = 20;
 const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: usize = 2;
@@ -63,7 +63,7 @@ pub struct Quorum {
     pub(crate) voters: VoterSet,
     pub(crate) leading: Option<LeaderState>,
     pub(crate) reported_leader: (u64, u64),
-    /// A term, and the nodes that voted for this node in it.
+    /// The term of the last vote response, and the peers that granted this node their vote in that term.
     pub(crate) granted_votes: (u64, BTreeSet<RaftId>),
     pub(crate) transfer: SnapshotTransfer,
     pub(crate) syncing: bool,
@@ -71,7 +71,7 @@ pub struct Quorum {
     pub(crate) voter_history: BTreeMap<u64, VoterSet>,
     pub(crate) observers: Observers,
     adopted: bool,
-    /// Peers that are not in the state file (yet), learned from their messages.
+    /// Peers that the state file does not list, such as learners, as identified by their messages.
     pub(crate) seen_peers: BTreeMap<RaftId, ReplicaKey>,
     timing: Timing,
 }
@@ -280,8 +280,8 @@ impl Quorum {
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         if self.timing.deadline.is_some_and(|deadline| deadline <= now.mono) {
-            // One tick per call: after a process pause, the node must not attribute the entire gap to an unresponsive
-            // leader.
+            // Run one tick however late the call is, so that a pause of this process is not mistaken for an
+            // unresponsive leader.
             self.timing.deadline = None;
             self.tick();
         }
@@ -289,7 +289,7 @@ impl Quorum {
     }
 
     /// Handles the caller's report that another node's process has exited. If that node was the leader, this node
-    /// starts an election after a short random delay. If the report was wrong, the other voters deny their votes.
+    /// starts an election after a short random delay. If the leader is in fact alive, the others deny their votes.
     pub fn peer_ended(&mut self, now: Now, node: NodeId) {
         self.now = now;
         let leader = RaftId::from_wire(self.raw.raft.leader_id).and_then(|id| self.peer_key(id));
@@ -297,9 +297,9 @@ impl Quorum {
         if raft.state == StateRole::Follower && leader.is_some_and(|key| key.node == node) {
             let term = raft.term;
             raft.become_follower(term, 0);
-            // All followers detect the exit at the same moment, and their ticks are synchronized by the leader's
-            // messages. If two started an election at once, the vote could split, and the election would take another
-            // timeout.
+            // Wait a random time. All followers detect the exit at the same moment, and the leader's messages have
+            // synchronized their ticks, so they would otherwise start elections together, split the vote and lose
+            // another election timeout.
             let wait = self
                 .timing
                 .random_fraction(self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR);
@@ -344,8 +344,8 @@ impl Quorum {
             StateRole::Follower if raft.leader_id != 0 => {
                 Some(self.timing.follower_ticks + jitter / FOLLOWER_JITTER_DIVISOR)
             }
-            // The leader's process has exited and the random delay has passed. (If the term has advanced, another node
-            // is already a candidate, and this node lets it go first.)
+            // The leader's process has exited and the random delay has passed, so start an election now. This arm does
+            // not match once the term has advanced, because another node is then already a candidate.
             StateRole::Follower if self.timing.leader_lost_in_term == Some(raft.term) => Some(1),
             // A follower without a leader, for example after startup, waits only for the election timeout.
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
@@ -361,8 +361,7 @@ impl Quorum {
         self.tick_leader();
     }
 
-    // Compares raft's role with the last known role, and handles any transition. Called after everything that may
-    // change the role.
+    // Handles any change of raft's role or leader, and starts or stops the timer. Call it whenever they may change.
     pub(crate) fn update_role(&mut self) {
         let raft = &self.raw.raft;
         let (term, leader, is_leader) =
@@ -396,9 +395,9 @@ impl Quorum {
         };
     }
 
-    /// Sets raft's voters to exactly the set in the log. Raft applies one change at a time, so a new voter that started
-    /// from an empty set would otherwise count only itself at first.
-    pub(crate) fn set_conf_state(&mut self) {
+    /// Sets raft's voters to exactly the committed voter set. Applying only the logged change is not enough: a new
+    /// voter that started from an empty set would count only itself.
+    pub(crate) fn set_raft_voters(&mut self) {
         let ids = |key| self.state.ids.find(key).expect("every voter has a raft id").to_wire();
         let expected: BTreeSet<u64> = self.voters.keys().map(ids).collect();
         let conf = self.raw.raft.prs().conf().to_conf_state();
@@ -439,8 +438,8 @@ impl Quorum {
         self.send_all(in_flight.held_messages);
     }
 
-    /// Whether a snapshot is being installed. Raft cannot start an election during that time, because it would look for
-    /// entries between the last applied entry and the snapshot.
+    /// Whether a snapshot is being installed. Raft must not start an election during that time, because it would try to
+    /// read the entries between the last applied entry and the snapshot, which do not exist.
     pub(crate) fn is_installing_snapshot(&self) -> bool {
         self.in_flight.as_ref().is_some_and(|in_flight| in_flight.installing_index.is_some())
     }
@@ -523,7 +522,7 @@ fn raw_node(
         id: own.to_wire(),
         election_tick: timing.follower_ticks,
         heartbeat_tick: HEARTBEAT_TICKS,
-        // A one-tick range, so that raft's own random number generator has no effect.
+        // Allow only one election timeout value, so that raft's own random number generator has no effect.
         min_election_tick: timing.election_trigger_ticks,
         max_election_tick: timing.election_trigger_ticks + 1,
         applied: opened.applied.index,

@@ -32,7 +32,7 @@ pub enum QuorumStateError {
     /// The file is not a JSON object.
     #[error("quorum-state is not valid JSON")]
     Json(#[from] serde_json::Error),
-    /// The file's version is unknown, to Kafka 4.3 as well.
+    /// The file has a `data_version` that neither Ottla nor Kafka 4.3 supports.
     #[error("quorum-state has unsupported data_version {0}; supported versions are 0 and 1")]
     Version(i64),
     /// A field is missing or has the wrong type.

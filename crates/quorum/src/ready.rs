@@ -1,8 +1,8 @@
 //! Turns raft's `Ready` into writes, messages and appends, in a crash-safe order.
 //!
 //! At most one set of writes is in progress; later entries join the next set, so that many proposals share one sync.
-//! Raft runs in asynchronous mode: a follower's messages wait for the writes that they acknowledge; a leader's messages
-//! do not.
+//! Raft runs in asynchronous mode: a follower sends its messages only once the writes that they acknowledge are on
+//! disk, while a leader sends its messages immediately.
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Ready, SnapshotStatus};
@@ -59,7 +59,7 @@ impl Quorum {
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         if installed.is_some() {
-            self.set_conf_state();
+            self.set_raft_voters();
         }
         self.apply(&committed);
         self.send_all(messages);
@@ -69,9 +69,9 @@ impl Quorum {
         true
     }
 
-    // The write order matters. Ottla's state file comes first, because a newer `quorum-state` would look as if a Java
-    // node had written it. `quorum-state` is written before any entry of its epoch can reach the metadata log. A new
-    // write-ahead log is written after the state file that makes the old log obsolete or unnecessary.
+    // Queues the writes for all changed files; their order matters. Ottla's state file comes first: after a crash, a
+    // newer `quorum-state` would look as if a Java node had written it. `quorum-state` precedes any entry of its epoch.
+    // A new write-ahead log follows the state file that records its generation and trim point.
     fn write(&mut self, ready: Option<u64>, held_messages: Vec<Message>, entries: &[LogEntry]) {
         let mut writes = Vec::new();
         if std::mem::take(&mut self.dirty.state) {
@@ -156,7 +156,6 @@ impl Quorum {
     }
 
     fn append(&mut self, entry: &LogEntry) {
-        // The leader that proposed the batch has assigned its offset.
         assert_eq!(
             entry.base, self.log_end,
             "a committed batch does not start at the log end offset"
@@ -176,7 +175,6 @@ impl Quorum {
             return;
         }
         let before = (self.control.kraft_version, self.control.voters.clone());
-        // Control records were validated on receipt, so parsing cannot fail.
         self.control.observe(&batch).expect("control records were checked");
         if before != (self.control.kraft_version, self.control.voters.clone()) {
             self.on_voters_changed(entry);
@@ -190,15 +188,15 @@ impl Quorum {
             self.dirty.state |= added.is_some_and(|key| self.state.ids.learn(id, key));
         }
         for key in voters.keys() {
-            // An unknown key must be an initial voter, because later voters are learned from their `AddVoter` entries.
-            // It is unknown if the quorum has just become dynamic (new directory id) or if this node is joining.
+            // Voters that joined later were mapped from their `AddVoter` entries, so a key without a raft id is an
+            // initial voter. That happens if the quorum has just become dynamic, or if this node is joining.
             let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_id(key.node));
             self.dirty.state |= self.state.ids.learn(id, key);
         }
         self.dirty.state |= self.state.ids.forget_unknown();
         self.voters = voters;
         self.voter_history.insert(entry.index, self.voters.clone());
-        self.set_conf_state();
+        self.set_raft_voters();
         self.outputs.push_back(Output::VotersChanged {
             voters: self.voters.clone(),
             kraft_version: self.control.kraft_version,
@@ -303,8 +301,8 @@ impl Quorum {
             let wire = PeerMessage::from_raft(&message, &self.config.cluster_id, own, snapshot);
             self.outputs.push_back(Output::Send { to, message: wire.encode() });
             if offers_snapshot {
-                // The message may be lost, and fetching takes time. Raft keeps probing the peer's position, and offers
-                // the snapshot again for as long as it is needed.
+                // Report success at once, although the offer may be lost and the fetch takes time. Raft then keeps
+                // probing the peer's position, and repeats the offer for as long as the peer needs the snapshot.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
             }
         }

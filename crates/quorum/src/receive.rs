@@ -1,8 +1,8 @@
 //! Validates peer messages before raft sees them.
 //!
-//! Raft trusts its peers and panics when a message contradicts committed entries. Peers are authenticated, but a bug, a
-//! wiped disk or another quorum's log must only cause a rejected message and a log line. A snapshot message is held
-//! back until the snapshot has been fetched.
+//! Raft trusts its peers and panics when a message contradicts committed entries. Peers are authenticated, but one may
+//! have a bug, a wiped disk or another quorum's log; its messages must then be rejected and logged instead. A snapshot
+//! offer reaches raft only after the snapshot has been fetched.
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
@@ -18,7 +18,7 @@ use crate::quorum::Quorum;
 use crate::snapshot::SnapshotId;
 use crate::transfer::SnapshotOffer;
 
-// Maximum number of peers to remember that have no entry in the state file.
+// Maximum size of `seen_peers`, the peers that have sent messages but are not in the state file.
 const SEEN_PEERS_MAX: usize = 64;
 
 impl Quorum {
@@ -58,7 +58,7 @@ impl Quorum {
         Ok(())
     }
 
-    // Checks the sender's key against its raft id, which always belongs to the same node and directory.
+    // Checks that the sender's node and directory match its raft id, or remembers them if the raft id is unknown.
     fn check_sender(&mut self, from: RaftId, sender: ReplicaKey) -> Result<(), PeerError> {
         if let Some(stored_key) = self.state.ids.key(from) {
             if !stored_key.matches(sender) {
@@ -89,14 +89,13 @@ impl Quorum {
         }
     }
 
-    // Checks that the local log has the index that a peer acknowledged or committed. Skipped if the peer's term is
-    // stale.
+    // Checks that the local log has the index that a peer acknowledged or committed, unless the peer's term is stale.
     fn check_index(&self, term: u64, index: u64) -> Result<(), PeerError> {
         let last = self.raw.raft.raft_log.last_index();
         if term < self.raw.raft.term || index <= last {
             return Ok(());
         }
-        Err(PeerError::Contradiction(format!("entry {index} is beyond the last entry, {last}")))
+        Err(PeerError::Contradiction(format!("entry {index} is beyond last local entry {last}")))
     }
 
     fn check_entries(&self, message: &PeerMessage) -> Result<(), PeerError> {
@@ -108,10 +107,11 @@ impl Quorum {
         let mut index = message.index;
         let mut term = message.log_term;
         // End of the log before the first new entry; unknown if raft will reject the entries anyway.
-        let mut end = self.end_after(message.index, message.log_term);
+        let mut end = self.end_offset_of(message.index, message.log_term);
         for entry in &message.entries {
             if entry.index != index + 1 || entry.term < term || entry.term > message.term {
-                return contradiction(format!("entry {} does not follow {index}", entry.index));
+                let next = format!("entry {} of term {}", entry.index, entry.term);
+                return contradiction(format!("{next} cannot follow entry {index} of term {term}"));
             }
             (index, term) = (entry.index, entry.term);
             let kind = entry.entry_kind()?;
@@ -125,7 +125,7 @@ impl Quorum {
     }
 
     // The offset after a raft log entry, whether or not the entry has been written yet.
-    fn end_after(&self, index: u64, term: u64) -> Option<Offset> {
+    fn end_offset_of(&self, index: u64, term: u64) -> Option<Offset> {
         let log = &self.raw.raft.raft_log;
         if log.unstable.snapshot.is_some() || !log.match_term(index, term) {
             return None;
@@ -151,7 +151,10 @@ impl Quorum {
         }
         let log = &self.raw.raft.raft_log;
         if offered.index == log.committed && !log.match_term(offered.index, offered.term) {
-            let text = format!("entry {} is committed with a different term", offered.index);
+            let text = format!(
+                "snapshot {id} ends at entry {} of term {}, but that entry is committed locally with another term",
+                offered.index, offered.term
+            );
             return Err(PeerError::Contradiction(text));
         }
         let outdated = message.term < self.raw.raft.term || offered.index <= log.committed;
@@ -160,8 +163,8 @@ impl Quorum {
             let _ = self.raw.step(raft_message);
             return Ok(());
         }
-        // Record that the leader is alive, but do not pass the offer to raft yet: its response would make the leader
-        // offer the snapshot again immediately, in an endless loop.
+        // Record that the leader is alive, but do not pass the offer to raft until the snapshot is fetched: raft's
+        // response would make the leader repeat the offer immediately, in an endless loop.
         let raft_core = &mut self.raw.raft;
         if raft_message.term > raft_core.term || raft_core.state != StateRole::Follower {
             raft_core.become_follower(raft_message.term, raft_message.from);
@@ -223,7 +226,6 @@ impl Quorum {
     }
 }
 
-// Whether raft is already about to install a snapshot.
 fn has_pending_snapshot(quorum: &Quorum) -> bool {
     quorum.raw.raft.raft_log.unstable.snapshot.is_some()
 }

@@ -13,7 +13,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
 use crate::control::{Control, ControlBatch, ControlError, ControlState};
 use crate::voters::KRaftVersion;
 
-/// Identifies a snapshot: it covers the log below `end`, and its last batch has `epoch`.
+/// Identifies a snapshot by the log end offset that it covers and the epoch of the last covered record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
     /// Offset after the last record that is covered.
@@ -202,7 +202,7 @@ impl SnapshotReader {
         Self { id, batch_index: 0, progress: ReadState::BeforeHeader, control }
     }
 
-    /// Reads the next batch; returns it if it has metadata records.
+    /// Reads the next batch; returns it unless it is a control batch.
     ///
     /// # Errors
     /// The batch is corrupt, is not expected here, or follows the footer.
@@ -231,7 +231,7 @@ impl SnapshotReader {
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }
 
-    /// Wraps the caller's parse error with the current batch number.
+    /// Wraps an error from parsing the next batch, adding that batch's index.
     pub fn damaged(&self, source: ControlError) -> SnapshotError {
         SnapshotError::Batch { number: self.batch_index, source }
     }

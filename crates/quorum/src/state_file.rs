@@ -14,7 +14,7 @@ const FORMAT: u32 = 1;
 const CRC_LEN: usize = 4;
 const MAX_REPLICAS: u32 = 100_000;
 
-/// A committed position in both logs: the last entry that was trimmed from the write-ahead log.
+/// A position after an entry, as both a raft index and a metadata log offset; used mainly for the trim point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPoint {
     /// Raft index of the entry; 0 if nothing has been trimmed.
@@ -38,7 +38,7 @@ pub struct StateFile {
     pub vote: Option<RaftId>,
     /// This node's raft id.
     pub own: Option<RaftId>,
-    /// The entry that precedes the write-ahead log's first entry.
+    /// The trim point: the last entry that was removed from the start of the write-ahead log.
     pub trimmed: LogPoint,
     /// Raft ids of all replicas.
     pub ids: IdTable,

@@ -86,7 +86,7 @@ impl RaftStore {
         self.entries.push_back(entry);
     }
 
-    /// The position after an entry; `None` if the entry is unknown.
+    /// The raft index, term, end offset and last batch epoch as of an entry; `None` if the entry is unknown.
     pub(crate) fn point(&self, index: u64) -> Option<LogPoint> {
         if index == self.trimmed.index {
             return Some(self.trimmed);
@@ -98,7 +98,7 @@ impl RaftStore {
         Some(LogPoint { index, term: entry.term, end: entry.end, epoch })
     }
 
-    /// The position after the entry whose batch ends at `end`.
+    /// Like [`Self::point`], but finds the entry by the end offset of its batch.
     pub(crate) fn point_ending_at(&self, end: Offset) -> Option<LogPoint> {
         if end == self.trimmed.end {
             return Some(self.trimmed);
@@ -148,7 +148,7 @@ impl RaftStore {
         stored.map(|stored| stored.id)
     }
 
-    /// Whether a peer needs a snapshot that does not exist; clears the flag.
+    /// Whether raft has asked for a snapshot that does not exist yet; clears the flag.
     pub(crate) fn take_snapshot_needed(&self) -> bool {
         self.snapshot_needed.swap(false, Ordering::Relaxed)
     }
@@ -209,7 +209,7 @@ impl Storage for RaftStore {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         };
         let voters: Vec<u64> = stored.voters.iter().map(|id| id.to_wire()).collect();
-        // Raft rejects a snapshot whose members do not include the receiver.
+        // Raft rejects a snapshot whose members do not include the receiver, so list a non-voter as a learner.
         let receiver = (!voters.contains(&to)).then_some(to);
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();

@@ -48,7 +48,7 @@ impl SnapshotTransfer {
         matches!(&self.0, TransferState::Fetched(fetched, _) if *fetched == id)
     }
 
-    /// Marks a snapshot as fetched; returns the offer if it is the snapshot that was requested.
+    /// Marks a snapshot as fetched; returns the leader's offer if the snapshot is the one being fetched.
     pub(crate) fn complete(
         &mut self,
         id: SnapshotId,

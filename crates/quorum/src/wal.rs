@@ -1,8 +1,8 @@
 //! The write-ahead log `ottla-quorum.wal`: encoding and recovery.
 //!
-//! It holds the uncommitted entries, which the metadata log does not have. `docs/formats/quorum.md` shows the layout. A
-//! record with a lower index than its predecessor replaces the entry at that index and all later entries, so the file
-//! is append-only. This module does no I/O.
+//! Entries are written here before they are committed and appended to the metadata log. The file is append-only: a
+//! record whose index is not above its predecessor's replaces the entry at that index and all later entries.
+//! `docs/formats/quorum.md` shows the layout. This module does no I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};
@@ -125,8 +125,8 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
 
 /// Reads a write-ahead log, possibly after a crash.
 ///
-/// A corrupt or incomplete tail is dropped if it can belong to the last write, which was never acknowledged. If a later
-/// write is complete, the corruption is an error.
+/// A corrupt or incomplete tail is dropped if it can be part of the last write, which was never acknowledged. It is an
+/// error if an intact record of a later write follows the corruption.
 ///
 /// # Errors
 /// The file is corrupt, or not a write-ahead log.
@@ -150,8 +150,8 @@ fn read_writes(bytes: &Bytes, start: usize) -> Result<WalContents, WalError> {
     let mut remaining = 0;
     while at < bytes.len() {
         let Some(record) = read_record(bytes, at) else {
-            let synced = contents.last_write + if remaining > 0 { 0 } else { 1 };
-            if (at + 1..bytes.len()).any(|later| is_later_write(bytes, later, synced)) {
+            let bad_write = contents.last_write + if remaining > 0 { 0 } else { 1 };
+            if (at + 1..bytes.len()).any(|later| is_later_write(bytes, later, bad_write)) {
                 return Err(WalError::Damaged { at });
             }
             contents.torn = true;
@@ -225,16 +225,16 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
     Ok(Some(WalRecord { len, write, remaining, index, term, base, kind, batch }))
 }
 
-// Whether a complete record from a write later than `synced` starts at `at`.
-fn is_later_write(bytes: &Bytes, at: usize, synced: u64) -> bool {
-    read_record(bytes, at).is_some_and(|record| record.write > synced)
+// Whether an intact record starts at byte `at` and has a write sequence number above `write`.
+fn is_later_write(bytes: &Bytes, at: usize, write: u64) -> bool {
+    read_record(bytes, at).is_some_and(|record| record.write > write)
 }
 
 fn push_entry(entries: &mut Vec<LogEntry>, record: &WalRecord, at: usize) -> Result<(), WalError> {
     let position = (record.index, record.term);
     let entry = LogEntry::from_batch(position, record.base, record.kind, record.batch.clone());
     let entry = entry.map_err(|source| WalError::Entry { at, source })?;
-    // Replaced entries were never committed.
+    // A record for an existing index replaces that entry and all later ones, which were never committed.
     let retained = entries.iter().position(|old| old.index >= entry.index).unwrap_or(entries.len());
     entries.truncate(retained);
     let last = entries.last();
@@ -271,7 +271,7 @@ mod tests {
         LogEntry::from_batch(position, Offset(base), EntryKind::Batch, batch).unwrap()
     }
 
-    // Three writes: two entries, then one entry, then one that replaces the last.
+    // The file header and three writes: entries 8 and 9, then entry 10, then a replacement for entry 10.
     fn three_writes() -> Vec<Bytes> {
         vec![
             encode_wal_header(5),

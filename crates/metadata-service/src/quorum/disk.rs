@@ -134,7 +134,7 @@ pub struct MetadataDisk {
 }
 
 impl MetadataDisk {
-    /// Reads all files. The second return value is the quorum's initial state.
+    /// Reads all files and builds the metadata image. Also returns the on-disk state from which the quorum starts.
     ///
     /// # Errors
     /// Fails on a corrupt file or an I/O error.
@@ -166,7 +166,7 @@ impl MetadataDisk {
             last_timestamp = loaded.last_timestamp;
             image = loaded.image;
         }
-        // Segments below the oldest snapshot may be left over from a deletion interrupted by a power loss.
+        // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
         let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
         let start = LogOpenOptions {
             clean,
@@ -314,8 +314,8 @@ impl MetadataDisk {
         self.replace(&self.directory.join(QUORUM_STATE_FILE), text)
     }
 
-    /// Truncates the log where it diverges from the leader's, in which `agreed.epoch` ends at `agreed.end`. Returns the
-    /// control state at the new log end offset.
+    /// Truncates the log to where it diverges from the leader's log, in which `agreed.epoch` ends at `agreed.end`, and
+    /// rebuilds the image. Returns the control state at the new log end offset.
     pub(super) fn truncate(
         &mut self,
         agreed: OffsetAndEpoch,
@@ -420,7 +420,7 @@ fn open_wal(
     path: &Path,
 ) -> Result<(<FsStorage as Storage>::File, u64), MetadataDiskError> {
     let file = storage.open(path).map_err(|source| io_error(path, source))?;
-    // A killed process may have left unsynced entries, and this process will acknowledge everything it has read.
+    // Sync first: a killed process may have left unsynced entries, which this process will acknowledge as durable.
     StorageFile::sync(&file).map_err(|source| io_error(path, source))?;
     let len = StorageFile::len(&file).map_err(|source| io_error(path, source))?;
     Ok((file, len))

@@ -35,7 +35,7 @@ pub(crate) enum FetchError {
     Malformed,
     #[error(transparent)]
     Disk(#[from] MetadataDiskError),
-    #[error("the task was interrupted before it completed")]
+    #[error("the task that writes the fetched snapshot panicked or was cancelled")]
     Interrupted,
 }
 

@@ -58,11 +58,11 @@ pub struct QuorumStatus {
 pub(crate) enum Command {
     /// A controller request, with its enqueue time.
     Request(Box<ControllerRequest>),
-    /// A broker's replica logs for leaderless partitions.
+    /// A broker's reports on its logs of leaderless partitions, for unclean recovery.
     ReportLogs((NodeId, BrokerEpoch), Vec<ReplicaLog>),
     /// Describe the quorum (leader only).
     Describe(oneshot::Sender<Option<QuorumView>>),
-    /// This node's dynamic configs have changed.
+    /// New config validation rules, after this node's dynamic configs have changed.
     SetConfigRules(Box<dyn ConfigRules>),
     /// An observer has fetched from this offset.
     ObserverFetched(ReplicaKey, Offset),
@@ -135,8 +135,8 @@ impl ControllerHandle {
         }
     }
 
-    /// Forwards a broker's replica logs for leaderless partitions. Call this before submitting the heartbeat that
-    /// carried them.
+    /// Passes a broker's log reports for leaderless partitions to the controller. Call this before submitting the
+    /// heartbeat that carried them.
     pub fn report_logs(&self, broker: (NodeId, BrokerEpoch), logs: Vec<ReplicaLog>) {
         // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::ReportLogs(broker, logs));
@@ -198,7 +198,7 @@ impl QuorumHandle {
         receiver.await.unwrap_or(Err(VoterChangeError::NotLeader))
     }
 
-    /// Recent commit and election latencies.
+    /// The quorum's latencies and counters.
     pub fn metrics(&self) -> &QuorumMetrics {
         &self.metrics
     }

@@ -23,7 +23,7 @@ pub struct QuorumMetrics {
     pub busy_nanos: Counter,
     /// Metadata traffic between nodes.
     pub channel: ChannelMetrics,
-    /// Controller request times; set once measurement is enabled.
+    /// Controller request times; they are measured only once this is set.
     pub requests: OnceLock<RequestTimes>,
 }
 
@@ -143,7 +143,7 @@ impl MetricsRecorder {
             let elapsed_ms = now.since(since).as_secs_f64() * 1000.0;
             self.metrics.election.record(now.since(MonoTime::ZERO), elapsed_ms);
         }
-        // Stop timing commits from earlier epochs.
+        // Proposals from earlier epochs may never commit, so stop timing them.
         self.uncommitted.clear();
     }
 }

@@ -113,7 +113,7 @@ fn parse_response(response: FetchResponse) -> Result<FetchResult, FetchError> {
     let endpoints = endpoints.collect();
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or(FetchError::Malformed)?;
-    // An error that is unrelated to the node's role may come without an epoch.
+    // Only leadership errors are sure to include the leader epoch; without one, return the response's error.
     let epoch = LeaderEpoch::from_wire(partition.current_leader.leader_epoch);
     let epoch = epoch.ok_or_else(|| error_from_code(partition.error_code))?;
     let parsed = MetadataFetchResponse {

@@ -25,8 +25,7 @@ use super::{QuorumHandle, QuorumStatus};
 use crate::peers::send_hello;
 
 const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
-/// Number of leaderless checks during which a voter waits for an election to finish before it queries other
-/// controllers.
+/// Number of checks for which a leaderless voter waits for an election before it asks others for the leader.
 const ELECTION_WAIT_CHECKS: usize = 16;
 
 /// Arguments for starting the membership task.
@@ -52,7 +51,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         hello_connection: None,
         discovery_attempts: 0,
         leaderless_checks: 0,
-        described_in_epoch: None,
+        update_accepted_in_epoch: None,
     };
     tokio::spawn(task.run())
 }
@@ -67,7 +66,7 @@ struct MembershipTask {
     /// Consecutive checks without a known leader and leader address.
     leaderless_checks: usize,
     /// In a static quorum, the epoch whose leader has accepted this voter's UpdateRaftVoter request.
-    described_in_epoch: Option<LeaderEpoch>,
+    update_accepted_in_epoch: Option<LeaderEpoch>,
 }
 
 impl MembershipTask {
@@ -76,7 +75,7 @@ impl MembershipTask {
         loop {
             tokio::time::sleep(fetch_timeout / CHECKS_PER_FETCH_TIMEOUT).await;
             let status = self.args.quorum.status();
-            // This node may receive the leader's messages before it knows the leader's address.
+            // Require the leader's address too: this node may receive the leader's messages before it learns that.
             let has_address = |leader: &NodeId| {
                 *leader == self.local_voter.key.node
                     || self.args.controllers.remote_address(&self.args.node, *leader).is_some()
@@ -145,11 +144,11 @@ impl MembershipTask {
         let entry = status.voters.get(self.local_voter.key.node);
         match entry.filter(|entry| entry.key.matches(self.local_voter.key)) {
             Some(entry) if dynamic && *entry == *self.local_voter => true,
-            Some(_) if !dynamic && self.described_in_epoch == Some(status.epoch) => true,
+            Some(_) if !dynamic && self.update_accepted_in_epoch == Some(status.epoch) => true,
             Some(_) => {
                 let request = self.update_request(status.epoch);
                 let accepted = self.send_to_leader(&request, |response| response.error_code).await;
-                self.described_in_epoch = accepted.then_some(status.epoch);
+                self.update_accepted_in_epoch = accepted.then_some(status.epoch);
                 accepted
             }
             None if !dynamic || !self.args.node.config.load().quorum.auto_join => true,
@@ -157,7 +156,8 @@ impl MembershipTask {
         }
     }
 
-    /// Adds this node as a voter. A voter with the same node id but a different directory id is removed first.
+    /// Asks to add this node as a voter. If `predecessor`, a voter with this node's id and an old directory id, is set,
+    /// only removes that voter; the next check then adds this node.
     async fn add_self_as_voter(&self, predecessor: Option<ReplicaKey>) -> bool {
         let cluster_id = Some(Str::from(self.args.node.cluster_id()));
         if let Some(old) = predecessor {

@@ -48,7 +48,7 @@ pub struct ObserverArgs {
     pub publisher: Publisher,
 }
 
-/// Backoff before the next request if the previous one failed or returned nothing new.
+/// Backoff before the next Fetch if the previous one failed or did not reach a leader.
 const BACKOFF: Duration = Duration::from_millis(50);
 
 /// Starts the thread.
@@ -98,7 +98,7 @@ struct ObserverDriver {
     runtime: Handle,
     /// Epoch and leader that were last logged and written to `quorum-state`.
     last_leader: (LeaderEpoch, Option<NodeId>),
-    /// Whether a warning about unresponsive controllers has been logged.
+    /// Whether the current run of failed fetches has already been logged as a warning.
     warned: bool,
     /// Whether any controller of this cluster has responded.
     cluster_id_confirmed: bool,
@@ -120,7 +120,6 @@ impl ObserverDriver {
                 Command::Describe(responder) => {
                     let _ = responder.send(None);
                 }
-                // Commands for controllers only.
                 Command::SetConfigRules(_)
                 | Command::ReportLogs(..)
                 | Command::ObserverFetched(..)
@@ -207,7 +206,7 @@ impl ObserverDriver {
         self.send_fetch(BACKOFF);
     }
 
-    /// Terminates the process; no further requests are sent.
+    /// Reports a fatal error, which stops the node. No further Fetch is sent.
     fn fail_fatally(&self, reason: &str) {
         self.args.node.report_fatal(reason.to_owned());
     }

@@ -41,7 +41,7 @@ pub(super) type VoterChangeResponder = oneshot::Sender<Result<(), Refused>>;
 /// The state of a voter change between request and outcome.
 #[derive(Debug, Default)]
 pub(super) struct VoterChanges {
-    /// The request waiting for the current change.
+    /// Responder of the request that is waiting for the current change.
     pending: Option<VoterChangeResponder>,
     /// Whether an accepted change has neither committed nor failed yet.
     in_progress: bool,
@@ -107,7 +107,7 @@ impl QuorumDriver {
         let _ = responder.send(outcome);
     }
 
-    /// Returns true if the change was started and completes asynchronously.
+    /// Returns true if a change was started and completes later, and false if nothing needs to be written to the log.
     fn change_voters(&mut self, request: VoterRequest) -> Result<bool, Refused> {
         let is_static = self.quorum.control().kraft_version == KRaftVersion::Static;
         let change = match request {
@@ -140,8 +140,8 @@ impl QuorumDriver {
         Ok(true)
     }
 
-    /// The static voters with all the details that a dynamic quorum needs. The error identifies a voter that has not
-    /// sent its description yet.
+    /// The static voters with their directory ids, endpoints and supported versions, as a dynamic quorum needs them.
+    /// Fails with `NotFound` for a voter that has not sent its description yet.
     fn described_voters(&self) -> Result<VoterSet, Refused> {
         let local = self.quorum.own_voter();
         let voter = |key: ReplicaKey| {

@@ -157,7 +157,8 @@ impl Op<'_> {
         Ok(())
     }
 
-    /// Removes a broker from its leaderships and ISRs, because a new incarnation has registered with its id.
+    /// Removes a broker from all leaderships and ISRs because a new incarnation has registered with its id. After an
+    /// unclean shutdown, also removes it from all ELRs.
     fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool) {
         let in_isr = self.image.indexes().in_isr(node);
         if clean || !self.image.elr_enabled() {

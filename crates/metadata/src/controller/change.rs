@@ -1,9 +1,9 @@
 //! Computes the next state of one partition: its leader, ISR and eligible leader replicas (ELR).
 //!
-//! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Election order: the current leader if it is still acceptable;
-//! the first acceptable in-sync replica; an ELR member if the ISR is empty; the last known leader if both are empty and
-//! it has not reported its log for [unclean recovery](super::recovery); and any live replica, but only if unclean
-//! elections are enabled.
+//! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Election order: (1) the current leader, if still acceptable;
+//! (2) the first acceptable ISR member; (3) an ELR member, if the ISR is empty; (4) the last known leader, if the ISR
+//! and ELR are empty and it has not reported its log for [unclean recovery](super::recovery); (5) any live replica, if
+//! unclean elections are enabled.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::record::Record;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Election {
-    /// Prefers the first replica.
+    /// Like `Online`, but elects the first replica if it is eligible, even if the partition has a leader.
     Preferred,
     /// Any replica in the ISR or ELR.
     #[default]
@@ -105,7 +105,7 @@ impl<'a> PartitionChangeBuilder<'a> {
                 && (Some(node) == filter.included || op.image.is_active(node))
                 && op.image.broker(node).is_some_and(|broker| {
                     let dir = self.state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
-                    // The replica's directory may be lost, but this change assigns it to an online one.
+                    // A replica whose current directory is offline may lead if this change assigns it an online one.
                     let assigned_online = self.directory.is_some_and(|(assignee, dir)| {
                         assignee == node && broker.has_online_dir(dir)
                     });
@@ -118,13 +118,13 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let use_last_known = elr_enabled && !self.state.last_known_elr.iter().any(is_reported);
         let elected = self.elect(use_last_known, &may_lead);
-        self.record_election(&mut record, elected);
+        self.set_leader_fields(&mut record, elected);
         let removes_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
         if record.leader == NO_LEADER_CHANGE && removes_replica {
             record.leader = NodeId::option_to_wire(self.state.leader);
         }
-        self.record_isr(op, &mut record, elr_enabled);
-        self.record_assignment(op, &mut record);
+        self.set_isr_fields(op, &mut record, elr_enabled);
+        self.set_assignment_fields(op, &mut record);
         if self.recovery != self.state.recovery {
             record.leader_recovery_state = self.recovery.code();
         }
@@ -177,8 +177,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             .collect();
     }
 
-    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. The flag is true if the
-    /// election is unclean: the leader may lack committed records.
+    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. Returns the leader, and
+    /// whether the election is unclean, so that the leader may lack committed records.
     fn elect(
         &self,
         use_last_known: bool,
@@ -215,7 +215,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         (None, false)
     }
 
-    fn record_election(
+    fn set_leader_fields(
         &mut self,
         record: &mut PartitionChangeRecord,
         (leader, unclean): (Option<NodeId>, bool),
@@ -237,7 +237,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    fn record_isr(&mut self, op: &Op<'_>, record: &mut PartitionChangeRecord, elr_enabled: bool) {
+    fn set_isr_fields(
+        &mut self,
+        op: &Op<'_>,
+        record: &mut PartitionChangeRecord,
+        elr_enabled: bool,
+    ) {
         let unclean = record.isr.is_some();
         if unclean || !elr_enabled {
             self.elr.clear();
@@ -245,8 +250,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.elr != self.state.elr {
             record.eligible_leader_replicas = Some(nodes_to_wire(&self.elr));
         }
-        let may_be_empty = elr_enabled;
-        if !unclean && (may_be_empty || !self.isr.is_empty()) && self.isr != self.state.isr {
+        let isr_may_be_empty = elr_enabled;
+        if !unclean && (isr_may_be_empty || !self.isr.is_empty()) && self.isr != self.state.isr {
             record.isr = Some(nodes_to_wire(&self.isr));
         }
         if let Some(isr) = &record.isr {
@@ -270,7 +275,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    fn record_assignment(&self, op: &Op<'_>, record: &mut PartitionChangeRecord) {
+    fn set_assignment_fields(&self, op: &Op<'_>, record: &mut PartitionChangeRecord) {
         if op.version.directories() {
             let default_dir = |node: NodeId| {
                 op.image.broker(node).map_or(DirectoryId::UNASSIGNED, |b| b.default_dir())

@@ -74,14 +74,14 @@ impl Op<'_> {
         if validate_only {
             return;
         }
-        let cleared = self.clear_elr_records(&records);
+        let cleared = self.build_clear_elr_records(&records);
         for record in records.into_iter().chain(cleared) {
             self.push(record);
         }
     }
 
-    /// Clears the eligible leader replicas that depend on a changed min.insync.replicas (KIP-966).
-    fn clear_elr_records(&self, records: &[Record]) -> Vec<Record> {
+    /// Builds a ClearElrRecord for each record that changes min.insync.replicas, on which ELRs depend (KIP-966).
+    fn build_clear_elr_records(&self, records: &[Record]) -> Vec<Record> {
         if !self.image.elr_enabled() {
             return Vec::new();
         }
@@ -130,7 +130,7 @@ impl Op<'_> {
         self.check_config(resource, &changes, newly_created, forwarded)?;
         let mut records = config_records(resource, &changes);
         if newly_created {
-            records.extend(self.clear_elr_records(&records));
+            records.extend(self.build_clear_elr_records(&records));
         }
         Ok(records)
     }
@@ -173,7 +173,7 @@ impl Op<'_> {
         forwarded: bool,
     ) -> Outcome {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidConfig, text);
-        // In Kafka the broker validates its own configs, and returns a different error code (KAFKA-13609).
+        // Use Kafka's code for broker configs: there the broker validates them, not the controller (KAFKA-13609).
         let map_error = |error: ApiError| match resource.kind {
             ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
             _ => error,
@@ -206,7 +206,7 @@ impl Op<'_> {
         if newly_created { Ok(()) } else { self.check_exists(resource) }
     }
 
-    /// Returns an error message if a change to a config that ELR or cordoned directories depend on is not allowed.
+    /// Returns why a change to a broker's `min.insync.replicas` or `cordoned.log.dirs` is not allowed, if it is not.
     fn disallowed_reason(
         &self,
         resource: &ConfigResource,

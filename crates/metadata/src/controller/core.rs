@@ -54,7 +54,7 @@ pub struct Activation {
 pub struct Proposal {
     /// The epoch in which the records were created; they must not be appended in any other.
     pub epoch: LeaderEpoch,
-    /// Offset that the first record must have, because broker epochs are derived from it.
+    /// Offset that the first record must get, because broker epochs in the records are derived from their offsets.
     pub base_offset: Offset,
     /// The record values; the keys are null.
     pub values: Vec<Bytes>,
@@ -120,7 +120,6 @@ struct ActiveState {
     next_token_check: Option<MonoTime>,
 }
 
-/// The controller state machine. See the module documentation.
 pub struct Controller {
     config: ControllerConfig,
     rules: Box<dyn ConfigRules>,
@@ -192,7 +191,7 @@ impl Controller {
         let proposed = active.full_batches.is_empty() && active.batch.values.is_empty();
         assert!(proposed, "earlier records have not been proposed yet");
         assert!(active.next_offset <= next, "the next offset must not move backwards");
-        // The control records may already be committed, and no response depends on them.
+        // If all proposals are committed, count the skipped offsets as committed too: no response depends on them.
         if active.committed == active.next_offset {
             active.committed = next;
         }
@@ -216,7 +215,7 @@ impl Controller {
         for broker in image.brokers().values() {
             sessions.register(broker.id, broker.fenced);
             if !broker.fenced {
-                sessions.assume_session(broker.id, broker.epoch, now, !dead.contains(&broker.id));
+                sessions.inherit_session(broker.id, broker.epoch, now, !dead.contains(&broker.id));
             }
         }
         self.active = Some(ActiveState {
@@ -285,8 +284,8 @@ impl Controller {
         });
         let active =
             self.active.as_mut().expect("the controller stays active while it handles a request");
-        // Even a response without records waits for all earlier changes to commit. A rejection may depend on
-        // uncommitted changes that could still be lost, so it waits too, even if this node sent the request.
+        // Every response waits until all earlier changes are committed, even one without records of its own. This
+        // includes rejections, which may be based on uncommitted changes that could still be lost.
         let end = active.next_offset;
         let response = response.unwrap_or_else(Response::Refused);
         active.waiting.push_back(PendingResponse { end, token, response });
@@ -294,8 +293,8 @@ impl Controller {
         token
     }
 
-    /// Stores a broker's log reports for leaderless partitions. Call it right before handling the broker's heartbeat,
-    /// which elects leaders based on them.
+    /// Stores a broker's log reports for leaderless partitions. Call it right before handling the heartbeat that
+    /// carried them; handling that heartbeat elects leaders from the reports.
     pub fn report_logs(
         &mut self,
         now: MonoTime,
@@ -379,7 +378,7 @@ impl Controller {
         self.idle_records_paused = paused;
     }
 
-    /// The next output. All changes since the last call are in one batch, if they fit.
+    /// Returns the next output. All changes since the last call are proposed as one batch, if they fit.
     pub fn poll_output(&mut self) -> Option<Output> {
         if let Some(active) = &mut self.active {
             let full = active.full_batches.pop_front();
@@ -501,7 +500,8 @@ impl ActiveState {
         }
     }
 
-    /// Takes the current batch; `remaining` records of the running operation have not been added yet.
+    /// Takes the current batch as a proposal. `remaining` is the number of records that `next_offset` already counts
+    /// but that are not in a batch yet.
     fn take_batch(&mut self, remaining: usize) -> Option<Proposal> {
         if self.batch.values.is_empty() {
             return None;

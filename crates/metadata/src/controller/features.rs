@@ -11,7 +11,7 @@ use super::request::{ApiError, Outcome, Response, UpdateFeatures};
 use crate::features::{Feature, METADATA_VERSION, MetadataVersion, VersionRange};
 use crate::generated::FeatureLevelRecord;
 
-/// Upgrade types on the wire.
+/// The upgrade type codes in UpdateFeatures requests.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -153,12 +153,12 @@ impl Op<'_> {
                     .map(|c| check(format!("Controller {}", c.id), &c.features))
                     .find_map(|reason| reason)
             })
-            .or_else(|| self.unregistered_voter())
+            .or_else(|| self.unregistered_voter_reason())
     }
 
-    /// Finds a voter of a static quorum that has not registered its supported features. Before
-    /// 3.7-IV0 controllers could not register.
-    fn unregistered_voter(&self) -> Option<String> {
+    /// Returns an error message if a voter of a static quorum has not registered, so that its supported features are
+    /// unknown. The check is skipped before 3.7-IV0, when controllers could not register.
+    fn unregistered_voter_reason(&self) -> Option<String> {
         if !self.version.controller_registration() || self.kraft_version > 0 {
             return None;
         }

@@ -22,10 +22,9 @@ use crate::generated::MetadataRecord;
 use crate::image::{BrokerRegistration, ClusterImage, ConfigResource, PartitionState};
 use crate::record::Record;
 
-/// Maximum number of records in an operation that must not be split.
+/// Maximum number of records in one batch, and therefore in an operation that must not be split.
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// A controller operation. See the module documentation.
 pub(super) struct Op<'a> {
     pub(super) image: ClusterImage,
     pub(super) records: Vec<Record>,
@@ -44,8 +43,7 @@ pub(super) struct Op<'a> {
     pub(super) static_voters: &'a [NodeId],
     /// How many partitions the client may still create and delete.
     pub(super) allowance: Allowance,
-    /// Cache of the effective values of topic configs that a topic does not override, by config name. A lookup per
-    /// partition would be slow.
+    /// Cached values that topics inherit for configs they do not override, to avoid a slow lookup per partition.
     pub(super) inherited_configs: RefCell<BTreeMap<&'static str, Option<String>>>,
 }
 
@@ -53,7 +51,7 @@ impl Op<'_> {
     /// Adds a record and applies it to the operation's image.
     pub(super) fn push(&mut self, record: Record) {
         let offset = self.base_offset.plus(self.records.len() as u64);
-        let before = self.changed_partition(&record);
+        let before = self.target_partition_state(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
             // This is a bug, not bad input: continuing would write a log that cannot be replayed.
@@ -61,7 +59,7 @@ impl Op<'_> {
                 "the controller generated a record that cannot be applied to the image: {error}: {record:?}"
             );
         }
-        if let Some((old, new)) = before.zip(self.changed_partition(&record)) {
+        if let Some((old, new)) = before.zip(self.target_partition_state(&record)) {
             new.assert_valid_transition(&old);
         }
         match record.message() {
@@ -78,7 +76,7 @@ impl Op<'_> {
         self.records.push(record);
     }
 
-    fn changed_partition(&self, record: &Record) -> Option<Arc<PartitionState>> {
+    fn target_partition_state(&self, record: &Record) -> Option<Arc<PartitionState>> {
         let MetadataRecord::PartitionChange(change) = record.message() else { return None };
         let topic = self.image.topic_by_id(TopicId(change.topic_id))?;
         topic.partitions.get(&PartitionIndex::from_wire(change.partition_id)?).cloned()
@@ -96,7 +94,7 @@ impl Op<'_> {
         self.push(Record::new(message));
     }
 
-    /// Returns the broker's registration if it has this epoch, otherwise STALE_BROKER_EPOCH.
+    /// Returns the broker's registration, or STALE_BROKER_EPOCH if it is not registered with this epoch.
     pub(super) fn check_broker_epoch(
         &self,
         id: NodeId,

@@ -193,7 +193,7 @@ impl Op<'_> {
                 let text = "The preferred leader was not available.";
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
-            // The election above treats incomplete logs as lost, but they may be the only logs on live brokers.
+            // The attempts above may skip incomplete logs; fall back to them if live brokers have no others.
             (None, Election::Unclean) if self.elect_longest_log((topic.id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";

@@ -1,8 +1,8 @@
 //! Assigns the replicas of new partitions to brokers, spread across racks.
 //!
-//! Source: Kafka's `StripedReplicaPlacer`. Racks are used round-robin from a random start that advances by one with
-//! every partition; so are the brokers within a rack. The first replica is on an unfenced broker. After as many
-//! partitions as there are unfenced brokers, the order is shuffled so that broker pairings vary.
+//! Source: Kafka's `StripedReplicaPlacer`. Racks, and the brokers within a rack, are used round-robin from a random
+//! start that advances by one with every partition. The first replica is always on an unfenced broker. With N unfenced
+//! brokers, the order is shuffled every N partitions, so that the same brokers are not always paired.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,7 @@ const PRODUCER_ID_BLOCK: u32 = 1_000;
 /// default.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Allowance {
-    /// The remaining quota. It can be negative, because a request that starts within the quota may exceed it.
+    /// The quota before this request. It can be negative, because an earlier request may have overdrawn it.
     pub left: f64,
     /// Number of partitions charged for this request.
     pub taken: usize,
@@ -65,7 +65,7 @@ impl Op<'_> {
             let mut keys: Vec<&String> = change.ops.iter().map(|(key, _)| key).collect();
             keys.sort_unstable();
             let has_duplicate_key = keys.windows(2).any(|pair| pair[0] == pair[1]);
-            // Kafka has specific messages for a duplicate key, but overwrites them with this one.
+            // Kafka builds a specific message for a duplicate key but then overwrites it, so clients see this one.
             let outcome = if results.contains_key(&entity) || has_duplicate_key {
                 invalid(format!("Ignoring duplicate entity {entity}"))
             } else {

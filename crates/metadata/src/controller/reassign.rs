@@ -155,8 +155,8 @@ fn original_replicas(state: &PartitionState) -> Vec<NodeId> {
 
 /// Sets the replica list to the target replicas, followed by the replicas to remove.
 ///
-/// A replica that an earlier reassignment is still adding is treated as new. Kafka treats it as old, so in Kafka a
-/// reassignment back to the original replicas never completes and has to be cancelled.
+/// A replica that an earlier reassignment is still adding stays in the adding list. Kafka counts it as an existing
+/// replica, so in Kafka a reassignment back to the original replicas never completes and has to be cancelled.
 fn reassign_to<'s>(
     mut change: PartitionChangeBuilder<'s>,
     state: &PartitionState,

@@ -1,8 +1,8 @@
 //! Elects the replica with the longest log when no replica is eligible to lead (unclean recovery, KIP-966).
 //!
-//! Brokers report their logs of such partitions in their heartbeats. Reports are soft state: a new controller receives
-//! them with the next heartbeats. Kafka brokers send no reports; for them the last known leader is elected, as in
-//! Kafka.
+//! Brokers report the state of their logs for such partitions in their heartbeats. Reports are kept only in memory; a
+//! new controller receives them with the next heartbeats. Apache Kafka brokers send no reports, so their partitions
+//! elect the last known leader, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub struct ReplicaLog {
     pub partition: PartitionIndex,
     /// The partition's leader epoch when the broker inspected the log.
     pub leader_epoch: LeaderEpoch,
-    /// The log directory in which the replica would lead.
+    /// The log directory that would hold the replica if it were elected.
     pub directory: DirectoryId,
     /// Whether records may be missing.
     pub condition: LogCondition,
@@ -64,8 +64,8 @@ impl ReplicaLog {
         (self.epochs.first().map(|(epoch, _)| *epoch), self.end)
     }
 
-    /// Whether this log is guaranteed to contain every record of `other`. A higher last epoch does not prove that: a
-    /// leader commits records of earlier epochs without writing one of its own.
+    /// Whether this log is guaranteed to contain every record of `other`. A higher last epoch does not prove that,
+    /// because another leader can commit more records of an earlier epoch without writing any in its own epoch.
     fn contains(&self, other: &Self) -> bool {
         match other.epochs.first() {
             Some((last, end)) => {
@@ -89,8 +89,8 @@ pub(super) struct Recoveries {
 #[derive(Debug)]
 struct PartitionReports {
     leader_epoch: LeaderEpoch,
-    /// When the wait for other replicas' reports began. Each report restarts it while the partition has an eligible
-    /// replica.
+    /// When the wait for other replicas' reports began. As long as the partition has an eligible replica, each report
+    /// resets this time.
     waiting_since: MonoTime,
     logs: BTreeMap<NodeId, (BrokerEpoch, ReplicaLog)>,
 }
@@ -98,7 +98,7 @@ struct PartitionReports {
 /// How long to wait for reports from other live replicas if the last leader's log is intact. That log has all committed
 /// records; the others may add records that were acknowledged with `acks=1`.
 const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many session timeouts to wait for offline replicas after a power loss.
+/// How many session timeouts to wait for offline replicas if the last leader's machine lost power.
 const POWER_LOSS_WAIT_SESSIONS: u32 = 3;
 
 impl Recoveries {
@@ -194,7 +194,7 @@ impl Op<'_> {
             let broker = self.image.broker(*node);
             broker.is_some_and(|broker| self.sessions.is_valid(*node, broker.epoch, self.now))
         };
-        let live_are_ready = LIVE_REPLICAS_TIMEOUT <= waited
+        let live_wait_over = LIVE_REPLICAS_TIMEOUT <= waited
             || state.replicas.iter().all(|node| is_ready(node) || !is_live(node));
         let unclean = self.unclean_election_enabled(&self.image.topic_by_id(key.0)?.name);
         if state.has_eligible_replica() && !unclean {
@@ -208,7 +208,7 @@ impl Op<'_> {
                         && (std::ptr::eq(other, intact) || other.contains(intact))
                 };
                 let candidate =
-                    self.longest_log(key, state, complete).filter(|_| live_are_ready)?;
+                    self.longest_log(key, state, complete).filter(|_| live_wait_over)?;
                 return Some(RecoveryCandidate {
                     recovery: LeaderRecovery::Recovered,
                     ..candidate
@@ -220,7 +220,7 @@ impl Op<'_> {
             _ => false,
         };
         let may_elect =
-            may_elect || state.replicas.iter().all(is_ready) || unclean && live_are_ready;
+            may_elect || state.replicas.iter().all(is_ready) || unclean && live_wait_over;
         self.longest_log(key, state, |_| true).filter(|_| may_elect)
     }
 
@@ -237,7 +237,7 @@ impl Op<'_> {
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
-        // Kafka brokers send no reports. Electing one uncleanly is better than electing a log known to be incomplete.
+        // If an active replica has not reported (Apache Kafka brokers never do), prefer it to an incomplete log.
         let is_unreported = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
             self.recoveries.reported_log(&self.image, (key, state), *node).is_none()
@@ -252,7 +252,8 @@ impl Op<'_> {
         };
         let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
-        // A log whose records were all deleted has no epochs, but everything below its end offset was committed.
+        // A log whose records were all deleted has no epochs, but everything below its end offset was committed. Skip
+        // logs with records that end at or before that offset.
         let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
         let deleted_to = emptied.map(|(_, log)| log.end).max().unwrap_or_default();
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;

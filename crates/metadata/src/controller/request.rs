@@ -104,7 +104,7 @@ pub enum Request {
     ExpireToken(ChangeToken),
 }
 
-/// The response to the request of the same name.
+/// A response; each variant belongs to the [`Request`] with the corresponding name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     /// The whole request was rejected; nothing was changed.
@@ -207,7 +207,7 @@ pub struct HeartbeatReply {
     pub caught_up: bool,
     /// Whether the broker is fenced.
     pub fenced: bool,
-    /// Whether the broker is in controlled shutdown; not on the wire.
+    /// Whether the broker is in controlled shutdown. This field is not part of the BrokerHeartbeat response.
     pub in_controlled_shutdown: bool,
     /// Whether the broker may shut down now.
     pub should_shut_down: bool,
@@ -356,7 +356,7 @@ pub struct AlterPartition {
     pub partitions: Vec<(TopicId, IsrChange)>,
 }
 
-/// The ISR that a leader requests. Epochs are as on the wire, because invalid ones get an error response.
+/// The ISR that a leader requests. The epochs are unvalidated wire values, so that the controller can reject them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IsrChange {
     /// The partition.
@@ -436,7 +436,7 @@ pub struct AssignReplicasToDirs {
 pub enum ConfigOp {
     /// Sets a value.
     Set(Option<String>),
-    /// Removes the value, so that the next lower source applies.
+    /// Removes the value, so that the config source with the next lower precedence applies.
     Delete,
     /// Adds to a list.
     Append(Option<String>),
@@ -490,7 +490,7 @@ pub struct QuotaChange {
 /// Feature level updates; either all are applied or none.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpdateFeatures {
-    /// Feature name, level, and upgrade type as on the wire (1 upgrade, 2 safe, 3 unsafe downgrade).
+    /// Feature name, level and upgrade type (1 upgrade, 2 safe downgrade, 3 unsafe downgrade).
     pub updates: Vec<(String, i16, i8)>,
     /// Only validate the request.
     pub validate_only: bool,

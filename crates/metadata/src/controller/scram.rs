@@ -110,7 +110,7 @@ impl Op<'_> {
     }
 }
 
-/// Adds a user's change; a second change for the same user invalidates both.
+/// Adds a user's change; a second change for the same user makes both fail.
 fn add_change<'a>(
     changes: &mut BTreeMap<&'a str, CredentialChange>,
     user: &'a str,

@@ -65,8 +65,9 @@ impl Sessions {
         Self { timeout, brokers: BTreeMap::new(), contacts: BTreeMap::new() }
     }
 
-    /// Starts the session of a broker that was unfenced when this controller became active.
-    pub(super) fn assume_session(
+    /// Starts a session for a broker that is unfenced when this controller becomes active. `live` is false if its
+    /// process is known to be dead.
+    pub(super) fn inherit_session(
         &mut self,
         id: NodeId,
         epoch: BrokerEpoch,
@@ -76,7 +77,6 @@ impl Sessions {
         self.contacts.insert((id, epoch), LastContact { last: now, live });
     }
 
-    /// Renews the session after a heartbeat.
     pub(super) fn renew(&mut self, id: NodeId, epoch: BrokerEpoch, now: MonoTime) {
         self.contacts.insert((id, epoch), LastContact { last: now, live: true });
     }
@@ -97,7 +97,6 @@ impl Sessions {
         contact.last.after(self.timeout) < now
     }
 
-    /// When the next session can expire.
     pub(super) fn next_expiry(&self) -> Option<MonoTime> {
         let earliest = self.contacts.values().map(|contact| contact.last).min()?;
         Some(earliest.after(self.timeout).after(Duration::from_nanos(1)))
@@ -111,7 +110,7 @@ impl Sessions {
         Some(key)
     }
 
-    /// Tracks a new or changed registration.
+    /// Starts tracking a broker, or updates whether it is fenced.
     pub(super) fn register(&mut self, id: NodeId, fenced: bool) {
         let broker = self.brokers.entry(id).or_insert(HeartbeatState {
             fenced,

@@ -19,8 +19,8 @@ pub struct SnapshotTrigger {
 }
 
 impl SnapshotTrigger {
-    /// `bytes_max` is `metadata.log.max.record.bytes.between.snapshots` (20 MiB), `age_max` is
-    /// `metadata.log.max.snapshot.interval.ms` (1 h; `None` for never).
+    /// Creates a trigger. `bytes_max` is `metadata.log.max.record.bytes.between.snapshots`, and `age_max` is
+    /// `metadata.log.max.snapshot.interval.ms`; `None` disables snapshots by age.
     pub fn new(bytes_max: ByteCount, age_max: Option<Duration>, now: MonoTime) -> Self {
         Self { bytes_max, age_max, bytes: 0, last: now }
     }

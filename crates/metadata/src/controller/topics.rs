@@ -19,7 +19,7 @@ use crate::image::{ConfigResource, LeaderRecovery, PartitionState};
 
 /// Maximum number of partitions that one request may create.
 const PARTITIONS_MAX: u64 = 10_000;
-/// Only the quorum writes to this topic.
+/// The metadata log's topic, which clients may not create.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 impl Op<'_> {
@@ -167,7 +167,7 @@ impl Op<'_> {
         place(&usable, partitions, replicas, self.rng)
     }
 
-    /// A new partition whose active replicas are all in sync; `None` if no replica is active.
+    /// A new partition whose ISR is its active replicas; `None` if no replica is active.
     fn new_partition(&self, replicas: Vec<NodeId>) -> Option<PartitionState> {
         let isr: Vec<NodeId> =
             replicas.iter().copied().filter(|node| self.image.is_active(*node)).collect();
@@ -282,7 +282,7 @@ impl Op<'_> {
         let ids: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
         let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
         let mut reported = BTreeSet::new();
-        // A topic given both by name and by id gets one result, for its name.
+        // If a topic is given both by name and by id, only the entry with its name gets a result.
         let by_name: BTreeSet<TopicId> = request
             .iter()
             .filter_map(|topic| {

@@ -42,7 +42,7 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// Marks everything below `end` as applied, including control batches.
+    /// Moves the image's end offset to `end` without applying records, for example past a control batch.
     pub fn advance(&mut self, end: Offset, epoch: LeaderEpoch) {
         assert!(self.end <= end, "the image's end offset must not decrease");
         self.end = end;
@@ -251,7 +251,7 @@ impl ClusterImage {
         self.remove_elrs(&record.topic_name, |state| state.partition_epoch.next())
     }
 
-    /// Removes the eligible leader replicas of a topic, or of all topics if the name is empty.
+    /// Clears the ELRs of a topic, or of all topics if `name` is empty. `epoch` gives the new partition epoch.
     fn remove_elrs(
         &mut self,
         name: &str,

@@ -72,7 +72,7 @@ impl Endpoint {
 pub struct BrokerRegistration {
     /// Node id.
     pub id: NodeId,
-    /// First offset of the controller operation that registered this incarnation.
+    /// The broker epoch: the first offset of the controller operation that registered this incarnation.
     pub epoch: BrokerEpoch,
     /// Id of the process; changes on every start.
     pub incarnation: IncarnationId,
@@ -90,7 +90,7 @@ pub struct BrokerRegistration {
     pub migrating_zk: bool,
     /// Online log directories, sorted; empty in records that predate directory assignment.
     pub directories: Vec<DirectoryId>,
-    /// Directories that get no new replicas; `None` if the broker has not reported any (before 4.3).
+    /// Cordoned directories, which get no new replicas; `None` if the broker has not reported any (before 4.3).
     pub cordoned: Option<Vec<DirectoryId>>,
 }
 

@@ -1,6 +1,6 @@
 //! Differences between two images, for components that react to metadata changes.
 //!
-//! Subtrees that the maps share are skipped, so the cost depends on the size of the change.
+//! The images share unchanged subtrees, which the comparison skips, so its cost depends on the size of the change.
 
 use std::sync::Arc;
 

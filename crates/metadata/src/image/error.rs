@@ -36,7 +36,7 @@ pub enum ApplyError {
         name: String,
     },
     /// A topic with this name already exists.
-    #[error("Topic: {name} already exists")]
+    #[error("Topic: a topic named {name} already exists")]
     TopicExists {
         /// The topic.
         name: String,
@@ -50,7 +50,7 @@ pub enum ApplyError {
         partition: PartitionIndex,
     },
     /// The broker does not exist, or has a different epoch.
-    #[error("{record}: no broker {id} with that epoch")]
+    #[error("{record}: broker {id} is not registered with the record's broker epoch")]
     NoBroker {
         /// Record type.
         record: &'static str,

@@ -32,7 +32,6 @@ impl ClusterImage {
     pub fn hash(&self) -> ImageHash {
         let mut hash = OFFSET_BASIS;
         self.write_snapshot(|record| {
-            // Every record of an image was decoded or built with this version, so it can be encoded.
             let bytes = record
                 .encode()
                 .expect("an image contains only values that its metadata version can encode");

@@ -1,7 +1,7 @@
 //! Indexes of partitions by broker: leaderships, ISRs and eligible leader replicas.
 //!
 //! They are derived from the topics and updated with them, so the cost of fencing a broker depends on its partitions
-//! and not on the size of the cluster. They are not compared or written to snapshots.
+//! and not on the size of the cluster. Image comparisons and snapshots ignore them.
 
 use imbl::{OrdMap, OrdSet};
 use ottla_types::{NodeId, PartitionIndex, TopicId, TopicName};

@@ -148,9 +148,9 @@ impl ClusterImage {
         self.brokers.get(&id).is_some_and(|broker| broker.is_active())
     }
 
-    /// Whether this incarnation of the broker is registered. Until it is, the metadata describes an earlier incarnation
-    /// and may be stale: the broker's partitions may have had other leaders since, and it may have lost records of its
-    /// last epoch that other replicas have.
+    /// Whether this incarnation of the broker is registered. Until it is, the image describes an earlier incarnation
+    /// and the broker must not act on it: its partitions may have had other leaders since, and it may have lost records
+    /// from its last leader epoch that other replicas have.
     pub fn is_registered(&self, id: NodeId, incarnation: IncarnationId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| broker.incarnation == incarnation)
     }
@@ -207,7 +207,7 @@ impl ClusterImage {
     /// Whether a config record for this resource was applied after `earlier`, even one that repeats the stored value.
     /// May also return true if one of the images was loaded from a snapshot.
     pub fn is_config_written_since(&self, earlier: &Self, resource: &ConfigResource) -> bool {
-        // The map is copy-on-write and `earlier` shares it, so any write changes the pointer.
+        // `earlier` shares the copy-on-write map, so any write copies the map and changes the pointer.
         self.config(resource).map(Arc::as_ptr) != earlier.config(resource).map(Arc::as_ptr)
     }
 

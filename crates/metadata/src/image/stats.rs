@@ -32,7 +32,7 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// Counts the partition change if it is an election.
+    /// Updates the counts if the partition change is an unclean election or elects an ELR member.
     pub(super) fn observe(&mut self, old: &PartitionState, new: &PartitionState) {
         if new.leader_epoch == old.leader_epoch {
             return;
@@ -44,7 +44,7 @@ impl Elections {
 }
 
 impl ClusterImage {
-    /// Counts brokers, topics and partitions; visits all topics.
+    /// Counts brokers, topics and partitions; takes time linear in the number of topics.
     pub fn figures(&self) -> ImageStats {
         let brokers = || self.brokers.values();
         let fenced_brokers = brokers().filter(|broker| broker.fenced).count();

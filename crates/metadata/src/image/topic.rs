@@ -64,7 +64,7 @@ pub struct PartitionState {
     pub adding: Vec<NodeId>,
     /// Replicas outside the ISR that have every committed record (KIP-966).
     pub elr: Vec<NodeId>,
-    /// The last leader, if there is none now.
+    /// The last known leader while the partition is leaderless; otherwise empty.
     pub last_known_elr: Vec<NodeId>,
     /// The leader.
     pub leader: Option<NodeId>,
@@ -152,7 +152,7 @@ impl PartitionState {
         version: MetadataVersion,
         elr_enabled: bool,
     ) -> Record {
-        let unless_empty =
+        let elr_to_wire =
             |list: &[NodeId]| (elr_enabled && !list.is_empty()).then(|| nodes_to_wire(list));
         let record = PartitionRecord {
             partition_id: partition.to_wire(),
@@ -170,8 +170,8 @@ impl PartitionState {
             } else {
                 Vec::new()
             },
-            eligible_leader_replicas: unless_empty(&self.elr),
-            last_known_elr: unless_empty(&self.last_known_elr),
+            eligible_leader_replicas: elr_to_wire(&self.elr),
+            last_known_elr: elr_to_wire(&self.last_known_elr),
         };
         Record::versioned(record, version.partition_record())
     }
@@ -207,7 +207,7 @@ impl PartitionState {
     /// Asserts the invariants that every controller change must preserve; `old` is the previous state.
     ///
     /// # Panics
-    /// Panics if an epoch decreased, or an ISR member is not a replica.
+    /// Panics if an epoch decreased, or if the change leaves a broker in the ISR that is not a replica.
     pub(crate) fn assert_valid_transition(&self, old: &Self) {
         assert!(old.leader_epoch <= self.leader_epoch, "the leader epoch decreased");
         assert!(old.partition_epoch <= self.partition_epoch, "the partition epoch decreased");
@@ -254,7 +254,7 @@ pub(crate) fn nodes_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|id| id.to_wire()).collect()
 }
 
-/// Converts the replicas' directory ids. An empty or all-zero list means that they are not known yet.
+/// Converts the replicas' directory ids; `None` if the count is wrong. An empty or all-zero list means not known yet.
 fn directories_from_wire(raw: &[Uuid], replicas: usize) -> Option<Vec<DirectoryId>> {
     if raw.iter().all(|dir| dir.is_zero()) {
         return Some(vec![DirectoryId::MIGRATING; replicas]);

@@ -15,7 +15,7 @@ use super::topic::PartitionState;
 /// Why a client of a listener cannot reach a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaProblem {
-    /// There is no leader, or its broker is fenced or not registered: LEADER_NOT_AVAILABLE.
+    /// There is no leader, or its broker is not registered: LEADER_NOT_AVAILABLE.
     NoLeader,
     /// The leader's broker does not have this listener: LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE
     /// for Metadata below version 6).
@@ -39,7 +39,7 @@ pub struct PartitionView {
     pub offline: Vec<NodeId>,
     /// Eligible leader replicas.
     pub elr: Vec<NodeId>,
-    /// Last known leader, while there is none.
+    /// The last known leader while the partition is leaderless; otherwise empty.
     pub last_known_elr: Vec<NodeId>,
 }
 

@@ -61,7 +61,7 @@ impl ConfigRules for TestConfigRules {
     }
 }
 
-/// Creates a controller. With a balance interval, the session timeout is longer than any script.
+/// Creates a controller. If `balance_interval` is set, sessions last a day, so that no broker is fenced.
 fn controller(balance_interval: Option<Duration>, tokens: Option<TokenRules>) -> Controller {
     let mut config = ControllerConfig::new(NodeId(1), "c", [1, 2, 3, 4]);
     config.default_partitions = 2;
@@ -88,7 +88,7 @@ pub(crate) struct ScriptRunner {
 }
 
 impl ScriptRunner {
-    /// Node 1 of cluster `c`, not active yet.
+    /// Creates a runner whose controller, node 1 of cluster `c`, is not active yet.
     pub(crate) fn new(levels: &BTreeMap<String, i16>) -> Self {
         Self {
             controller: controller(None, None),
@@ -102,7 +102,7 @@ impl ScriptRunner {
         }
     }
 
-    /// Activates the controller in this epoch; the first batch of an epoch occupies one offset.
+    /// Activates the controller in this epoch. A no-op record stands in for the quorum's LeaderChange record.
     pub(crate) fn activate(&mut self, epoch: u32, dead: Vec<NodeId>) {
         self.log.push(Record::new(generated::NoOpRecord {}));
         let end = Offset(self.log.len() as u64);
@@ -160,7 +160,7 @@ impl ScriptRunner {
         WallTime::from_millis(self.now.as_millis().try_into().unwrap())
     }
 
-    /// Passes a line to the controller: a request, or a new time.
+    /// Passes a line to the controller: a request, or `at <ms>` to advance the clock and run its timers.
     pub(crate) fn send(&mut self, line: &str) {
         if let Some(time) = line.strip_prefix("at ") {
             // Time never moves backwards, even if the script specifies an earlier time.
@@ -223,7 +223,7 @@ pub(crate) fn features() -> BTreeMap<String, features::VersionRange> {
     supported_features()
 }
 
-/// A directory id in scripts; `number` is the broker id followed by one digit.
+/// The directory id for a number in a script: the broker id followed by one digit, such as 21 for broker 2.
 pub(crate) fn dir(number: u64) -> DirectoryId {
     DirectoryId(Uuid::from_parts(0xd1, number))
 }

@@ -34,7 +34,7 @@ fn batch_timestamp(batch: &Batch) -> WallTime {
     WallTime::from_millis(batch.header().base_timestamp.0)
 }
 
-// Returns a new node's first batch and `quorum-state`, with the clock set to the time when Kafka wrote its own.
+// Returns a new node's first batch and `quorum-state`. Its clock is set to the timestamp of `kafka_batch`.
 fn first_epoch_files(mut node: TestNode, kafka_batch: &'static [u8]) -> (Bytes, Bytes) {
     let batch = Batch::parse_checked(Bytes::from_static(kafka_batch)).unwrap();
     node.now = Now { wall: batch_timestamp(&batch), ..node.now };
@@ -71,7 +71,7 @@ fn kafka_checkpoints_round_trip_byte_for_byte() {
         assert_eq!((control.kraft_version, control.in_log), (KRaftVersion::Dynamic, id.end.0 > 0));
         let kafka_batches = batches(&bytes);
         for (at, batch) in kafka_batches.iter().enumerate() {
-            // Each batch has its own creation time.
+            // Kafka stamps each batch with its own creation time, so rebuild the snapshot with this batch's time.
             let rebuilt = rebuild(id, batch_timestamp(batch), &snapshot, control);
             assert_eq!(batches(&rebuilt)[at].bytes(), batch.bytes(), "{} batch {at}", checkpoint.0);
         }

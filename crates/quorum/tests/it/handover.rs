@@ -25,8 +25,8 @@ fn simulate_java_controller(node: &mut TestNode, epoch: u32, appended: bool) {
     }
 }
 
-/// The first start syncs the Java controller's log and becomes leader in a later epoch; the second start resumes from
-/// Ottla's own files.
+/// On its first start, Ottla syncs the Java controller's log and becomes leader in a later epoch; on the second, it
+/// resumes from its own files.
 #[test]
 fn adopts_directory_written_by_java_controller() {
     let mut node = TestNode::new(static_voters(&[1]));
@@ -83,7 +83,7 @@ fn java_election_without_append_triggers_adoption() {
     assert!(got.contains("state 2: term 8"), "{got}");
 }
 
-/// One of three voters rejects such a directory, because the other two would have a different log.
+/// A voter in a quorum of three refuses to adopt a Java controller's directory: the others' logs would differ.
 #[test]
 fn only_a_sole_voter_adopts() {
     let mut node = TestNode::new(static_voters(&[1, 2, 3]));
@@ -108,8 +108,7 @@ fn a_write_ahead_log_without_its_state_is_rejected() {
     check(&mut node, "start", expected);
 }
 
-/// The metadata log is empty, and a snapshot covers its former content, so the log restarts at the snapshot's end
-/// offset.
+/// The metadata log is empty but a snapshot covers its former records, so it restarts at the snapshot's end offset.
 #[test]
 fn adopts_empty_log_covered_by_snapshot() {
     let mut node = TestNode::new(static_voters(&[1]));

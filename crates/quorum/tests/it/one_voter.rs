@@ -36,7 +36,7 @@ propose 1
     );
 }
 
-/// The voters from the bootstrap checkpoint are written to the first batch, and only to that batch.
+/// The voters from the bootstrap checkpoint are written at the start of the first epoch, but not of later epochs.
 #[test]
 fn new_dynamic_node_writes_voters_to_log() {
     let mut node = TestNode::new(VoterSet::default());
@@ -130,7 +130,7 @@ start
     );
 }
 
-/// A crash tears the last write, which no response relied on; the next start rewrites the file without it.
+/// A crash tears the last write before it was acknowledged; the next start rewrites the write-ahead log without it.
 #[test]
 fn unacknowledged_torn_write_is_truncated() {
     let mut node = TestNode::new(static_voters(&[1]));
@@ -205,13 +205,13 @@ start
         "start",
         "\
 start
-  refused: the metadata log ends at offset 0, but had been synced up to 51
+  refused: the metadata log ends at offset 0, but had been synced up to offset 51
 ",
     );
 }
 
-/// After a trim, write sequence numbers restart at 1. Otherwise a torn first write would look like corruption, because
-/// its sequence number would be unknown.
+/// After a trim, write sequence numbers restart at 1. Otherwise a reader could not infer the number of a torn first
+/// write, and would report it as corruption.
 #[test]
 fn write_numbers_restart_after_trim() {
     let mut node = TestNode::new(static_voters(&[1]));

@@ -117,7 +117,7 @@ fn wrong_cluster_sender_receiver_or_term_is_rejected() {
 
 #[test]
 fn indexes_beyond_log_end_are_rejected() {
-    let expected = "quorum message contradicts the local log: entry 5 is beyond the last entry, 4";
+    let expected = "quorum message contradicts the local log: entry 5 is beyond last local entry 4";
     assert_rejected(&PeerMessage { commit: 5, ..message(HEARTBEAT) }, expected);
     assert_rejected(&PeerMessage { index: 5, ..message(APPEND_RESPONSE) }, expected);
 }
@@ -127,11 +127,11 @@ fn inconsistent_entries_are_rejected() {
     let after = |entry| PeerMessage { entries: vec![entry], ..append_request_after(4) };
     assert_rejected(
         &after(entry(6, 2, 3)),
-        "quorum message contradicts the local log: entry 6 does not follow 4",
+        "quorum message contradicts the local log: entry 6 of term 2 cannot follow entry 4 of term 2",
     );
     assert_rejected(
         &after(entry(5, 3, 3)),
-        "quorum message contradicts the local log: entry 5 does not follow 4",
+        "quorum message contradicts the local log: entry 5 of term 3 cannot follow entry 4 of term 2",
     );
     assert_rejected(
         &after(entry(5, 2, 4)),
@@ -242,8 +242,8 @@ proptest! {
             let _ = drain(&mut quorum);
         }
         for message in &messages {
-            // Valid messages may change votes and entries. Raft trusts its peers, so entries that
-            // such messages commit may contradict earlier ones.
+            // Only check for panics. The result is ignored, because raft trusts its peers: a random but well-formed
+            // message may change votes and entries, or contradict earlier ones.
             let _ = deliver(&mut quorum, message);
         }
     }

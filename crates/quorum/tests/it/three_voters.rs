@@ -1,8 +1,7 @@
 //! Three voters and the messages between them. The scripts in `testdata/` contain their expected output: an unindented
 //! line is a command, and the indented lines below it show what each node does. `UPDATE_EXPECT=1` rewrites them.
 //!
-//! In the output, `3@1 5..7` is entry 3 of term 1 with records 5 and 6, and a vote is a raft id, which is the node id
-//! plus one.
+//! In the output, `3@1 5..7` is entry 3 of term 1 with offsets 5 and 6. Votes show the raft id (node id + 1).
 #![allow(clippy::disallowed_methods, reason = "golden files are read and written")]
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! Opens the metadata log and modifies it in such a way that a resource shortage never leaves it unusable.
+//! Opens and modifies the metadata log, and recovers it if a full disk or another shortage interrupts a change.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -16,8 +16,8 @@ use super::MetadataDiskError;
 /// The log of committed metadata. Other threads read it to serve observers.
 pub(super) struct MetadataLog {
     pub(super) shared: Arc<Mutex<FsLog>>,
-    /// Whether a resource shortage interrupted a modification. After any other failure, the files cannot be trusted
-    /// until a restart.
+    /// Whether a resource shortage interrupted a modification, so that the log must be recovered before the next one.
+    /// Other failures do not set it, because the files cannot be trusted until a restart.
     needs_recovery: Cell<bool>,
 }
 
@@ -56,7 +56,7 @@ impl MetadataLog {
             PartitionLog::create(storage.clone(), root, partition, topic_id, log_start, config, now)
         });
         let log = match created {
-            // A crash during snapshot installation may leave leader epochs but no segment.
+            // `Exists`: a crash during snapshot installation may leave a leader epoch checkpoint but no segment.
             None | Some(Err(OpenError::Exists { .. })) => {
                 let (log, report) =
                     UnrecoveredLog::open(storage.clone(), directory, info)?.recover()?;

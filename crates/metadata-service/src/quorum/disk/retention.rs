@@ -1,8 +1,8 @@
 //! Metadata retention: `metadata.max.retention.bytes` and `metadata.max.retention.ms`.
 //!
-//! Regular log retention is not used, because snapshots determine what may be deleted (KIP-630): while a limit is
-//! exceeded and another snapshot remains, the oldest snapshot is deleted together with the log below the next one. A
-//! follower that needs deleted records starts from the newest snapshot.
+//! Regular log retention is not used, because snapshots determine what may be deleted (KIP-630). While a limit is
+//! exceeded and there are at least two snapshots, the oldest is deleted, along with the log up to the end of the second
+//! oldest. A follower that needs deleted records starts from the newest snapshot.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::{MetadataDisk, MetadataDiskError, io_error, snapshot};
 pub struct Retention {
     /// Maximum combined size of the log and its snapshots.
     pub bytes: Option<u64>,
-    /// Maximum age of the newest record in a snapshot.
+    /// A snapshot is deleted once its newest record is older than this, unless it is the only snapshot.
     pub age: Option<Duration>,
 }
 
@@ -73,7 +73,7 @@ impl MetadataDisk {
         let Some(files) = self.space.attempt(|| self.log.change(now, delete))? else {
             return Ok(());
         };
-        // Active readers already have these files open.
+        // The files can be removed at once, because any reader that still needs them has them open.
         files.remove().map_err(|source| io_error(&self.directory, source))
     }
 }

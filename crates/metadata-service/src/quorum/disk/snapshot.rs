@@ -181,8 +181,8 @@ pub(super) fn write(
     file.complete(storage, directory)
 }
 
-/// A snapshot being written, or received from another controller, under a temporary name. The file is removed on drop
-/// because it may be the cause of a full disk.
+/// A snapshot being written, or received from another controller, under a temporary name. The temporary file is removed
+/// on drop, so that a failed write does not leave the disk full.
 pub(crate) struct PartialSnapshot {
     file: <FsStorage as Storage>::File,
     temp_path: PathBuf,
@@ -363,7 +363,7 @@ mod tests {
         let image = image(400, 30_000);
         let dir = write_to_temp_dir(&image);
         let [(id, bytes)] = list(&FsStorage::default(), dir.path()).unwrap()[..] else {
-            panic!("one")
+            panic!("expected exactly one snapshot")
         };
         assert!(id == ID && bytes > 2 * CHUNK_SIZE as u64);
         assert!(load(&FsStorage::default(), dir.path(), ID).unwrap().image == image);

@@ -16,8 +16,7 @@ use super::MetadataDiskError;
 /// Backoff between retries of a stalled write.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Tracks the reserved space of the metadata log directory and the resource shortage, if any, that is stalling its
-/// writes.
+/// Tracks the metadata log directory's reserved space, and any resource shortage that is stalling its writes.
 #[derive(Debug)]
 pub struct MetadataSpace {
     dir: PathBuf,
@@ -52,7 +51,7 @@ impl MetadataSpace {
         self.state.lock().stalled_by
     }
 
-    /// Makes a stalled write fail because the node is shutting down.
+    /// Makes a stalled write return its error instead of retrying. Called when the node shuts down.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.stopped.notify_all();
@@ -66,7 +65,7 @@ impl MetadataSpace {
         self.reserve.retry(Priority::Metadata, write)
     }
 
-    /// Like [`MetadataSpace::attempt`], but keeps retrying for as long as a shortage lasts.
+    /// Like [`MetadataSpace::attempt`], but also waits and retries until the shortage ends or the node stops.
     pub(super) fn retry<T>(
         &self,
         mut write: impl FnMut() -> Result<T, MetadataDiskError>,

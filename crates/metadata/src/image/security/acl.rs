@@ -62,7 +62,7 @@ pub struct AclFilter {
     pub resource_type: i8,
     /// Name of the resource; `None` for any.
     pub resource_name: Option<String>,
-    /// Code of the pattern type; 2 for all patterns that apply to the resource of this name.
+    /// Code of the pattern type; 2 (MATCH) selects every literal, wildcard or prefixed pattern that covers the name.
     pub pattern_type: i8,
     /// Principal; `None` for any.
     pub principal: Option<String>,

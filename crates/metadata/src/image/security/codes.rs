@@ -6,7 +6,7 @@ use ottla_auth::{Operation, PatternFilter, PatternType, Permission, ResourceType
 
 /// Any value, in filters.
 pub(crate) const ANY: i8 = PatternFilter::Any.code();
-/// In filters: all patterns that apply to the resource of this name.
+/// In filters: every literal, wildcard or prefixed pattern that covers the resource name.
 pub(crate) const MATCH: i8 = PatternFilter::Match.code();
 /// The pattern is a complete name.
 pub(crate) const LITERAL: i8 = PatternType::Literal.code();

@@ -9,7 +9,7 @@ use ottla_types::Uuid;
 use crate::generated::MetadataRecord;
 use crate::{ClusterImage, ImageDelta};
 
-/// Key of a record of [`ClusterImage::kept`].
+/// Key of a record in [`ClusterImage::kept`].
 #[deprecated(
     since = "0.1.1",
     note = "use the image's `acls`, `scram_credentials` and `delegation_tokens`"

@@ -95,7 +95,7 @@ impl ScramCredential {
         salted_password: &[u8],
         iterations: i32,
     ) -> Self {
-        // The keys do not depend on the iteration count.
+        // Pass 0 iterations: the password is already salted, so the count does not affect the keys.
         let keys = ottla_auth::ScramCredential::from_salted(
             mechanism.to_auth(),
             salted_password,
