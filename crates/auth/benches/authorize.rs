@@ -47,7 +47,7 @@ fn bench_authorize(c: &mut Criterion) {
         let mut at = 0;
         group.bench_function(*name, |b| {
             b.iter(|| {
-                // Cycle through 100 clients spread evenly over the tables.
+                // Cycle through 100 of the 10,000 users and topics, evenly spaced.
                 at = (at + 100) % topics.len();
                 let principal = if name.ends_with("one user") { &users[0] } else { &users[at] };
                 let name = if name.ends_with("one topic") { &topics[0] } else { &topics[at] };

@@ -4,7 +4,7 @@
 //! where Kafka uses ANY. ACLs are evaluated by [`Authorizer`](crate::Authorizer).
 
 mod filter;
-mod names;
+mod types;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use crate::Principal;
 
 pub use filter::{AclFilter, PatternFilter};
-pub use names::{Operation, PatternType, Permission, ResourceType, UnknownName};
+pub use types::{Operation, PatternType, Permission, ResourceType, UnknownName};
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -90,7 +90,7 @@ impl fmt::Debug for Acl {
 
 /// Formats an address as Java does, which is the form ACLs use: `0:0:0:0:0:0:0:1` rather than `::1`.
 ///
-/// Call this once per connection.
+/// The result is a new string, so compute it once per connection rather than per request.
 pub fn host_name(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),

@@ -1,7 +1,7 @@
 //! ACL evaluation with the semantics of Kafka's `StandardAuthorizer`.
 //!
 //! Rules are indexed by principal, so a decision examines only the rules of the client and of `User:*`, regardless of
-//! how many others exist. It does not allocate. The caller decides which permissions a request requires.
+//! how many others exist. Deciding does not allocate. The caller chooses which permissions a request requires.
 
 mod table;
 
@@ -114,7 +114,8 @@ pub struct Authorizer {
     by_principal: ByPrincipal,
     /// The rules of `User:*`.
     everyone: Rules,
-    /// The combined rules of all principals. Maintained only if `allow.everyone.if.no.acl.found` is set.
+    /// The combined rules of all principals, to find out whether a resource has any ACL. `None` unless
+    /// `allow.everyone.if.no.acl.found` is set.
     all_principals: Option<Rules>,
 }
 
@@ -156,7 +157,7 @@ impl Authorizer {
 
     /// Removes and adds ACLs. Unknown ids in `removed` are ignored; an added ACL replaces any ACL with the same id.
     ///
-    /// The cost is proportional to the total number of ACLs of the affected principals, so batch changes.
+    /// Each call rebuilds the affected tables, at a cost proportional to their size, so pass many changes in one call.
     pub fn change(
         &mut self,
         removed: impl IntoIterator<Item = Uuid>,
@@ -169,7 +170,7 @@ impl Authorizer {
         for (id, acl) in added {
             let stored = Arc::new(StoredAcl { id, acl });
             delta.remove(self.by_id.insert(id, Arc::clone(&stored)));
-            delta.added_to_table(&stored).insert(id, stored);
+            delta.additions_for(&stored).insert(id, stored);
         }
         for ((principal, kind), added) in &delta.added {
             if principal.is_everyone() {
@@ -225,7 +226,7 @@ impl Authorizer {
         operation: Operation,
         resource_type: ResourceType,
     ) -> Decision<'_> {
-        // Like Kafka, probe with an unlikely resource name. This covers super users and `*`.
+        // Like Kafka, first authorize a made-up resource name. That handles super users, `*` ACLs and default access.
         let decision =
             self.authorize(client, Action { operation, resource_type, name: "hardcode" });
         if decision.is_allowed() {
@@ -278,21 +279,21 @@ impl Authorizer {
 #[derive(Default)]
 struct Delta {
     removed: BTreeSet<Uuid>,
-    /// Has an entry, possibly empty, for every affected table, including tables with only removals.
+    /// The ACLs to add to each table. A table with only removals has an empty entry, so that it is rebuilt too.
     added: BTreeMap<(Principal, ResourceType), BTreeMap<Uuid, Arc<StoredAcl>>>,
 }
 
 impl Delta {
-    fn added_to_table(&mut self, stored: &StoredAcl) -> &mut BTreeMap<Uuid, Arc<StoredAcl>> {
+    fn additions_for(&mut self, stored: &StoredAcl) -> &mut BTreeMap<Uuid, Arc<StoredAcl>> {
         let Acl { principal, resource_type, .. } = &stored.acl;
         self.added.entry((principal.clone(), *resource_type)).or_default()
     }
 
-    /// Records the removal of an existing ACL.
+    /// Records the removal of `stored`. `None` means that no ACL had the id, and is ignored.
     fn remove(&mut self, stored: Option<Arc<StoredAcl>>) {
         let Some(stored) = stored else { return };
         // It may have been added earlier in the same batch.
-        self.added_to_table(&stored).remove(&stored.id);
+        self.additions_for(&stored).remove(&stored.id);
         self.removed.insert(stored.id);
     }
 

@@ -200,7 +200,7 @@ mod tests {
         }
     }
 
-    /// The password contains an unescaped quote.
+    /// The unescaped quote in the password makes `ter2` parse as an option name, which the error must not print.
     #[test]
     fn errors_do_not_leak_password_fragments() {
         let text = r#"a.B required username="alice" password="hun"ter2";"#;

@@ -37,7 +37,7 @@ pub use scram::{
     ScramError, ScramMechanism, ScramServer, ScramVerifier,
 };
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `DenialReasons`")]
 #[doc(hidden)]
 pub use DenialReasons as Obstacles;

@@ -42,7 +42,7 @@ pub enum OAuthError {
     #[error("the token is signed with unknown key `{0}`")]
     UnknownKey(String),
     /// The token's scope is insufficient.
-    #[error("the token lacks part of the required scope {0:?}")]
+    #[error("the token does not have all of the required scopes {0:?}")]
     Scope(Vec<String>),
     /// The identity provider's response contains no token.
     #[error("invalid response from the identity provider: {0}")]

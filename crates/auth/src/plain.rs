@@ -8,8 +8,8 @@ use subtle::ConstantTimeEq;
 
 use crate::JaasModule;
 
-/// Passwords are padded to this length, so the comparison takes the same time for any password up to this size and for
-/// an unknown user.
+/// Passwords are padded to this length before hashing, so that checking one takes the same time for any password up to
+/// this length, and for an unknown user.
 const PADDED_LEN: usize = 256;
 
 /// A PLAIN authentication failure.
@@ -96,7 +96,7 @@ impl PlainMessage {
         self.check_with_digest(stored, digest)
     }
 
-    /// Like `check`, with an injectable hash function.
+    /// Implements `check`. The hash function is a parameter so that a test can count the bytes that are hashed.
     fn check_with_digest(
         &self,
         stored: Option<&Secret>,

@@ -27,8 +27,8 @@ impl Principal {
     pub const USER_TYPE: &str = "User";
 
     fn new(text: Arc<str>, colon: usize) -> Self {
-        // Unseeded, so the hash is the same everywhere. This is safe because only administrators choose the principals
-        // that ACLs are indexed by.
+        // The hash is unseeded. Hash flooding is not a risk, because only administrators choose the principals that
+        // ACLs are indexed by.
         let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
         Self { text, colon, hash: hasher.finish() }

@@ -102,7 +102,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The RFC's `Hi` function: salts the password and hashes it `iterations` times. Takes milliseconds.
+    /// The RFC's `Hi` function (PBKDF2) of the password and salt. Blocks for milliseconds of CPU time.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut salted = vec![0; self.key_len()];
         match self {
@@ -157,7 +157,7 @@ impl ScramCredential {
         Self::from_salted(mechanism, &salted, salt, iterations)
     }
 
-    /// Derives a credential from a salted password, which is what clients send to create one.
+    /// Derives a credential from a salted password, as sent in an AlterUserScramCredentials request.
     pub fn from_salted(
         mechanism: ScramMechanism,
         salted_password: &[u8],

@@ -145,7 +145,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
 }
 
 fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
-    // The long names differ only after the eight bytes that the index covers.
+    // The long names differ only after their first eight bytes, so the index alone cannot tell them apart.
     let names = [
         "a",
         "b",
@@ -170,7 +170,7 @@ fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
             {
                 for name in names {
                     let action = Action { operation, resource_type, name };
-                    compare_one(naive, authorizer, client, action);
+                    compare_action(naive, authorizer, client, action);
                 }
                 let decision =
                     authorizer.authorize_by_resource_type(client, operation, resource_type);
@@ -187,7 +187,7 @@ fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
     }
 }
 
-fn compare_one(
+fn compare_action(
     naive: &NaiveAuthorizer,
     authorizer: &Authorizer,
     client: Client<'_>,
@@ -200,7 +200,7 @@ fn compare_one(
     if let Decision::Allowed(acl) | Decision::Denied(acl) = decision {
         assert!(acls.contains(&acl));
     }
-    // Removing the reported denials and adding the missing ACL is sufficient.
+    // Removing the reported DENY ACLs and adding the reported missing ACL must make the action allowed.
     let obstacles = authorizer.obstacles(client, action);
     assert_eq!(obstacles == Default::default(), expected);
     let removed = naive.acls.iter().filter(|(_, acl)| obstacles.denials.contains(acl));

@@ -68,7 +68,7 @@ fn parse_operation(text: &str) {
 
 type Parser = fn(&str);
 
-/// Each parser with an input of three parts, the second of which is repeated.
+/// Each parser with its input as `[prefix, repeated part, suffix]`.
 const INPUTS: [(Parser, [&str; 3]); 30] = [
     (parse_plain, ["\0a\0", "b", ""]),
     (parse_plain, ["", "\0", ""]),

@@ -49,12 +49,12 @@ fn scram_rejects_corrupt_messages() {
 }
 
 #[test]
-fn other_messages_do_not_panic_or_leak_when_corrupt() {
+fn corrupt_plain_and_oauth_messages_do_not_panic_or_leak() {
     let plain = PlainMessage::new("alice", SECRET_MARKER.into()).to_bytes();
     let extensions = BTreeMap::from([("trace".to_owned(), "x y".to_owned())]);
     let oauth =
         OAuthMessage::new(format!("a.{SECRET_MARKER}.c").into(), extensions).unwrap().to_bytes();
-    with_random("other_messages", |random| {
+    with_random("plain_and_oauth", |random| {
         let message = PlainMessage::parse(&corrupt(&plain, random));
         // Corruption may move the password into the username field.
         if !message.as_ref().is_ok_and(|message| message.user.contains(SECRET_MARKER)) {
@@ -109,7 +109,7 @@ fn corrupt_login_modules_do_not_leak_values() {
         r#"a.Plain required username="alice" password="x{SECRET_MARKER}=y" /* or */ user_b='{SECRET_MARKER}\101'; // end
         a.OAuth required unsecuredLoginStringClaim_sub="{SECRET_MARKER}" unsecuredLoginNumberClaim_n="7";"#
     );
-    let has_marked_name = |module: &JaasModule| {
+    let has_secret_in_name = |module: &JaasModule| {
         module.class.contains(SECRET_MARKER)
             || module.options().any(|(name, _)| name.contains(SECRET_MARKER))
     };
@@ -117,7 +117,7 @@ fn corrupt_login_modules_do_not_leak_values() {
         let modules = JaasModule::parse_all(&corrupt_text(&text, random));
         match &modules {
             // Corruption may turn a value into a name.
-            Ok(modules) if modules.iter().any(has_marked_name) => {}
+            Ok(modules) if modules.iter().any(has_secret_in_name) => {}
             _ => assert_no_secret_leak(&modules),
         }
         for module in modules.iter().flatten() {

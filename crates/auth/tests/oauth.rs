@@ -44,13 +44,13 @@ fn tampered_tokens_and_unknown_keys_are_rejected() {
         let (name, token) = line.split_once(' ').unwrap();
         let (signed, signature) = token.rsplit_once('.').unwrap();
         let (header, _) = signed.split_once('.').unwrap();
-        // {"sub":"eve"}
+        // Replace the claims with {"sub":"eve"} and keep the original signature.
         let forged = format!("{header}.eyJzdWIiOiJldmUifQ.{signature}");
         let error = validator().check(&forged, &keys, NOW).unwrap_err();
         assert_eq!(error, OAuthError::Token("signature verification failed".into()), "{name}");
         let error = validator().check(token, &JsonWebKeys::default(), NOW).unwrap_err();
         assert!(matches!(error, OAuthError::UnknownKey(_)), "{name}");
-        // {"alg":"none"}
+        // Replace the header with {"alg":"none"} and drop the signature.
         let unsecured = format!("eyJhbGciOiJub25lIn0.{}.", signed.split_once('.').unwrap().1);
         assert!(matches!(validator().check(&unsecured, &keys, NOW), Err(OAuthError::Token(_))));
     }

@@ -83,8 +83,8 @@ fn scram_accepts_only_the_correct_password() {
 }
 
 #[test]
-fn tokens_arrive_with_their_extensions() {
-    with_random("tokens_arrive", 3_000, |random| {
+fn oauth_messages_round_trip_with_extensions() {
+    with_random("oauth_messages", 3_000, |random| {
         let name = |random: &mut Random| format!("x{}", ["", "a", "Bc"][random.index(3)]);
         let value =
             |random: &mut Random| random_text(random, 9).replace(|c| !matches!(c, '\t'..='~'), "=");

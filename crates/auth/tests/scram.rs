@@ -71,7 +71,7 @@ fn unknown_user_costs_the_same_as_wrong_password() {
 }
 
 #[test]
-fn client_first_message_flags_tokens_and_is_validated() {
+fn client_first_message_marks_token_auth_and_is_rejected_if_malformed() {
     let (message, _) = ScramClient::start(MECHANISM, "id", "hmac".into(), true, &NONCES[0]);
     assert!(message.ends_with(b",tokenauth=true"));
     assert!(ScramServer::start(MECHANISM, &message).unwrap().is_by_token());

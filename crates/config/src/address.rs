@@ -1,6 +1,6 @@
-//! Addresses in values: `host:port`, `id@host:port`, `NAME://host:port`.
+//! Parses the address formats used in config values: `host:port`, `id@host:port` and `NAME://host:port`.
 //!
-//! Names are not resolved here.
+//! Host names are not resolved here.
 
 use std::fmt;
 
@@ -107,7 +107,7 @@ pub fn host_port(text: &str) -> Option<HostPort> {
     Some(HostPort { host: host.to_owned(), port: port.parse().ok()? })
 }
 
-/// Like [`host_port`], for a node to connect to: as in Kafka, `:port` means localhost.
+/// Like [`host_port`], but an empty host (`:port`) means localhost, as in Kafka's quorum addresses.
 fn peer_address(text: &str) -> Option<HostPort> {
     match text.trim().rsplit_once(':') {
         Some(("", port)) => host_port(&format!("localhost:{port}")),

@@ -41,8 +41,8 @@ pub fn complete_client_settings(
         resolve(path, modules.insert(module.map_err(error)?))?;
     }
     if let Some(modules) = modules {
-        // GSSAPI is Kafka's default mechanism. For any other module, leave the key unset: the missing-key error is more
-        // helpful.
+        // Apply Kafka's default mechanism, GSSAPI, only with a Kerberos login module. With any other module, an error
+        // about the missing `sasl.mechanism` is more helpful than a failed GSSAPI login.
         if modules.contains("Krb5LoginModule") {
             texts.insert("sasl.mechanism".to_owned(), mechanism);
         }
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn revocation_checks_are_not_dropped_silently() {
+    fn java_check_revocation_option_enables_crl_fetching() {
         let option = "-Dcom.sun.net.ssl.checkRevocation=true";
         assert_eq!(
             completed_value(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY),

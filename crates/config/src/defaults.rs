@@ -1,7 +1,7 @@
 //! Defaults for a node without a configuration file, or without listeners.
 //!
-//! Containers are configured only through environment variables, some of which date from ZooKeeper-mode brokers. Their
-//! addresses are honored; everything else gets a default.
+//! Containers are often configured only through environment variables, some of which date from ZooKeeper-mode brokers.
+//! The addresses in those variables are used, and the required keys that they do not set get defaults.
 
 use crate::{
     address::endpoint,
@@ -47,12 +47,12 @@ impl Loader {
         self.settings.get(key).map_or("", |setting| setting.text.as_str())
     }
 
-    /// Rejects the configuration of a broker from a multi-broker ZooKeeper cluster. A single broker starts as a new
-    /// one-node cluster; if several did so, their topics would be split across separate clusters.
+    /// Rejects a ZooKeeper-mode configuration that appears to belong to a multi-broker cluster. Each such broker would
+    /// start as its own one-node KRaft cluster, and topics would be split across those clusters.
     fn reject_multi_broker_zookeeper_config(&mut self) {
         let Some(setting) = self.settings.get("zookeeper.connect") else { return };
         let number = |key| self.text(key).trim().parse::<i64>().unwrap_or_default();
-        // The first broker has id 0 or 1, and ids above 1000 were auto-generated.
+        // Ids 0 and 1 (a typical first broker) and ids above 1000 (auto-generated) do not imply other brokers.
         let is_additional_broker = (2..=1000).contains(&number("broker.id"));
         if !is_additional_broker && REPLICATION_KEYS.iter().all(|key| number(key) < 2) {
             return;
@@ -67,7 +67,7 @@ impl Loader {
 
     /// Converts the legacy host and port keys, which Kafka 3.0 removed but Compose files still use.
     fn convert_legacy_addresses(&mut self) {
-        // Without zookeeper.connect, variables such as KAFKA_PORT may be for clients.
+        // Without zookeeper.connect, a variable such as KAFKA_PORT may be meant for a client, not for this broker.
         if !self.settings.contains("zookeeper.connect") {
             return;
         }
@@ -92,8 +92,8 @@ impl Loader {
         }
     }
 
-    /// Without `listeners`, a container listens on all interfaces at the advertised ports, as Apache's image does: the
-    /// advertised addresses are rarely the container's own.
+    /// If `advertised.listeners` comes from the environment and `listeners` is not set, listens on all interfaces at
+    /// the advertised ports, as Apache's image does. A container can rarely bind to the advertised hosts.
     fn derive_listeners_from_advertised(&mut self) {
         let Some(Setting { text, origin, .. }) = self.settings.get("advertised.listeners") else {
             return;

@@ -1,8 +1,8 @@
 //! Builds DescribeConfigs results for each resource type.
 //!
-//! Each config has a value, a source and synonyms. Synonyms follow Kafka's order and quirks: the list either starts
-//! with the key's own name or is empty. For example, `retention.ms` has no synonyms if only `log.retention.hours` has a
-//! default.
+//! Each config has a value, a source and synonyms. As in Kafka, the synonym list starts at the first value of the
+//! primary broker key, and is empty if that key has no value and no default. For example, `retention.ms` has no
+//! synonyms when its value comes from the default of `log.retention.hours`, because `log.retention.ms` is unset.
 
 use crate::{
     broker::{effective_topic_texts, inherited_value},
@@ -182,7 +182,7 @@ impl Layers {
         }
     }
 
-    /// The values of a broker key and its synonyms in every layer, starting with the key's own name.
+    /// The values of a broker key and its synonyms in every layer, by precedence, from the first value of `name` on.
     fn synonym_values(&self, name: &str) -> Vec<ConfigSynonym> {
         let names = table::broker_synonyms(name);
         let layers = [

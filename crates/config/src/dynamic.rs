@@ -36,8 +36,8 @@ pub struct Layers {
     pub(crate) cluster: Arc<RawConfigs>,
     pub(crate) broker: Arc<RawConfigs>,
     merged: Arc<RawConfigs>,
-    /// A stored security config that was ignored along with the rest of its target's configs.
-    lost_security_config: Option<String>,
+    /// The name of a stored security config that is not applied, because its whole layer was ignored as invalid.
+    ignored_security_config: Option<String>,
 }
 
 impl std::fmt::Debug for Layers {
@@ -61,16 +61,16 @@ impl Layers {
             static_config,
             cluster: empty.clone(),
             broker: empty,
-            lost_security_config: None,
+            ignored_security_config: None,
         }
     }
 
     /// Combines the static settings with these dynamic configs from the metadata log.
     ///
     /// Never fails, because stored configs must not stop a broker: configs that are invalid or not dynamic are ignored
-    /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored first. If that
-    /// is not enough, the cluster-wide defaults or, as a last resort, the per-broker configs are ignored. If this drops
-    /// a security config, [`Self::resolved`] fails.
+    /// and their errors returned. If the rest violate a cross-key rule, it tries ignoring the dynamic listener configs,
+    /// then the cluster-wide defaults, then the per-broker configs, and finally both layers. If this drops a security
+    /// config, [`Self::resolved`] fails.
     pub fn with_dynamic(
         &self,
         cluster: &RawConfigs,
@@ -80,7 +80,7 @@ impl Layers {
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
         let broker = valid_configs(broker, Target::Broker, &mut ignored);
         let (empty, without_new_listeners) =
-            (RawConfigs::new(), dynamic_listeners::without_additions(&self.static_config, &broker));
+            (RawConfigs::new(), dynamic_listeners::fallback_configs(&self.static_config, &broker));
         let mut only_listeners = without_new_listeners.clone();
         only_listeners.retain(|name, _| is_listener_config(name));
         let mut candidates = vec![
@@ -101,19 +101,19 @@ impl Layers {
             .any(|key| layers.broker.get(*key) != broker.get(*key))
         {
             ignored.push(ConfigError::rule(
-                "a dynamic config conflicts with this node's static configuration, so the listeners that \
-                 `listeners` and `listener.security.protocol.map` add, remove or replace stay closed: set these \
-                 dynamic configs again, or delete them"
+                "a dynamic config conflicts with this node's static configuration, so any listener that the \
+                 dynamic `listeners` or `listener.security.protocol.map` adds, removes or changes stays closed: \
+                 set these two dynamic configs again, or delete them"
             ));
         }
-        let first_lost = |stored: &RawConfigs, applied: &RawConfigs| {
+        let first_ignored = |stored: &RawConfigs, applied: &RawConfigs| {
             stored
                 .keys()
                 .find(|it| !applied.contains_key(*it) && security_checks::is_security_config(it))
                 .cloned()
         };
-        layers.lost_security_config =
-            first_lost(&cluster, &layers.cluster).or_else(|| first_lost(&broker, &layers.broker));
+        layers.ignored_security_config = first_ignored(&cluster, &layers.cluster)
+            .or_else(|| first_ignored(&broker, &layers.broker));
         (layers, ignored)
     }
 
@@ -141,7 +141,7 @@ impl Layers {
             cluster: Arc::new(cluster.clone()),
             broker: Arc::new(broker.clone()),
             merged: Arc::new(merged),
-            lost_security_config: None,
+            ignored_security_config: None,
         }
     }
 
@@ -173,7 +173,7 @@ impl Layers {
     /// # Errors
     /// Fails if a reference cannot be resolved, the result is invalid, or a stored security config was ignored.
     pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, RawConfigs), ConfigError> {
-        if let Some(name) = &self.lost_security_config {
+        if let Some(name) = &self.ignored_security_config {
             return Err(ConfigError::rule(format!(
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
@@ -197,35 +197,36 @@ impl Layers {
         Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
-    /// The reason a security config has no effect on a node with this configuration, either at all or for some
-    /// listeners or mechanisms.
+    /// The reason a security config has no effect on this node, or is overridden for some listeners or mechanisms.
+    /// Returns `None` if it is fully in effect.
     pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
         if security_checks::is_unused(name, self.merged.get(name)?, &config.security) {
             return Some("no listener of this node uses TLS or SASL".to_owned());
         }
         security_checks::why_inert(name, &self.merged, &config.security).or_else(|| {
             let overriding_key = security_checks::overriding_key(name, &self.merged);
-            overriding_key
-                .map(|overriding_key| format!("{overriding_key} takes precedence where it applies"))
+            overriding_key.map(|overriding_key| {
+                format!("{overriding_key} overrides it for that listener or mechanism")
+            })
         })
     }
 
-    /// Whether a security config is acceptable despite having no effect: it is Java-specific, has no listener prefix,
-    /// or targets a listener that is in the protocol map and may be added later.
+    /// Whether a security config that has no effect is accepted anyway. It is if it applies only to Java, has no
+    /// listener prefix, or names a listener that is in the protocol map but has not been added yet.
     pub fn tolerates_inert(name: &str, config: &BrokerConfig) -> bool {
         let Some(base) = table::listener_base(name) else { return true };
         let is_named = |listener: &String| {
             name.starts_with(&format!("listener.name.{}.", listener.to_lowercase()))
         };
         let listeners = &config.listeners;
-        let is_planned = listeners.protocols.keys().any(is_named)
+        let may_be_added = listeners.protocols.keys().any(is_named)
             && !listeners
                 .all
                 .iter()
                 .map(|it| &it.name)
                 .chain(&listeners.controller_names)
                 .any(is_named);
-        is_planned
+        may_be_added
             || table::broker_key(base)
                 .is_some_and(|key| matches!(key.status, Status::Meaningless(_)))
     }
@@ -258,7 +259,7 @@ impl Layers {
     /// cross-key rule.
     pub fn validate_change(&self, target: Target, configs: &RawConfigs) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
-        // A key that is already stored must not block other changes.
+        // Reject misspelled listener keys, but only new ones: one that is already set must not block other changes.
         for name in configs.keys().filter(|name| !self.merged.contains_key(*name)) {
             if let Some(intended) = security_checks::intended_listener_key(name) {
                 return Err(ConfigError::rule(format!(
@@ -298,7 +299,7 @@ impl Layers {
         self.validate_cleaner_threads(new)
     }
 
-    /// Like [`Self::validate_thread_counts`], for `log.cleaner.threads`, with Kafka's error messages.
+    /// Checks that `log.cleaner.threads` stays at least 1 and is at most doubled or halved, with Kafka's messages.
     fn validate_cleaner_threads(&self, new: &Self) -> Result<(), ConfigError> {
         let name = "log.cleaner.threads";
         let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
@@ -329,7 +330,7 @@ pub fn is_list(resource: i8, name: &str) -> bool {
     let key = match resource {
         2 => table::topic_key(name),
         4 => table::broker_key(name),
-        // As in Kafka's config schema, which does not include group and client metrics keys.
+        // Group and client metrics keys never count as lists, because Kafka's config schema does not include them.
         _ => None,
     };
     key.is_some_and(|key| key.kind == crate::key::Kind::List)
@@ -373,7 +374,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
         "These configs require a Java class or a feature that Ottla does not support",
         select(&|name| {
             let text = configs.get(name).map_or("", String::as_str);
-            // Keys that only affect secure listeners are checked later, by the cross-key rules.
+            // `false` skips the keys that only affect TLS or SASL listeners; the cross-key rules check those later.
             security_checks::unsupported_feature(name, text, false).is_some()
         }),
     )
@@ -407,7 +408,7 @@ fn overlay(texts: &mut RawConfigs, overrides: &RawConfigs) {
     }
 }
 
-/// Clamps a dynamic duration to its statically configured bounds.
+/// Clamps the assignment interval `name`, if it is set, to its `min` and `max` keys.
 fn clamp(texts: &mut RawConfigs, name: &str) {
     let number = |name: &str| -> Option<i64> {
         let text = texts.get(name).map(String::as_str);
@@ -535,7 +536,7 @@ mod tests {
             let properties = format!("listeners={listeners};{map}:{protocol}");
             let outcome = check(Target::Broker, &properties);
             assert!(outcome.contains(expected), "{properties}: {outcome}");
-            // If invalid listeners are stored without validation, only the listener configs are ignored.
+            // If invalid listener configs were stored anyway, they are ignored and the other configs still apply.
             let stored = texts(&format!("{properties};ssl.client.auth=required"));
             let (layers, ignored) = node().with_dynamic(&RawConfigs::new(), &stored);
             assert_eq!(ignored.is_empty(), expected == "fine", "{properties}");
@@ -585,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn ignored_security_config_does_not_fall_back_silently() {
+    fn resolving_fails_if_a_stored_security_config_was_ignored() {
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
         let resolved = |extra| {
             let (layers, _) =
@@ -598,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_wins_over_cluster_default_over_static() {
+    fn per_broker_overrides_cluster_default_which_overrides_static() {
         let age = |cluster, broker| {
             let (layers, ignored) = node().with_dynamic(&texts(cluster), &texts(broker));
             assert!(ignored.is_empty(), "{ignored:?}");

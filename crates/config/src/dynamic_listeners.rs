@@ -15,9 +15,9 @@ pub fn is_listener_config(name: &str) -> bool {
     LISTENER_KEYS.contains(&name)
 }
 
-/// The dynamic configs to fall back to when a broker's dynamic listeners are invalid. The broker then uses its static
-/// listeners, except for any that the dynamic configs validly removed or replaced.
-pub(crate) fn without_additions(static_config: &RawConfigs, dynamic: &RawConfigs) -> RawConfigs {
+/// The per-broker configs to apply when the dynamic listeners are invalid: `dynamic` without its listener configs.
+/// Static listeners that `dynamic` removed or changed stay closed, unless they are advertised or controller listeners.
+pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs) -> RawConfigs {
     let mut fallback = dynamic.clone();
     fallback.retain(|name, _| !is_listener_config(name));
     if fallback.len() == dynamic.len() {
@@ -83,7 +83,7 @@ pub(crate) fn check_against_static(
     check_unchanged(old, new, |name| old.advertised.iter().any(|it| it.name == name))
 }
 
-/// Checks that the selected listeners keep their protocol and address, unless they are removed.
+/// Checks that each listener for which `is_selected` is true keeps its protocol and address, unless it is removed.
 pub(crate) fn check_unchanged(
     old: &Listeners,
     new: &Listeners,

@@ -22,7 +22,7 @@ pub(crate) fn variable_of(key: &str) -> String {
     format!("KAFKA_{}", name.to_uppercase())
 }
 
-/// The config key that a variable with this value sets. Empty variables, which Compose files use for unset values, are
+/// The config key that a variable sets, if any. Compose files leave unused variables empty, so an empty value is
 /// ignored unless the key has a default and accepts an empty value.
 pub(crate) fn key_for_setting(variable: &str, value: &str) -> Option<String> {
     let key = key_of(variable).filter(|_| !is_service_link(variable, value))?;
@@ -38,7 +38,7 @@ pub(crate) fn is_bitnami(variable: &str) -> bool {
     variable.starts_with(BITNAMI_PREFIX)
 }
 
-/// Whether the variable is a service link, such as `KAFKA_PORT=tcp://10.0.0.1:9092`.
+/// Whether Kubernetes or Docker set the variable to describe a service, as in `KAFKA_PORT=tcp://10.0.0.1:9092`.
 fn is_service_link(variable: &str, value: &str) -> bool {
     let has_protocol_suffix = |rest: &str| {
         let rest = rest.trim_start_matches(|char: char| char.is_ascii_digit());

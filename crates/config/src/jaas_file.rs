@@ -1,9 +1,9 @@
 //! Reads login modules from the JAAS file named in `KAFKA_OPTS`:
 //! `-Djava.security.auth.login.config=/etc/kafka/kafka_server_jaas.conf`.
 //!
-//! The `KafkaServer` section applies to all listeners, and `NAME.KafkaServer` to one. Their modules become
-//! `listener.name.NAME.MECHANISM.sasl.jaas.config` settings, unless a JAAS config is already set. `KafkaClient` is used
-//! by tools.
+//! The `KafkaServer` section applies to all listeners, and `NAME.KafkaServer` to listener NAME. Their modules become
+//! `listener.name.NAME.MECHANISM.sasl.jaas.config` settings, unless a JAAS config is already set. The command-line
+//! tools use the `KafkaClient` section.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -60,8 +60,8 @@ pub(crate) fn settings(
         else {
             continue;
         };
-        // Custom login modules are unsupported. Apply the first one to all mechanisms, so that every SASL listener
-        // rejects it.
+        // Custom login modules are unsupported, and their mechanism is unknown. Configure the first one for every
+        // mechanism, so that any SASL listener rejects it rather than ignoring it.
         let custom = section.modules.iter().find(|module| mechanisms(module).is_empty());
         let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
         let modules = section.modules.iter().map(|module| (module, mechanisms(module)));
@@ -290,7 +290,7 @@ mod tests {
         const CHARS: [char; 16] =
             ['a', ' ', '"', '\'', '\\', ',', '=', ';', '/', '*', '{', '}', '#', '\n', '\t', 'ü'];
         const SEPARATORS: [&str; 5] = [" ", "\n", "\t", "/* \" ; } */", "// ' ; }\n"];
-        with_random("modules_keep", |random| {
+        with_random("arbitrary_module_values", |random| {
             let (mut text, mut expected) = (String::new(), Vec::new());
             for _ in 0..random.below(4) {
                 let mut module = "a.PlainLoginModule required".to_owned();

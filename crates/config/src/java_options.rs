@@ -13,7 +13,7 @@ const TRUST_STORE_PASSWORD: &str = "javax.net.ssl.trustStorePassword";
 const SUPPORTED: [&str; 4] = [JAAS_FILE, CHECK_REVOCATION, TRUST_STORE, TRUST_STORE_PASSWORD];
 
 /// The environment variables other than `KAFKA_OPTS` whose options reach Kafka's JVM.
-pub(crate) const OTHER_VARIABLES: [&str; 8] = [
+pub(crate) const OTHER_JVM_VARIABLES: [&str; 8] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "_JAVA_OPTIONS",
@@ -72,7 +72,7 @@ impl SystemProperties {
 
     pub(crate) fn jaas_file(&self) -> Option<&str> {
         let path = unquoted(self.0.get(JAAS_FILE)?);
-        // In Java, `==` means that only this file is used.
+        // Strip the second `=` of `-Dname==path`, which in Java means that no other JAAS file is read.
         let path = unquoted(path.strip_prefix('=').unwrap_or(path));
         Some(path.strip_prefix("file:").unwrap_or(path)).filter(|path| !path.is_empty())
     }
@@ -82,7 +82,7 @@ impl SystemProperties {
         self.0.get(CHECK_REVOCATION).is_some_and(|it| unquoted(it).eq_ignore_ascii_case("true"))
     }
 
-    /// The properties that would have an effect in `KAFKA_OPTS`.
+    /// The names of the properties set here that Ottla supports in `KAFKA_OPTS`.
     pub(crate) fn supported(&self) -> impl Iterator<Item = &'static str> {
         SUPPORTED.into_iter().filter(|name| self.0.contains_key(*name))
     }
@@ -97,7 +97,7 @@ impl SystemProperties {
                     _ if SUPPORTED.iter().any(|it| it.eq_ignore_ascii_case(name)) => {
                         "property names are case-sensitive, as in javax.net.ssl.trustStore"
                     }
-                    // Ottla detects the store type automatically and always uses distribution points.
+                    // Not worth a warning: Ottla detects the store type, and fetches CRLs from distribution points.
                     "javax.net.ssl.trustStoreType" | "com.sun.security.enableCRLDP" => return None,
                     "java.security.krb5.conf" => "set the environment variable KRB5_CONFIG instead",
                     _ if name.starts_with("jdk.tls.") || name.starts_with("https.") => {
@@ -111,7 +111,7 @@ impl SystemProperties {
     }
 
     /// Expands each `${name}` in the contents of a quoted JAAS value, as Java does. Returns `None` if a property is not
-    /// set or the value expands to nothing. References to the built-in config providers are left for them to resolve.
+    /// set or the value expands to nothing. `${env:..}`, `${file:..}` and `${{..}}` are left unchanged.
     pub(crate) fn expand(&self, quoted: &str) -> Option<String> {
         let (mut expanded, mut rest) = (String::new(), quoted);
         while let Some((before, after)) = rest.split_once("${") {

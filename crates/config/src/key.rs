@@ -19,7 +19,7 @@ pub struct Key {
     pub scope: Scope,
     /// Whether Ottla supports the key.
     pub status: Status,
-    /// Hidden from documentation and DescribeConfigs unless it is set.
+    /// Whether the key is hidden from DescribeConfigs unless it is set.
     pub internal: bool,
     /// A short description.
     pub doc: &'static str,

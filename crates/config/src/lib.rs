@@ -76,7 +76,7 @@ pub use topic::{
 };
 pub use value::{HIDDEN, Secret, Value, split_list};
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `RawConfigs`")]
 #[doc(hidden)]
 pub use RawConfigs as Texts;

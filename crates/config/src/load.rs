@@ -1,7 +1,7 @@
 //! Loads a node's configuration from the file, the environment and the command line.
 //!
-//! In increasing order of precedence: built-in defaults (only without a file), file, environment, command line. All
-//! errors are reported together. Warnings become [`Notice`]s, which are logged once at startup.
+//! Sources, in increasing order of precedence: built-in defaults (only without a file), file, environment, command
+//! line. All errors are reported together. Warnings become [`Notice`]s, which are logged once at startup.
 
 use std::{fmt, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::{
     env,
     error::ConfigError,
     jaas_file,
-    java_options::{OTHER_VARIABLES, SystemProperties},
+    java_options::{OTHER_JVM_VARIABLES, SystemProperties},
     key::{Kind, Status},
     properties,
     provider::{Lookup, Providers},
@@ -196,7 +196,7 @@ pub(crate) struct Loader {
     pub(crate) settings: Settings,
     pub(crate) notices: Vec<Notice>,
     pub(crate) problems: Vec<Problem>,
-    /// Whether there is no file, so that keys are set through environment variables.
+    /// Whether there is no file. If so, the error for a missing key names the environment variable to set.
     is_env_only: bool,
 }
 
@@ -309,7 +309,7 @@ impl Loader {
     fn read_java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
-        // The Java option overrides the key, so that no setting can disable a check that Kafka would perform.
+        // The Java option overrides `ottla.ssl.crl.fetch.enable=false`, since Kafka would check revocation here.
         if java.checks_revocation() {
             self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }
@@ -318,7 +318,7 @@ impl Loader {
             origin: origin(),
             reason: reason.to_owned(),
         }));
-        for variable in OTHER_VARIABLES {
+        for variable in OTHER_JVM_VARIABLES {
             let java = SystemProperties::read(&lookup.env(variable).unwrap_or_default(), lookup);
             self.notices.extend(java.supported().map(|name| Notice::Inert {
                 name: format!("-D{name}"),
@@ -362,8 +362,8 @@ impl Loader {
         }
     }
 
-    /// Reports quoted values. In a properties file, quotes are part of the value, so a directory with quotes in its
-    /// name would be created silently.
+    /// Reports quoted values, which are an error for [`CRITICAL_KEYS`] and otherwise a warning. Quotes are part of the
+    /// value, so `log.dirs="/data"` would silently create a directory with quotes in its name.
     fn check_quoted_values(&mut self) {
         let settings = self.settings.clone();
         for (name, setting) in settings.iter() {
@@ -449,8 +449,8 @@ impl Loader {
         self.notices.push(Notice::Unknown { name: name.to_owned(), origin, nearest });
     }
 
-    /// Whether a misspelled key is fatal: without `intended`, the node would listen on the wrong address, run
-    /// unsecured, or store its data in the wrong place.
+    /// Whether a misspelling of the key `intended` must stop the node. It must if `intended` is critical and not set:
+    /// the node would listen on the wrong address, run unsecured, or store its data in the wrong place.
     fn is_fatal_misspelling(&self, intended: &str, setting: &Setting) -> bool {
         let is_set = |name: &&str| {
             self.settings.get(name).is_some_and(|setting| setting.origin != Origin::BuiltIn)
@@ -458,14 +458,14 @@ impl Loader {
         let Some(family) = CRITICAL_KEYS.iter().find(|family| family.contains(&intended)) else {
             return false;
         };
-        // An environment variable may belong to another program, so it is fatal only if its value looks like a listener,
-        // a path or an authorizer.
+        // An environment variable may belong to another program, so treat it as a misspelling only if its value looks
+        // like a listener, a path or an authorizer class.
         let text = &setting.text;
-        let looks_intended = !matches!(setting.origin, Origin::Env { .. })
+        let is_meant_for_broker = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
             || text.starts_with('/')
             || is_authorizer_class(text);
-        looks_intended && !text.trim().is_empty() && !family.iter().any(is_set)
+        is_meant_for_broker && !text.trim().is_empty() && !family.iter().any(is_set)
     }
 
     fn warn_about_suspicious_settings(&mut self, config: &BrokerConfig) {
@@ -562,8 +562,8 @@ pub fn is_loopback(address: &str) -> bool {
     }
 }
 
-/// Keys that determine a node's listeners, their security, and its data location. Setting one key from each group is
-/// sufficient.
+/// Keys that determine a node's identity, listeners, security and data location. The keys in each inner list are
+/// alternatives: setting one of them is sufficient.
 const CRITICAL_KEYS: &[&[&str]] = &[
     &["process.roles"],
     &["node.id", "broker.id"],

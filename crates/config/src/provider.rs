@@ -83,8 +83,8 @@ impl Providers {
         Ok(Self { by_name })
     }
 
-    /// The first well-known provider name that `text` refers to but that is not declared. Other names are never
-    /// returned, because they may be part of a password.
+    /// Returns `env`, `file` or `dir` if `text` refers to that provider and it is not declared. Other provider names
+    /// are never returned, because what looks like a reference may be part of a password.
     pub(crate) fn undeclared(&self, text: &str) -> Option<&'static str> {
         let is_used = |name: &&str| text.contains(&format!("${{{name}:"));
         ["env", "file", "dir"]
@@ -137,7 +137,7 @@ impl Provider {
             let missing = || format!("environment variable {inner} is not set");
             return lookup.env(inner).ok_or_else(missing);
         }
-        let (path, name) = inner.rsplit_once(':').ok_or("expected path:key")?;
+        let (path, name) = inner.rsplit_once(':').ok_or("expected a path, a colon and a key")?;
         if !self.allowed_paths.is_empty()
             && !self.allowed_paths.iter().any(|root| is_within(path, root))
         {
@@ -190,7 +190,8 @@ fn read_provider_params(
                 })?);
             }
             Some(_) => {
-                let reason = "this parameter is not supported, so it would not be enforced";
+                let reason =
+                    "Ottla does not support this provider parameter and would not enforce it";
                 return Err(ConfigError::value(key, text, reason));
             }
             None => break,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::{error::ConfigError, key::Fallback, settings::RawConfigs, table, value::Value};
 
-/// Reads broker keys. All keys are checked when the reader is created, so the getters return the
-/// default for an invalid value, whose error is already recorded.
+/// Typed getters for broker keys. [`Reader::new`] records the errors of all invalid values, so the getters do not fail:
+/// they return the key's default instead.
 pub(crate) struct Reader<'a> {
     texts: &'a RawConfigs,
     pub(crate) problems: Vec<ConfigError>,
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         u32::try_from(self.number(name).max(0)).unwrap_or(u32::MAX)
     }
 
-    /// A size in bytes; negative values are treated as zero.
+    /// A size in bytes, or any other unsigned 64-bit value; negative values are treated as zero.
     pub(crate) fn bytes(&self, name: &str) -> u64 {
         u64::try_from(self.number(name)).unwrap_or(0)
     }

@@ -22,8 +22,8 @@ impl RevocationConfig {
     /// The key of [`Self::fetches`].
     pub const FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
 
-    /// Reads the settings for a listener and connections to it from a node's validated settings. An empty
-    /// listener-prefixed path disables the file.
+    /// Reads the CRL settings of a listener, which also apply to connections to it, from a node's validated configs. An
+    /// empty listener-prefixed path turns off the node-wide CRL file for that listener.
     pub fn of_listener(texts: &RawConfigs, listener: &str) -> Self {
         let prefixed = format!("listener.name.{}.{}", listener.to_lowercase(), Self::FILE_KEY);
         let file = texts.get(&prefixed).or_else(|| texts.get(Self::FILE_KEY));

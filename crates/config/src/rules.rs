@@ -228,7 +228,7 @@ fn check_network(r: &mut Reader<'_>) {
     });
 }
 
-/// The bounded settings of each group type: key names after `group.KIND.` that have a minimum and a maximum.
+/// For each group type, the keys `group.TYPE.KEY` that are bounded by `group.TYPE.min.KEY` and `group.TYPE.max.KEY`.
 const GROUP_BOUNDS: &[(&str, &[&str])] = &[
     ("consumer", &["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"]),
     ("share", &["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"]),
@@ -360,7 +360,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
     }
 }
 
-/// Validates the JWKS settings. Without keys, Kafka would accept tokens without verifying their signature.
+/// Validates the JWKS settings. The URL is required, although Kafka would accept unverified tokens without one.
 fn check_jwks_settings(listener: &str, issuer: &IssuerConfig, r: &mut Reader<'_>) {
     r.require(!issuer.keys_url.is_empty(), || {
         format!(

@@ -1,7 +1,7 @@
 //! Detects settings that require an unsupported security feature.
 //!
 //! The node refuses to start with such settings, so that it never runs without a protection that was configured.
-//! Security keys that only affect TLS, SASL or an authorizer are accepted if none of these is in use.
+//! Security keys that only affect TLS, SASL or an authorizer are accepted on a node that does not use that feature.
 
 use crate::{
     address::SecurityProtocol,
@@ -19,13 +19,13 @@ pub fn is_security_config(name: &str) -> bool {
     key.is_some_and(Key::is_of_secure_listeners)
 }
 
-/// The security key that an unknown listener-prefixed key resembles, without the prefix.
+/// For an unknown `listener.name.X.KEY`, the security key that `KEY` is probably a misspelling of.
 pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
     let base = table::listener_base(name).filter(|base| table::broker_key(base).is_none())?;
     let keys =
         || table::broker_keys().filter(|key| key.is_of_secure_listeners()).map(|key| key.name);
     let without_mechanism = || base.split_once('.').filter(|(_, rest)| rest.starts_with("sasl."));
-    // An OAUTHBEARER key with another mechanism's prefix is unused, but not misspelt.
+    // Retry without the mechanism prefix. An exact match then means a wrong prefix rather than a misspelling.
     let nearest = suggest::nearest(base, keys());
     nearest.or_else(|| {
         suggest::nearest(without_mechanism()?.1, keys()).filter(|it| !base.ends_with(it))
@@ -36,13 +36,13 @@ pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
 pub(crate) fn overriding_key<'a>(name: &str, texts: &'a RawConfigs) -> Option<&'a str> {
     let base = table::listener_base(name).unwrap_or(name);
     let prefix = name.strip_suffix(base)?;
-    let is_narrower = |it: &&String| {
+    let is_more_specific = |it: &&String| {
         *it != name && it.starts_with(prefix) && table::listener_base(it) == Some(base)
     };
-    texts.keys().find(is_narrower).map(String::as_str)
+    texts.keys().find(is_more_specific).map(String::as_str)
 }
 
-/// The unsupported feature that this setting requires, if any. `secured` is whether any listener uses TLS or SASL.
+/// The unsupported feature that this setting requires, if any. `secured` says whether any listener uses TLS or SASL.
 pub(crate) fn unsupported_feature(name: &str, text: &str, secured: bool) -> Option<&'static str> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     let Status::Refused(feature) = key.status else { return None };
@@ -173,5 +173,5 @@ const NODE_WIDE_KEYS: &[&str] = &[
     "sasl.mechanism.inter.broker.protocol",
 ];
 
-/// Keys of Kafka's built-in authorizer, which reads them from the same file.
+/// Keys that Kafka's built-in authorizer defines. They are valid in the broker's file but not in the config table.
 pub(crate) const AUTHORIZER_KEYS: &[&str] = &["super.users", "allow.everyone.if.no.acl.found"];

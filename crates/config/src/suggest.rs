@@ -2,8 +2,8 @@
 
 /// The name closest to `misspelled`, if any is close enough to be the intended one.
 ///
-/// The distance counts inserted, deleted, substituted and transposed characters. It may be up to a third of the length,
-/// and at most four.
+/// The edit distance counts inserted, deleted, substituted and transposed characters. Close enough means at most a
+/// third of the length of `misspelled`, and at most four.
 pub fn nearest<'a>(misspelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let limit = (misspelled.len() / 3).min(4);
     let within_limit = |name: &'a str| {

@@ -171,7 +171,7 @@ fn is_valid_match_pattern(pattern: &str) -> bool {
         "client_source_address",
         "client_source_port",
     ];
-    // Like Java's `split`, which drops trailing empty strings.
+    // Ignore trailing `=`, because Kafka uses Java's `split`, which drops trailing empty strings.
     match pattern.trim_end_matches('=').split_once('=') {
         Some((name, value)) => params.contains(&name.trim()) && !value.contains('='),
         None => false,

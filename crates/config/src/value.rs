@@ -73,7 +73,7 @@ impl Key {
     pub fn default_value(&self) -> Value {
         match self.default {
             Fallback::Null | Fallback::Required => Value::Null,
-            // A test parses all defaults, so this cannot fail.
+            // The test `every_default_is_valid` ensures that parsing a default cannot fail.
             Fallback::Text(text) => parse_kind(self, text, text).unwrap_or(Value::Null),
         }
     }

@@ -23,7 +23,7 @@ fn input(script: &str) -> Input {
     input
 }
 
-/// Loads a script and formats the result: `listen ..` and `advertise ..` lines, notices and problems.
+/// Loads the configuration that `script` describes (see `input`). Returns its listeners and notices, or its errors.
 fn check(script: &str) -> String {
     let mut out = String::new();
     match load(&input(script), &NoLookup) {

@@ -1,5 +1,5 @@
-//! Checks that the broker reads every field of the typed configuration, and therefore every key documented as
-//! supported. A key that has no effect must be marked accordingly.
+//! Checks that the broker's source code reads every field of the typed configuration, so that every key documented as
+//! supported has an effect. A key that has none must be marked `no_effect` or `not_yet` in the table.
 
 #![allow(
     clippy::disallowed_methods,
@@ -42,7 +42,7 @@ fn public_fields(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn every_field_is_read() {
+fn every_config_field_is_read_by_the_broker() {
     let (mut config_sources, mut consumer_sources) = (String::new(), String::new());
     append_sources(&crates_dir().join("config/src/broker"), &mut config_sources);
     let broker_crates =

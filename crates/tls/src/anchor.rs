@@ -2,7 +2,7 @@
 //!
 //! In Java an anchor is just a name and a key (RFC 5280, section 6.1.1). OpenSSL also checks the anchor certificate's
 //! validity period, path length and critical extensions, which would lock out clients that Kafka accepts. OpenSSL
-//! therefore gets a copy without them. The copy keeps name constraints, which Java ignores.
+//! therefore gets a copy without these restrictions. The copy does keep name constraints, although Java ignores them.
 
 use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::error::ErrorStack;
@@ -14,10 +14,10 @@ use openssl::x509::{X509, X509Extension, X509KeyUsage, X509Ref};
 use crate::extensions::{Extensions, NAME_CONSTRAINTS};
 
 /// Builds the certificate that represents an anchor in OpenSSL's store. Returns `None` if `certificate` may not issue
-/// certificates; otherwise a client whose own certificate is in the trust store could issue certificates for any name.
+/// certificates. Without that check, a client whose certificate is in the trust store could issue one for any name.
 pub(crate) fn build_anchor(certificate: &X509Ref) -> Option<X509> {
     let extensions = Extensions::of_certificate(certificate)?;
-    // Versions 1 and 2, encoded as 0 and 1, have no extensions that could mark a CA.
+    // X.509 versions 1 and 2 (encoded as 0 and 1) have no extensions to mark a CA, so they count as CAs.
     let is_ca = certificate.version() < 2 || extensions.is_ca();
     let may_sign =
         certificate.key_usage().is_none_or(|it| it.contains(X509KeyUsage::KEY_CERT_SIGN));
@@ -33,7 +33,7 @@ fn anchor_copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, E
     anchor_copy.set_version(2)?;
     anchor_copy.set_subject_name(certificate.subject_name())?;
     anchor_copy.set_pubkey(&*certificate.public_key()?)?;
-    // An authority key identifier can refer to the issuer name, serial number and subject key identifier.
+    // Copy the issuer name, serial number and key identifier: issued certificates may identify their CA by these.
     anchor_copy.set_issuer_name(certificate.issuer_name())?;
     anchor_copy.set_serial_number(certificate.serial_number())?;
     if let Some(id) = certificate.subject_key_id() {

@@ -1,18 +1,18 @@
-//! A guarded entry point to yasna, for bytes that OpenSSL has not already parsed.
+//! Parses untrusted BER with the `yasna` crate. Use it for bytes that OpenSSL has not already parsed.
 
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader};
 
 /// Like [`yasna::parse_ber`], but safe against length overflow.
 ///
 /// When yasna 0.6 skips an element, it adds the length to its position without an overflow check, so a length near 2^64
-/// makes it panic or loop. Input that contains the encoding of such a length anywhere is rejected; in random bytes this
-/// occurs with probability 2^-40.
+/// makes it panic or loop. Input is therefore rejected if it contains the encoding of such a length at any offset. The
+/// chance of a false match in random bytes is 2^-40 per offset.
 pub(crate) fn parse<'a, T>(
     bytes: &'a [u8],
     read: impl for<'b> FnOnce(BERReader<'a, 'b>) -> ASN1Result<T>,
 ) -> ASN1Result<T> {
     let is_huge_length = |(at, first): (usize, &u8)| {
-        // 0x88 introduces an eight-byte length; each higher value adds one leading zero byte.
+        // 0x88 starts an eight-byte length. 0x88 + N starts a longer one, which fits in 64 bits if N zeros follow.
         let Some(zeros) = first.checked_sub(0x88).map(usize::from) else { return false };
         let digits = bytes.get(at + 1..at + 5 + zeros).unwrap_or_default();
         digits.strip_suffix(&[0xff; 4]).is_some_and(|zeros| zeros.iter().all(|it| *it == 0))

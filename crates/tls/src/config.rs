@@ -46,7 +46,7 @@ impl TlsSettings {
     /// Fails like [`Self::server_config`], and also if the certificate has expired or the trust store does not trust
     /// it.
     pub fn check_own_certificate(&self, now: WallTime) -> Result<(), TlsError> {
-        peers::check_own(self, &Stores::load(self)?, now)
+        peers::check_brokers_connect(self, &Stores::load(self)?, now)
     }
 
     /// The names in `ssl.cipher.suites` that are ignored because the suites are obsolete or unknown. Existing Kafka
@@ -63,13 +63,13 @@ impl TlsSettings {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Curves {
     All,
-    /// X25519 and P-256 only. Otherwise rustls requires P-384 from every client that supports it, which costs a second
-    /// round trip and ten times the CPU time.
+    /// X25519 and P-256 only. If P-384 is offered too, rustls picks it for every client that supports it, which costs a
+    /// second round trip and ten times the CPU time.
     Fast,
 }
 
 impl Curves {
-    /// Chooses the curves from the first bytes of a client's connection.
+    /// Returns `Fast` if `bytes`, the start of a connection, is a ClientHello that offers one of the fast curves.
     pub(crate) fn for_hello(mut bytes: &[u8]) -> Self {
         let mut acceptor = Acceptor::default();
         let hello = acceptor.read_tls(&mut bytes).ok().and_then(|_| acceptor.accept().ok()?);

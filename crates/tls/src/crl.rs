@@ -24,7 +24,7 @@ pub struct Crl {
     list: Arc<X509Crl>,
     /// The SHA-256 of the list, used for equality instead of comparing the entire list.
     digest: [u8; 32],
-    /// The key that verified the signature, and the scope. Cached because each requires a pass over the entire list.
+    /// The key that verified the signature, and the list's scope. Cached, since computing either reads the entire list.
     verified: Arc<OnceLock<(PKey<Public>, Option<Scope>)>>,
 }
 
@@ -66,9 +66,9 @@ impl Crl {
         }
     }
 
-    /// Whether a cache must keep this list alongside newly fetched ones. That is the case if it has been verified, is
-    /// still valid, and no fetched list of the same CA and scope is at least as new. Otherwise a stale mirror could
-    /// undo a revocation.
+    /// Whether a cache must keep this CRL in addition to the newly `fetched` ones, so that a stale mirror cannot undo a
+    /// revocation. True if this CRL has been verified and has not expired, and no fetched CRL of the same CA and scope
+    /// is at least as new.
     pub fn outlasts(&self, fetched: &[Self], now: WallTime) -> bool {
         let Some((key, scope)) = self.verified.get() else { return false };
         let replaces = |new: &Self| {
@@ -89,7 +89,7 @@ impl Crl {
         name::rfc2253(self.list.issuer_name()).unwrap_or_default()
     }
 
-    /// When the CA will issue the next list. This list is no longer used 15 minutes after that time.
+    /// When the CA will issue the next list. This list expires 15 minutes later, to allow for clock skew.
     pub fn next_update(&self) -> Option<WallTime> {
         wall_time(self.list.next_update()?)
     }
@@ -123,8 +123,8 @@ impl Crl {
         is_valid
     }
 
-    /// Checks that the list is current and covers the certificate, so that having no entry means not revoked. The list
-    /// must have passed [`Self::is_signed_by`].
+    /// Checks that the list is current and covers the certificate, so that a certificate it does not list is known not
+    /// to be revoked. Call [`Self::is_signed_by`] first, which computes the scope.
     pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
         if !self.is_in_effect(now) {
             return Err(format!("its CRL is not valid before {}", self.list.last_update()));
@@ -137,7 +137,7 @@ impl Crl {
         }
         match self.verified.get() {
             Some((_, Some(scope))) if scope.includes(certificate) => Ok(()),
-            Some((_, Some(_))) => Err("its CRL is for other certificates of the CA".to_owned()),
+            Some((_, Some(_))) => Err("its CRL covers only other certificates of the CA".to_owned()),
             _ => Err("its CRL is a delta, indirect or per-reason CRL, or has an unknown critical extension".to_owned()),
         }
     }
@@ -155,7 +155,7 @@ impl fmt::Debug for Crl {
     }
 }
 
-/// The set of certificates that a list fully covers (RFC 5280, section 5.2.5).
+/// The certificates for which a CRL lists every revocation (RFC 5280, section 5.2.5).
 #[derive(Default, PartialEq)]
 struct Scope {
     /// If set, only certificates that name one of these distribution points.
@@ -165,7 +165,7 @@ struct Scope {
 }
 
 impl Scope {
-    /// Returns `None` if the list fully covers no certificate.
+    /// Returns `None` for a CRL that cannot be relied on: delta, indirect, per-reason, or unknown critical extension.
     fn of(list: &X509Crl) -> Option<Self> {
         let mut scope = Self::default();
         for extension in Extensions::of_crl(list)?.0 {

@@ -50,7 +50,7 @@ pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
 }
 
 pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
-    // A missing file is an error. Java falls back to its bundled CAs instead, and so trusts more than was configured.
+    // A missing default trust store is an error. Java would use its bundled CAs, trusting more than was configured.
     if let Some(found) = read_store() {
         return found;
     }

@@ -7,8 +7,8 @@ use openssl::asn1::Asn1Time;
 use ottla_types::WallTime;
 use rustls::{CertificateError, OtherError};
 
-/// An error that prevents building a TLS configuration. `place` is the file, or the setting that holds the store
-/// inline.
+/// An error that prevents building a TLS configuration. In each variant, `place` names the store: its file, or the
+/// config key that holds it inline.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -96,7 +96,7 @@ fn days_between(from: WallTime, to: WallTime) -> i64 {
     (to.as_millis() - from.as_millis()) / 86_400_000
 }
 
-/// An error from a store parser, which does not know the store's name.
+/// An error from a store parser, which does not know the store's name. `with_location` adds the name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StoreError {
     WrongPassword(&'static str),
@@ -130,7 +130,7 @@ impl From<yasna::ASN1Error> for StoreError {
 #[error("{0}")]
 struct Rejection(String);
 
-/// rustls prints the debug form.
+/// Prints only the reason, because rustls formats this error with `Debug` in its messages.
 impl fmt::Debug for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

@@ -34,7 +34,7 @@ impl Extensions {
         Self::parse(&crl.to_der().ok()?, Tag::context(0)).ok()
     }
 
-    /// In both certificates and CRLs, the extensions are the field with this tag in the signed part.
+    /// Parses the extensions of a certificate or CRL: the field tagged `tag` in its to-be-signed part.
     fn parse(der: &[u8], tag: Tag) -> ASN1Result<Self> {
         let parts = yasna::parse_ber(der, |all| all.collect_sequence_of(|part| part.read_der()))?;
         let mut found = Vec::new();
@@ -71,7 +71,7 @@ impl Extensions {
 fn read_extension(reader: BERReader<'_, '_>) -> ASN1Result<Extension> {
     reader.read_sequence(|fields| {
         Ok(Extension {
-            // Not decoded: yasna rejects the 128-bit arcs of identifiers that are UUIDs.
+            // Keep the OID as raw bytes, because yasna cannot decode the 128-bit arcs of UUID-based OIDs.
             oid: fields.next().read_tagged_der()?.value().to_vec(),
             is_critical: fields.read_optional(|field| field.read_bool())?.unwrap_or(false),
             value: fields.next().read_bytes()?,

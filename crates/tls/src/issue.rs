@@ -102,8 +102,8 @@ impl Authority {
         &self.issued
     }
 
-    /// Issues a server and client certificate with this common name, for these host names and IP addresses. It expires
-    /// no later than the CA.
+    /// Issues a certificate, valid for both server and client authentication, with the common name `name` and `hosts`
+    /// (host names or IP addresses) as subject alternative names. It expires no later than the CA.
     ///
     /// # Errors
     /// Fails if a host is invalid or the system's random number generator is unavailable.
@@ -160,7 +160,7 @@ fn start_certificate(
     serial.rand(127, MsbOption::ONE, false)?;
     let time = |at: WallTime| Asn1Time::from_unix(at.as_millis().div_euclid(1000));
     let mut builder = X509::builder()?;
-    // Version 3.
+    // X.509 version 3 is encoded as 2.
     builder.set_version(2)?;
     builder.set_serial_number(&*serial.to_asn1_integer()?)?;
     builder.set_subject_name(&*common_name(name)?)?;
@@ -174,7 +174,7 @@ fn start_certificate(
 
 fn common_name(name: &str) -> Result<X509Name, ErrorStack> {
     let mut builder = X509Name::builder()?;
-    // An explicit string type allows host names longer than the 64 characters of X.520.
+    // Naming the string type makes OpenSSL skip X.520's 64-character limit, which host names can exceed.
     builder.append_entry_by_nid_with_type(Nid::COMMONNAME, name, Asn1Type::UTF8STRING)?;
     Ok(builder.build())
 }

@@ -1,4 +1,4 @@
-//! JKS, Java's default key store format up to version 8 (`sun.security.provider.JavaKeyStore`).
+//! JKS, the default key store format up to Java 8 (`sun.security.provider.JavaKeyStore`).
 //!
 //! JCEKS, a related format with different encryption, is not supported.
 
@@ -108,7 +108,7 @@ impl<'a> Input<'a> {
     }
 
     fn read_certificate(&mut self, version: usize) -> Result<X509, StoreError> {
-        // Before version 2 all certificates were X.509.
+        // Skip the certificate type name, which JKS stores from version 2 on.
         if version >= 2 {
             self.read_utf()?;
         }

@@ -43,7 +43,7 @@ fn format_name(der: &[u8]) -> Option<String> {
     Some(parts.collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// `encoded` is the value including its tag and length.
+/// Formats one `TYPE=value` pair. `value` is the content bytes; `encoded` also includes the tag and length.
 fn format_attribute(oid: &[u8], value: &[u8], encoded: &[u8]) -> Option<String> {
     let mut out = String::new();
     let keyword = KEYWORDS.iter().find(|(keyword_oid, _)| *keyword_oid == oid);

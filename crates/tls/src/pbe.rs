@@ -52,15 +52,15 @@ impl Algorithm {
                 .collect::<Result<_, _>>()?,
             _ => return Err(unsupported("its encryption scheme")),
         };
-        // A wrong password yields valid padding once in 256 tries.
-        let is_element = |plain: &Plaintext| {
+        // A wrong password yields valid padding once in 256 tries, so also require the plaintext to be valid ASN.1.
+        let is_valid_asn1 = |plain: &Plaintext| {
             let skip = |it: BERReader<'_, '_>| it.read_der().map(Zeroizing::new);
             ber::parse(plain, skip).is_ok()
         };
-        candidates.into_iter().flatten().find(is_element).ok_or(StoreError::WrongPassword(what))
+        candidates.into_iter().flatten().find(is_valid_asn1).ok_or(StoreError::WrongPassword(what))
     }
 
-    /// Returns `None` if the padding is invalid.
+    /// Decrypts with PBES2. Returns `None` if the padding is invalid, which indicates a wrong password.
     fn decrypt_pbes2(&self, data: &[u8], password: &str) -> Result<Option<Plaintext>, StoreError> {
         let (derivation, encryption) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((Self::read(it.next())?, Self::read(it.next())?)))
@@ -106,7 +106,7 @@ impl Algorithm {
         Ok(key)
     }
 
-    /// Returns `None` if the padding is invalid.
+    /// Decrypts with a PKCS #12 scheme. Returns `None` if the padding is invalid, which indicates a wrong password.
     fn decrypt_pkcs12(
         &self,
         scheme: u64,
@@ -150,8 +150,8 @@ pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, 
     store::parse_key(&algorithm.decrypt(&data, password, "key")?)
 }
 
-/// The PKCS #12 encodings of a password to try: UTF-16 with a terminator and, for an empty password, also without one,
-/// as some programs write it.
+/// The PKCS #12 encodings of a password to try: UTF-16 with a NUL terminator and, for an empty password, also zero
+/// bytes, because some programs omit the terminator.
 pub(crate) fn pkcs12_passwords(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
     let encoded = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
     [encoded].into_iter().chain(password.is_empty().then(Vec::new)).map(Zeroizing::new).collect()

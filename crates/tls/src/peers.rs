@@ -15,13 +15,14 @@ use crate::store::Stores;
 use crate::trust::{Role, TrustManager};
 
 /// Checks that two brokers with these stores can connect to each other.
-pub(crate) fn check_own(
+pub(crate) fn check_brokers_connect(
     settings: &TlsSettings,
     stores: &Stores,
     now: WallTime,
 ) -> Result<(), TlsError> {
     let Some(identity) = &stores.identity else { return Ok(()) };
-    // Skip the distribution points: an unreachable CRL server must not prevent a node from starting.
+    // Never fetch CRLs here: an unreachable CRL server must not prevent a node from starting. If fetching is enabled,
+    // skip the CRL file too, since it need not cover every certificate.
     let file = stores.crls.clone().filter(|_| settings.crl_fetcher.is_none());
     let revocation = Revocation { file, fetcher: None };
     let Some(error) = rejection(settings, stores, stores, revocation, now)? else { return Ok(()) };
@@ -33,7 +34,7 @@ pub(crate) fn check_own(
 }
 
 /// Checks that a broker with the new stores and one with the old stores can connect to each other.
-pub(crate) fn check_mixed(
+pub(crate) fn check_old_and_new_connect(
     settings: &TlsSettings,
     old: &Stores,
     new: &Stores,
@@ -76,7 +77,7 @@ fn rejection(
         Some(handshake_error_text(&error.into()))
     };
     let as_server = identity.keys.iter().find_map(|key| verify(key, Role::Server));
-    // One usable client certificate is enough.
+    // As a client, the broker is rejected only if every one of its certificates is.
     let as_client = || {
         let errors = identity.keys.iter().map(|key| verify(key, Role::Client));
         let error = errors.collect::<Option<Vec<_>>>()?.pop()?;

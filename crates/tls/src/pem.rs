@@ -49,8 +49,8 @@ pub(crate) fn private_key(
     }
 }
 
-/// Returns the sections whose label ends with `suffix`. Errors never include the label itself, because after a corrupt
-/// line it could contain an entire key.
+/// Returns the sections whose label ends with `suffix`. Errors never include the label, because if a BEGIN line is
+/// corrupt, the text parsed as the label can contain an entire private key.
 pub(crate) fn sections<'a>(text: &'a str, suffix: &str) -> Result<Vec<Section<'a>>, StoreError> {
     const DASHES: &str = "-----";
     let mut found = Vec::new();
@@ -102,7 +102,7 @@ mod tests {
         ] {
             assert_eq!(certificates(text), Err(StoreError::Malformed(expected.to_owned())));
         }
-        // A dash is missing after BEGIN, and one before END.
+        // The BEGIN and END lines each lack a dash, so the key becomes part of the label. The error must not show it.
         let text = "-----BEGIN PRIVATE KEY----\nc2VjcmV0\n----END PRIVATE KEY-----\n\
             -----BEGIN X-----\n-----END X-----";
         let expected = "the PRIVATE KEY is not valid base64".to_owned();

@@ -285,7 +285,7 @@ impl Bags {
 
     fn into_entries(self) -> Vec<Entry> {
         let Self { keys, certificates } = self;
-        // Reversed, so that the first certificate with a given name or id wins, as in Java.
+        // Insert in reverse, so that the first certificate with a given subject or key id wins, as in Java.
         let all = certificates.iter().rev();
         let by_subject = all.clone().map(|(_, it)| (name_to_der(it.subject_name()), it)).collect();
         let by_key: BTreeMap<_, _> =
@@ -297,8 +297,8 @@ impl Bags {
             let chain = leaf.map(|leaf| chain_from(leaf, &by_subject)).unwrap_or_default();
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
-        // openssl does not mark certificates as trusted, but a store with only certificates can only be meant as a
-        // trust store.
+        // `openssl pkcs12` does not mark certificates as trusted. If a store has no keys and no marked certificates, it
+        // can only be meant as a trust store, so trust all its certificates.
         let unmarked = entries.is_empty()
             && !certificates.iter().any(|(bag_attributes, _)| bag_attributes.is_trusted);
         let trusted = certificates
@@ -317,7 +317,7 @@ fn name_to_der(name: &X509NameRef) -> Option<Vec<u8>> {
     name.to_der().ok()
 }
 
-/// Builds the chain from a certificate up to a self-issued issuer, in Java's order.
+/// Builds the chain from `first` towards its root by issuer name, stopping at a self-issued or missing issuer.
 fn chain_from(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
     let (mut chain, mut last) = (vec![first.clone()], first);
     while chain.len() < CHAIN_MAX

@@ -36,7 +36,7 @@ pub struct Reloadable<C> {
 }
 
 struct Configs<C> {
-    /// Works with every peer.
+    /// The configuration that works with every peer; for listeners, it offers all curves.
     fallback: Arc<C>,
     /// For listeners: the configuration for clients that support [`Curves::Fast`].
     fast: Option<Arc<C>>,
@@ -89,8 +89,8 @@ impl<C> Reloadable<C> {
         })
     }
 
-    /// Declares that the peers are brokers with the same stores. From now on, a new key store or trust store must pass
-    /// [`TlsSettings::check_own_certificate`] if the stores in use do.
+    /// Marks this configuration as used between brokers. From now on, new stores must pass
+    /// [`TlsSettings::check_own_certificate`], unless the stores in use already fail it.
     pub fn set_inter_broker(&self) {
         self.is_inter_broker.store(true, Ordering::Release);
     }
@@ -134,7 +134,7 @@ impl<C> Reloadable<C> {
         self.loaded.lock().1.crls.clone().unwrap_or_default()
     }
 
-    /// Rereads the same files. Returns whether anything has changed.
+    /// Rereads the stores and the CRL file with the current settings. Returns whether anything has changed.
     ///
     /// # Errors
     /// See [`Self::replace`]. A new CRL file is applied even if a store is rejected.
@@ -175,8 +175,8 @@ impl<C> Reloadable<C> {
         self.loaded.lock().0 == *settings
     }
 
-    /// Applies new settings as at startup, without the checks of [`Self::replace`]. Use this for settings that were
-    /// validated against stores other than those in use, for example before a restart.
+    /// Applies new settings as at startup, without comparing them with the stores in use as [`Self::replace`] does. Use
+    /// this for settings that were already validated against other stores, for example before the node restarted.
     ///
     /// # Errors
     /// Fails if a store is unusable. The old configuration then remains in use.
@@ -211,7 +211,7 @@ impl<C> Reloadable<C> {
         now: WallTime,
     ) -> Result<(), TlsError> {
         let stores = Stores::load(settings)?;
-        peers::check_mixed(settings, &self.loaded.lock().1, &stores, now)
+        peers::check_old_and_new_connect(settings, &self.loaded.lock().1, &stores, now)
     }
 
     /// Builds the new configurations; returns `None` if nothing has changed.
@@ -234,14 +234,14 @@ impl<C> Reloadable<C> {
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
-        // Skip the inter-broker check if the stores in use already fail it: it would only block renewals and CA
-        // removal.
+        // Check that brokers would accept each other with the new stores, unless the stores in use already fail that
+        // check. In that case, rejecting the change would only block certificate renewals and CA removal.
         let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
         if !has_same_stores
             && self.is_inter_broker.load(Ordering::Acquire)
-            && peers::check_own(settings, &in_use, now).is_ok()
+            && peers::check_brokers_connect(settings, &in_use, now).is_ok()
         {
-            peers::check_own(settings, stores, now)?;
+            peers::check_brokers_connect(settings, stores, now)?;
         }
         (self.build)(settings, stores).map(Some)
     }
@@ -278,7 +278,7 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     if old.trusted.is_none() && new.trusted.is_some() {
         return setting_error("a trust store cannot be added to a running listener that has none");
     }
-    // Kafka allows removing the trust store, but that cannot be undone without a restart.
+    // Kafka allows this, but since a trust store cannot be added back, undoing it would take a restart.
     if old.trusted.is_some() && new.trusted.is_none() {
         return setting_error(
             "the trust store cannot be removed from a running listener, which would then trust the default CAs",

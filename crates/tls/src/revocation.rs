@@ -17,7 +17,7 @@ use crate::trust::rejected;
 pub struct CrlFetcher(fn(&str) -> Result<Arc<[Crl]>, String>);
 
 impl CrlFetcher {
-    /// Wraps a fetch function, whose error string is logged as the reason.
+    /// Wraps a fetch function. Its error string is reported as the reason why the revocation status is unknown.
     pub const fn new(fetch: fn(&str) -> Result<Arc<[Crl]>, String>) -> Self {
         Self(fetch)
     }
@@ -56,9 +56,9 @@ impl Revocation {
         })
     }
 
-    /// Checks a certificate that is itself in the trust store. It needs no CRL, but is rejected if a CRL lists it. If
-    /// its issuer is unknown, that CRL's signature is not verified.
-    pub(crate) fn check_trusted(
+    /// Checks a certificate that is itself in the trust store. No CRL has to cover it, but it is rejected if a CRL
+    /// lists it. If `issuer` is `None`, the CRL's signature is not verified.
+    pub(crate) fn check_trust_store_entry(
         &self,
         certificate: &X509,
         issuer: Option<&X509>,
@@ -102,8 +102,8 @@ impl Revocation {
                 }
             }
             is_covered |= source_covers;
-            // Stop at the first distribution point that covers the certificate. Never stop at the CRL file, which may
-            // be older.
+            // Stop at the first distribution point that covers the certificate. If the CRL file (the first source)
+            // covers it, continue, because a distribution point may have a newer CRL.
             if source_covers && (index > 0 || self.file.is_none()) {
                 break;
             }

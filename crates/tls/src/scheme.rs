@@ -1,5 +1,5 @@
-//! Handshake signatures, created and verified by OpenSSL. rustls's provider lacks P-521, Ed448 and RSA-PSS keys, and
-//! its parser rejects certificates that Java accepts.
+//! Creates and verifies handshake signatures with OpenSSL instead of rustls, whose crypto provider lacks P-521, Ed448
+//! and RSA-PSS keys, and whose parser rejects certificates that Java accepts.
 
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;

@@ -79,7 +79,7 @@ impl Default for TlsSettings {
     }
 }
 
-/// The format of a store. Like Java, this crate reads both JKS and PKCS12 under either type name.
+/// The format of a store. As in Java, `Jks` and `Pkcs12` are interchangeable: either one reads both formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreType {

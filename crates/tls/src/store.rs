@@ -46,8 +46,8 @@ impl<'a> Passwords<'a> {
 pub(crate) struct Stores {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Option<Vec<X509>>,
-    /// The contents of the process's default trust store, if it applies and is readable. A reload compares them to
-    /// detect changes.
+    /// The certificates in the process's default trust store, if it is in use and readable. Kept only so that a reload
+    /// can detect changes to that file.
     pub(crate) default_trusted: Option<Vec<X509>>,
     pub(crate) crls: Option<Arc<[Crl]>>,
 }
@@ -71,8 +71,8 @@ impl Stores {
     }
 }
 
-/// The parsed CRL files in use, keyed by SHA-256. Listeners and reloads share them, because a million entries take
-/// seconds to parse.
+/// The parsed CRL files in use, keyed by the SHA-256 of their contents. Listeners and reloads share them, because
+/// parsing a CRL with a million entries takes seconds.
 static PARSED_CRL_FILES: Mutex<BTreeMap<[u8; 32], Weak<[Crl]>>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
@@ -152,7 +152,7 @@ pub(crate) fn load_trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, 
         _ => return Ok(None),
     };
     let found: Vec<_> = found.map_err(|error| error.with_location(&place))?;
-    // Kafka loads an empty JKS or PKCS12 store, which trusts nothing.
+    // Only an empty PEM store is an error. Kafka accepts an empty JKS or PKCS12 store, which trusts nothing.
     if found.is_empty() && settings.trust_store_type == StoreType::Pem {
         return Err(TlsError::NoCertificate { place, trusted: true });
     }
@@ -237,7 +237,7 @@ fn certified_key(
 }
 
 impl Identity {
-    /// Fails if the certificate that peers see has expired.
+    /// Fails if the leaf certificate of any key has expired.
     pub(crate) fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
         let mut all = self.keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));
         let Some(leaf) = all.find(|leaf| leaf.expires < now) else { return Ok(()) };

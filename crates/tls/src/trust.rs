@@ -33,7 +33,7 @@ const SECURITY_LEVEL: c_int = 2;
 /// Results of `X509_verify_cert`, from `x509_vfy.h`.
 const NOT_YET_VALID: c_int = 9;
 const EXPIRED: c_int = 10;
-const NO_ISSUER: [c_int; 5] = [2, 18, 19, 20, 21];
+const NO_ISSUER_ERRORS: [c_int; 5] = [2, 18, 19, 20, 21];
 const TOO_WEAK: [c_int; 3] = [66, 67, 68];
 
 /// The first byte of an encoded subject alternative name of type DNS.
@@ -49,8 +49,8 @@ pub(crate) enum Role {
 /// A trust store with its revocation checks.
 #[derive(Debug)]
 pub(crate) struct TrustManager {
-    /// Each trusted certificate with its anchor, which is built lazily: a system store has about 150 certificates, and
-    /// a client needs only one.
+    /// Each trusted certificate with its anchor (see [`build_anchor`]). Anchors are built on first use, because a
+    /// system store has about 150 certificates and a client needs only one.
     trusted: Vec<(X509, OnceLock<Option<X509>>)>,
     revocation: Revocation,
 }
@@ -109,7 +109,7 @@ impl TrustManager {
                 is_same_name(it.subject_name(), current.issuer_name())
                     && it.public_key().is_ok_and(|key| current.verify(&key).unwrap_or(false))
             });
-            self.revocation.check_trusted(current, issuer)?;
+            self.revocation.check_trust_store_entry(current, issuer)?;
             let Some(issuer) = issuer.filter(|it| !is_self_issued(it)) else { break };
             current = issuer;
         }
@@ -150,7 +150,7 @@ impl TrustManager {
                     paths.push((vec![leaf.clone(), anchor.clone()], trusted))
                 }
                 Ok(path) => paths.push((path, trusted)),
-                Err((result, _)) if NO_ISSUER.contains(&result.as_raw()) => {}
+                Err((result, _)) if NO_ISSUER_ERRORS.contains(&result.as_raw()) => {}
                 Err((result, offending)) => error = to_certificate_error(result, &offending, now),
             }
         }
@@ -162,9 +162,9 @@ fn is_self_issued(certificate: &X509Ref) -> bool {
     is_same_name(certificate.issuer_name(), certificate.subject_name())
 }
 
-/// Whether the anchor has signed a certificate with the same subject as its own, as when both were issued for
-/// `CN=localhost`. OpenSSL treats such a certificate as self-signed and builds no path, so this function verifies the
-/// signature, and OpenSSL validates the certificate alone. An anchor with name constraints is left to OpenSSL.
+/// Whether `anchor` signed `leaf` and both have the same subject, as when both were issued for `CN=localhost`. OpenSSL
+/// mistakes such a leaf for a self-signed one and builds no path, so the signature is verified here and the caller has
+/// OpenSSL validate the leaf alone. Returns false if the anchor has name constraints, which that would bypass.
 fn is_signed_by_same_subject_anchor(leaf: &X509Ref, anchor: &X509Ref) -> bool {
     let algorithm = leaf.signature_algorithm().object().nid();
     let is_strong = |it: SignatureAlgorithms| {
@@ -233,8 +233,8 @@ fn to_certificate_error(
     }
 }
 
-/// Mirrors Java's `EndEntityChecker`. OpenSSL's purpose checks differ: they reject `anyExtendedKeyUsage` and also apply
-/// to CAs.
+/// Checks that the key usage extensions allow `role`, like Java's `EndEntityChecker`. OpenSSL's purpose checks are not
+/// used, because they reject `anyExtendedKeyUsage` and also apply to CA certificates.
 fn check_usage(leaf: &X509Ref, role: Role) -> Result<(), &'static str> {
     use X509ExtendedKeyUsage as Usage;
     let (usages, netscape_bit, missing) = match role {

@@ -11,8 +11,8 @@ use rustls::{
 use crate::scheme;
 use crate::trust::{self, Role, TrustManager};
 
-/// The maximum total size of the CA names sent to a client, in bytes; Java rejects handshake messages above 32 KiB.
-const HINTS_MAX: usize = 30_000;
+/// The maximum total size of the CA names sent to a client. Above it none are sent: Java limits messages to 32 KiB.
+const CA_NAMES_BYTES_MAX: usize = 30_000;
 
 fn verify_signature(
     version: ProtocolVersion,
@@ -90,7 +90,7 @@ impl ClientVerifier {
     pub(crate) fn new(trust: TrustManager, is_required: bool) -> Self {
         let names = trust.certificates().filter_map(|it| it.subject_name().to_der().ok());
         let mut hints: Vec<_> = names.map(DistinguishedName::from).collect();
-        if hints.iter().map(|hint| hint.as_ref().len() + 2).sum::<usize>() > HINTS_MAX {
+        if hints.iter().map(|hint| hint.as_ref().len() + 2).sum::<usize>() > CA_NAMES_BYTES_MAX {
             hints.clear();
         }
         Self { trust, is_required, hints }

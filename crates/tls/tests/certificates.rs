@@ -32,8 +32,8 @@ fn fixture_names(prefix: &str) -> Vec<String> {
     fixture_names
 }
 
-/// The error with which `verifier` rejects the certificate as a client certificate, in both protocol versions; empty if
-/// it is accepted.
+/// Presents the certificate `name` as a client to a server with the settings `verifier`, over TLS 1.2 and 1.3. Returns
+/// the handshake error, or an empty string if the certificate is accepted.
 fn client_error(name: &str, verifier: &TlsSettings) -> String {
     let [tls12, tls13] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
         let mut client = peer(name);
@@ -129,8 +129,8 @@ fn certificate_needs_a_current_complete_crl_that_does_not_list_it() {
         ("crl-client", "delta.pem", "is a delta"),
         ("crl-client", "some-reasons.pem", "per-reason CRL"),
         ("crl-client", "own-partition.pem", ""),
-        ("crl-client", "other-partition.pem", "for other certificates"),
-        ("crl-client", "only-cas.pem", "for other certificates"),
+        ("crl-client", "other-partition.pem", "only other certificates"),
+        ("crl-client", "only-cas.pem", "only other certificates"),
         ("accept-version1", "revokes.pem", "it is revoked"),
         ("accept-below-intermediate", "root.pem issuing.pem", ""),
         ("accept-below-intermediate", "only-cas.pem issuing.pem", ""),
@@ -218,7 +218,7 @@ fn distribution_points_are_fetched_in_every_handshake_and_only_for_trusted_certi
     }
     let mut verifier = with_fetcher(peer("accept-usual"));
     assert!(client_error("accept-usual", &verifier).contains("it names no CRL distribution point"));
-    // An older CRL file does not override the distribution point.
+    // A CRL file that does not list the certificate must not hide a revocation at the distribution point.
     verifier.crl_file = Some(store_path("certificates/crl-root.pem"));
     assert!(client_error("crl-client", &verifier).contains("it is revoked"));
 

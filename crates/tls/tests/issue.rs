@@ -76,7 +76,7 @@ fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
     }
     tls.check_rolling_change(&last, NOW).unwrap();
     tls.reset(stores(&new, &[&old])).unwrap();
-    assert!(tls.replace(stores(&new, &[&old]), NOW).unwrap(), "a renewal makes nothing worse");
+    assert!(tls.replace(stores(&new, &[&old]), NOW).unwrap(), "the old stores were also untrusted");
 }
 
 #[test]

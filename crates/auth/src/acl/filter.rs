@@ -94,7 +94,7 @@ impl AclFilter {
 mod tests {
     use super::*;
 
-    /// The sample topic ACLs that match a filter with this name and pattern.
+    /// Returns the sample ACLs, as `PatternType:name`, that match a filter with this resource name and pattern filter.
     fn matching_acls(name: Option<&str>, pattern: PatternFilter) -> Vec<String> {
         let acls = [
             (PatternType::Literal, "orders"),

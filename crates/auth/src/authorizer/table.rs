@@ -42,7 +42,7 @@ struct Entry {
     name: Box<str>,
     literal: Vec<Rule>,
     prefixed: Vec<Rule>,
-    /// The index of the entry with the longest prefixed pattern that is a proper prefix of `name`.
+    /// The index of the entry with the longest name that is a proper prefix of `name` and has prefixed rules.
     parent: Option<usize>,
 }
 
@@ -55,8 +55,8 @@ pub(super) struct Table {
     entries: Vec<Entry>,
     /// The common prefix of all names.
     common_prefix: Box<str>,
-    /// The first eight bytes of each name after the common prefix, stored contiguously. Most of a search touches only
-    /// these.
+    /// For each entry, the first eight bytes of its name after the common prefix, packed by [`head`]. The binary search
+    /// runs on this compact array, which avoids most string comparisons.
     heads: Vec<u64>,
 }
 
@@ -108,8 +108,8 @@ impl Table {
         }
     }
 
-    /// Links each entry to its parent. In sorted order, names with a common prefix are contiguous and follow that
-    /// prefix.
+    /// Sets each entry's `parent` in one pass. This works because, in sorted order, a prefix is directly followed by
+    /// all the names that start with it.
     fn link_parents(&mut self) {
         let mut ancestors: Vec<(usize, Box<str>)> = Vec::new();
         for (at, entry) in self.entries.iter_mut().enumerate() {
@@ -129,8 +129,8 @@ impl Table {
         self.heads = suffixes.map(|rest| head(rest.unwrap_or_default())).collect();
     }
 
-    /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Also returns `None` if
-    /// `name` lacks the common prefix.
+    /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Returns `None` if there
+    /// is no such entry, or if `name` does not start with `common_prefix`.
     fn nearest(&self, name: &str) -> Option<(&Entry, bool)> {
         let head = head(name.strip_prefix(&*self.common_prefix)?.as_bytes());
         let after = self.heads.partition_point(|&other| other <= head);
@@ -232,7 +232,7 @@ impl Table {
         rules.map(|rule| &rule.stored.acl)
     }
 
-    /// Whether the operation is denied for every name that `pattern` matches.
+    /// Whether a single DENY ACL denies the operation on every resource name that the ACL `pattern` matches.
     pub(super) fn denies_pattern(&self, pattern: &Acl, operation: Operation, host: &str) -> bool {
         self.matching_acls(&pattern.resource_name, operation, host).into_iter().any(|acl| {
             let covers_pattern = match pattern.pattern_type {

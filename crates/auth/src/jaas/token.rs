@@ -7,7 +7,7 @@ use std::str::Chars;
 pub(super) enum Token {
     /// A word or the contents of a quoted string.
     Text(String),
-    /// An unquoted number. Java does not preserve its text.
+    /// An unquoted number. Java's tokenizer discards its text, so it is valid neither as a name nor as a value.
     Number,
     /// Any other character.
     Symbol(char),

@@ -42,7 +42,7 @@ impl Pattern {
         Ok(Self { unanchored: compile(text)?, anchored: compile(&format!(r"\A(?:{text})\z"))? })
     }
 
-    /// Java's `matches`.
+    /// Whether all of `text` matches, like Java's `matches`. Always false for text longer than [`NAME_MAX`].
     pub(super) fn is_full_match(&self, text: &str) -> Result<bool, BacktrackLimitExceeded> {
         Ok(text.len() <= NAME_MAX
             && self.anchored.is_match(text).map_err(|_| BacktrackLimitExceeded)?)
@@ -132,9 +132,13 @@ enum Part {
 pub(super) struct Replacement(Vec<Part>);
 
 impl Replacement {
-    /// Parses a replacement for `pattern`. With `keeps_unknown`, a reference to a nonexistent group is kept as literal
-    /// text, unless the pattern has no groups at all.
-    pub(super) fn new(text: &str, pattern: &Pattern, keeps_unknown: bool) -> Result<Self, String> {
+    /// Parses a replacement for `pattern`. A `$N` that refers to a nonexistent group is an error, unless
+    /// `unknown_groups_are_literal` is set and the pattern has at least one group; then it is kept as literal text.
+    pub(super) fn new(
+        text: &str,
+        pattern: &Pattern,
+        unknown_groups_are_literal: bool,
+    ) -> Result<Self, String> {
         let groups = pattern.group_count();
         let mut parts = Vec::new();
         let mut chars = text.chars().peekable();
@@ -165,7 +169,7 @@ impl Replacement {
                                 .into(),
                         );
                     };
-                    if first > groups && keeps_unknown && groups > 0 {
+                    if first > groups && unknown_groups_are_literal && groups > 0 {
                         parts.push(Part::Literal('$'));
                         continue;
                     }

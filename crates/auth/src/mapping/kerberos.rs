@@ -25,7 +25,7 @@ enum Rule {
 struct Format {
     /// The number of components a name must have, excluding the realm.
     components: usize,
-    /// Literal text, each with the index of the component that follows it.
+    /// The format split into pairs: literal text, then the `$N` that follows it, if any (`$0` is the realm).
     parts: Vec<(String, Option<usize>)>,
     filter: Option<Pattern>,
     substitution: Option<(Pattern, Replacement, bool)>,

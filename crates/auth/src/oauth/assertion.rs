@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn template_overrides_names_but_not_timestamps_or_algorithm() {
+    fn template_overrides_audience_but_not_timestamps_or_algorithm() {
         let template = r#"{"header":{"kid":"k","alg":"none"},"payload":{"aud":["a"],"exp":1}}"#;
         let token = write(template).unwrap().signed(b"sign");
         let token = Jwt::parse(token.expose()).unwrap();

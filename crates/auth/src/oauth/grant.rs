@@ -97,11 +97,11 @@ mod tests {
             scope: Some("read write".into()),
             url_encoded: false,
         };
-        // billing app:p:ss+ü
+        // Base64 of `billing app:p:ss+ü`.
         assert_eq!(client.authorization().expose(), "Basic YmlsbGluZyBhcHA6cDpzcyvDvA==");
         assert_eq!(client.body(), "grant_type=client_credentials&scope=read write");
         client.url_encoded = true;
-        // billing+app:p%3Ass%2B%C3%BC
+        // Base64 of `billing+app:p%3Ass%2B%C3%BC`.
         let expected = "Basic YmlsbGluZythcHA6cCUzQXNzJTJCJUMzJUJD";
         assert_eq!(client.authorization().expose(), expected);
         assert_eq!(client.body(), "grant_type=client_credentials&scope=read+write");

@@ -1,4 +1,4 @@
-//! JWT parsing. The validators interpret the claims.
+//! Parses JWTs. The claims are validated in the `signed` and `unsecured` modules.
 
 use base64::Engine;
 use base64::alphabet::URL_SAFE;

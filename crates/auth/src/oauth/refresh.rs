@@ -16,8 +16,8 @@ pub struct RefreshTimes {
     pub retry_max: Duration,
 }
 
-/// The initial cooldown after a fetch. It doubles whenever a token triggers a fetch that returns unchanged keys, so
-/// that clients with bogus key ids cause at most one fetch per minute.
+/// The initial time after a fetch during which tokens cannot trigger another. It doubles whenever a triggered fetch
+/// returns unchanged keys, so that clients with bogus key ids soon cause at most one fetch per minute.
 const INITIAL_COOLDOWN: Duration = Duration::from_secs(1);
 /// Matches how long Kafka waits before looking up the same missing key again.
 const MAX_COOLDOWN: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ pub struct KeyRefresh {
     due: MonoTime,
     /// Failures since the last success.
     failures: u32,
-    /// Whether a token with an unknown key has expedited the next fetch.
+    /// Whether the next fetch was brought forward because a token was signed with an unknown key.
     is_expedited: bool,
     cooldown: Duration,
     /// Tokens cannot trigger a fetch before this time.

@@ -7,7 +7,7 @@ use ottla_types::{Secret, WallTime};
 use super::OAuthError;
 use super::jwt::{Jwt, to_wall_time};
 
-/// A token's validity period according to its claims. Only the broker verifies the signature.
+/// A token's validity period, as a client reads it from the claims without verifying the signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TokenLifetime {
     /// The time the token was issued.
@@ -40,7 +40,7 @@ pub struct TokenRenewal {
     pub window_jitter: f64,
     /// `min.period.seconds`: the minimum time between refreshes.
     pub min_period: Duration,
-    /// `buffer.seconds`: the minimum remaining lifetime at which a token is refreshed.
+    /// `buffer.seconds`: a token is refreshed at least this long before it expires.
     pub buffer: Duration,
 }
 
@@ -103,7 +103,7 @@ impl Default for LoginRetry {
 }
 
 impl LoginRetry {
-    /// Returns the backoff after `failures` failures, or `None` if no time is left for another attempt.
+    /// Returns the backoff after `failures` failures, or `None` once the elapsed `since_first` reaches `total`.
     pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let remaining = self.total.saturating_sub(since_first);
@@ -129,11 +129,11 @@ mod tests {
         for (age, remaining, random, expected) in [
             (0, 3600, 0.0, 2880),
             (0, 3600, 1.0, 3060),
-            // Never within the last five minutes.
+            // The refresh is at least five minutes (the buffer) before expiry.
             (0, 1000, 1.0, 700),
-            // Never sooner than one minute from now.
+            // The refresh is at least one minute (the minimum period) from now.
             (3500, 400, 0.0, 60),
-            // The lifetime is too short for both limits.
+            // The token expires too soon to satisfy both limits, so only the window factor and jitter apply.
             (0, 300, 0.0, 240),
             (0, 10, 0.5, 8),
             (100, 0, 0.0, 1),
@@ -161,12 +161,12 @@ mod tests {
 
     #[test]
     fn token_lifetime_is_read_without_verifying_signature() {
-        // {"alg":"RS256"} and {"exp":1700003600,"iat":1700000000}
+        // The token's header is {"alg":"RS256"} and its claims are {"exp":1700003600,"iat":1700000000}.
         let token = "eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjE3MDAwMDM2MDAsImlhdCI6MTcwMDAwMDAwMH0.AAAA";
         let life = TokenLifetime::of(&token.into()).unwrap();
         assert_eq!(life.expires, NOW.plus(Duration::from_secs(3600)));
         assert_eq!(life.issued, Some(NOW));
-        // {}
+        // `e30` is the empty claims object {}, which has no expiration time.
         assert!(TokenLifetime::of(&"eyJhbGciOiJSUzI1NiJ9.e30.AAAA".into()).is_err());
         assert!(TokenLifetime::of(&"opaque".into()).is_err());
     }

@@ -83,7 +83,7 @@ impl SignedTokens {
         }
         let user = claims.required_string(&self.user_claim)?.trim().to_owned();
         let mut scope = BTreeSet::new();
-        // As in Kafka, a string claim is a single scope value, and values must not be blank or duplicated.
+        // As in Kafka, a string claim is one scope value, even with spaces. Blank or duplicate values are rejected.
         let parts = if claims.get(&self.scope_claim).is_some_and(|v| v.is_string() || v.is_array())
         {
             claims.strings(&self.scope_claim)?

@@ -45,14 +45,14 @@ impl ScramClient {
         (message, Self { mechanism, password, nonce: nonce.to_owned(), client_first_bare })
     }
 
-    /// Handles the server's challenge. Returns the client-final message with the proof, and the next state. Takes
-    /// milliseconds.
+    /// Handles the server's challenge. Returns the client-final message with the proof, and the next state. Hashing the
+    /// password blocks for milliseconds of CPU time.
     ///
     /// # Errors
     ///
     /// Fails if the challenge is malformed, does not extend the client's nonce, or has an iteration count out of range.
     pub fn answer(self, challenge: &[u8]) -> Result<(Vec<u8>, ScramVerifier), ScramError> {
-        let mut attributes = Attributes::new("challenge", challenge)?;
+        let mut attributes = Attributes::new("server-first", challenge)?;
         let server_first = attributes.rest();
         let nonce = attributes.take("r", "the nonce is missing")?;
         if !nonce.starts_with(&self.nonce) || nonce == self.nonce {
@@ -100,7 +100,7 @@ impl ScramVerifier {
     ///
     /// Fails if the server rejected the client or its signature is invalid.
     pub fn verify(self, message: &[u8]) -> Result<(), ScramError> {
-        let mut attributes = Attributes::new("last", message)?;
+        let mut attributes = Attributes::new("server-final", message)?;
         if let Some(reason) = attributes.rest().strip_prefix("e=") {
             return Err(ScramError::Refused(reason.chars().take(200).collect()));
         }

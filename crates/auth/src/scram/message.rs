@@ -12,7 +12,7 @@ pub(super) struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    /// Starts parsing `bytes`. `message` names the message in errors.
+    /// Starts parsing `bytes`. `message` is the name that errors use for this SCRAM message, such as `client-first`.
     pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Result<Self, ScramError> {
         let text = std::str::from_utf8(bytes)
             .map_err(|_| ScramError::Malformed { message, what: "not valid UTF-8" })?;

@@ -18,8 +18,8 @@ pub struct ScramDecoy {
 }
 
 impl ScramDecoy {
-    /// Creates a generator from a random, stable secret: a name's salt must be the same across attempts and across
-    /// brokers. `iterations` should be the count that most real users have.
+    /// Creates a generator. `secret` must be random, stable and shared by all brokers, so that a username always gets
+    /// the same salt, as a real user does. `iterations` should be the count that most real users have.
     pub fn new(secret: &[u8], iterations: u32) -> Self {
         Self { secret: secret.to_vec(), iterations: iterations.max(MIN_SCRAM_ITERATIONS) }
     }
@@ -28,7 +28,7 @@ impl ScramDecoy {
         const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
         let derive =
             |label: &str| mechanism.hmac(&self.secret, format!("{label}{user}").as_bytes());
-        // Kafka's tools generate salts of 26 base-36 characters.
+        // Imitate the salts that Kafka's tools generate: 26 base-36 characters.
         let salt_chars = derive("salt").into_iter().chain(derive("more salt"));
         let salt_chars =
             salt_chars.map(|byte| ALPHABET.get(usize::from(byte) % ALPHABET.len()).copied());
@@ -66,7 +66,7 @@ impl ScramServer {
     ///
     /// Fails if the message is malformed or the authorization id differs from the username.
     pub fn start(mechanism: ScramMechanism, message: &[u8]) -> Result<Self, ScramError> {
-        let mut attributes = Attributes::new("first", message)?;
+        let mut attributes = Attributes::new("client-first", message)?;
         if attributes.next_part() != Some("n") {
             return Err(attributes
                 .error("channel binding is not supported: the message must start with `n,`"));
@@ -169,9 +169,9 @@ impl ScramChallenge {
     ///
     /// Fails if the password is wrong, the user is unknown, or the message is malformed.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
-        let mut attributes = Attributes::new("final", message)?;
+        let mut attributes = Attributes::new("client-final", message)?;
         let client_final = attributes.rest();
-        // As in Kafka, the header repeated here is covered by the signature but not compared with the original.
+        // `c` repeats the client-first header. As in Kafka, it is signed but not compared with the original header.
         attributes.take_base64("c", "the channel binding is missing or not valid Base64")?;
         let nonce = attributes.take("r", "the nonce is missing")?;
         if nonce != self.nonce {

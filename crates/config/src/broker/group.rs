@@ -75,14 +75,14 @@ impl Bounded {
         group_override.min(self.max).max(self.min)
     }
 
-    /// The effective duration, given a group's optional override in milliseconds.
+    /// The effective duration: the group's override (in milliseconds) clamped to the bounds, or else the default.
     pub fn or_own(&self, group_override: Option<&str>) -> Duration {
         let millis = group_override.and_then(|text| text.trim().parse().ok());
         millis.map_or(self.value, |millis| self.within(Duration::from_millis(millis)))
     }
 }
 
-/// Resolves an assignor by name or by class name, which was the only form before Kafka 4.0.
+/// Maps an assignor's short name, or its class name (the only form before Kafka 4.0), to the short name.
 fn resolve_assignor(name: &str) -> Option<&'static str> {
     match kafka_class_name(name).unwrap_or(name) {
         "uniform" | "UniformAssignor" => Some("uniform"),

@@ -84,7 +84,7 @@ impl Listeners {
             Some(explicit) => explicit.iter().cloned().partition(|l| is_controller(&l.name)),
             None => {
                 let broker = all.iter().filter(|l| !is_controller(&l.name)).cloned();
-                (Vec::new(), broker.map(without_wildcard).collect())
+                (Vec::new(), broker.map(without_ipv6_wildcard).collect())
             }
         };
         let advertised_controller =
@@ -189,9 +189,9 @@ fn check_distinct_ports(r: &mut Reader<'_>, all: &[Listener]) {
     }
 }
 
-/// Treats `::` like a missing host: it means all interfaces, and clients cannot connect to it. Validation rejects
-/// `0.0.0.0`, as in Kafka.
-fn without_wildcard(mut listener: Listener) -> Listener {
+/// Clears the host if it is `::`, which means all interfaces and is not an address that clients can connect to.
+/// `0.0.0.0` is kept, so that validation rejects it as Kafka does.
+fn without_ipv6_wildcard(mut listener: Listener) -> Listener {
     listener.host = listener.host.filter(|host| host != "::");
     listener
 }

@@ -104,7 +104,7 @@ pub struct BrokerConfig {
     pub metrics_rules: Option<String>,
     /// The OTLP endpoint that metrics are pushed to, and the push interval.
     pub otlp: Option<(HostPort, Duration)>,
-    /// One in this many requests is exported to the collector as a trace; 0 disables tracing.
+    /// One in this many requests is exported as a trace to the OTLP endpoint; 0 disables tracing.
     pub trace_every: u64,
     /// How produced batches are validated.
     pub validation: ProduceValidation,
@@ -113,7 +113,7 @@ pub struct BrokerConfig {
 /// How produced batches are validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProduceValidation {
-    /// Validates the header and checksum, and individual records only where a rule requires it.
+    /// Validates each batch's header and checksum. Records are fully validated only for compaction or recompression.
     Header,
     /// Validates every record, as Kafka does.
     Records,
@@ -428,8 +428,8 @@ impl DirConfig {
 
 impl NetworkConfig {
     fn read(r: &mut Reader<'_>, texts: &RawConfigs) -> Self {
-        // Ignore Kafka's default buffer size unless it is set explicitly: it allows only a tenth of a large batch to be
-        // in flight at a time.
+        // Apply a socket buffer size only if it is set explicitly. Kafka's default of 100 KiB would allow only a tenth
+        // of a 1 MB batch to be in flight at a time.
         let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
         Self {
             send_buffer_bytes: buffer("socket.send.buffer.bytes"),
@@ -563,7 +563,7 @@ fn ip_overrides(r: &mut Reader<'_>) -> Vec<(String, u32)> {
     overrides
 }
 
-/// Values of `listener.name.X.KEY`, with X in upper case.
+/// Returns the listener name, in upper case, and the value of each `listener.name.NAME.{key}` that is set.
 fn by_listener(texts: &RawConfigs, key: &str) -> Vec<(String, u32)> {
     let entry = |(name, text): (&String, &String)| {
         let rest = name.strip_prefix("listener.name.")?;

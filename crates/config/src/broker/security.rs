@@ -20,8 +20,8 @@ use crate::{
 /// The security settings of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecurityConfig {
-    /// All non-PLAINTEXT listeners by name: this node's own, and the broker and controller listeners that it connects
-    /// to.
+    /// The settings of every non-PLAINTEXT listener that this node either opens or connects to on another node, by
+    /// listener name.
     pub listeners: BTreeMap<String, ListenerSecurity>,
     /// The SASL mechanism this node uses to authenticate to other brokers.
     pub inter_broker_mechanism: String,
@@ -114,8 +114,8 @@ pub struct SaslConfig {
     pub kerberos_rules: Vec<String>,
     /// The identity provider whose tokens OAUTHBEARER accepts; `None` accepts unsecured tokens.
     pub issuer: Option<IssuerConfig>,
-    /// The settings with which this node obtains its own tokens from an identity provider, by key: the configured
-    /// `sasl.oauthbearer.*` and `sasl.login.*` values, and whether CRLs are fetched.
+    /// The configs that this node uses to obtain its own tokens from an identity provider: all `sasl.oauthbearer.*` and
+    /// `sasl.login.*` keys that are set, plus `ottla.ssl.crl.fetch.enable` if it is true.
     pub own_tokens: BTreeMap<String, Secret>,
 }
 
@@ -258,7 +258,7 @@ impl ListenerKeys<'_> {
 impl ListenerSecurity {
     fn read(keys: &ListenerKeys<'_>, protocol: SecurityProtocol) -> Self {
         let mut tls = TlsConfig::read(keys);
-        // KIP-684: the key without a prefix is for SSL listeners only.
+        // KIP-684: a SASL listener ignores `ssl.client.auth` unless the key has that listener's prefix.
         let own = format!("listener.name.{}.ssl.client.auth", keys.listener);
         if protocol.has_sasl() && !keys.r.texts().contains_key(&own) {
             tls.client_auth = ClientAuth::None;
@@ -347,8 +347,8 @@ fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
 }
 
 impl IssuerConfig {
-    /// Returns the provider if Kafka's validator class for signed tokens or a JWKS URL is configured. An explicit
-    /// unsecured validator class overrides the URL, which may be intended for other listeners.
+    /// Returns `None` unless signed tokens are enabled, by Kafka's validator callback handler class or by a JWKS URL.
+    /// Naming the unsecured handler class disables them even if a URL is set, since it may be for other listeners.
     fn read(keys: &ListenerKeys<'_>) -> Option<Self> {
         let text = |name: &str| match keys.oauth_value(name) {
             Value::Text(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
@@ -385,7 +385,7 @@ impl IssuerConfig {
 impl AuthorizerConfig {
     fn read(r: &Reader<'_>) -> Option<Self> {
         r.text("authorizer.class.name").filter(|class| !class.trim().is_empty())?;
-        // Not in the table: Kafka's authorizer reads them from the same file.
+        // These two keys are not in the config table, because in Kafka the authorizer defines them, not the broker.
         let text = |name: &str| r.texts().get(name).map(String::as_str).unwrap_or_default().trim();
         let users = text("super.users").split(';').map(str::trim).filter(|user| !user.is_empty());
         Some(Self {
@@ -406,7 +406,7 @@ impl TokenConfig {
     }
 }
 
-/// The password of a key store. JKS and PKCS12 files require one, but it may be empty.
+/// The password of a key store. Unlike [`secret_of`], keeps an empty one for a JKS or PKCS12 file, which needs it.
 pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Option<Secret> {
     let is_set = matches!(value, Value::Secret(_));
     secret_of(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))

@@ -18,7 +18,7 @@ pub struct ShareConfig {
     pub write_timeout: Duration,
     /// The number of updates to a share-partition between snapshots.
     pub updates_per_snapshot: u32,
-    /// The age at which a cold share-partition's snapshot is rewritten.
+    /// The age at which the snapshot of an idle share-partition is rewritten.
     pub snapshot_age_max: Duration,
     /// How often superseded share state is deleted.
     pub prune_interval: Duration,
@@ -50,7 +50,7 @@ pub struct ShareGroupConfig {
     pub deliveries_max: u16,
     /// The maximum number of in-flight records per share-partition.
     pub in_flight_max: u32,
-    /// Whether members may renew locks.
+    /// Whether members may renew their acquisition locks on records.
     pub renews: bool,
     /// Whether only committed records are delivered.
     pub read_committed: bool,
@@ -67,7 +67,7 @@ pub enum ShareStart {
     Earliest,
     /// The end of the log.
     Latest,
-    /// The first record that is no older than this duration.
+    /// The first record whose timestamp is at most this far in the past.
     Ago(Duration),
 }
 

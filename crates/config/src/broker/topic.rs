@@ -202,7 +202,7 @@ impl TopicConfig {
         }
     }
 
-    /// Age after which a segment is rolled, with the compaction lag taken into account.
+    /// The age at which a segment is rolled: `segment_age`, capped by `compaction_lag_max` in a compacted topic.
     pub fn roll_age(&self) -> Duration {
         match self.compaction_lag_max {
             Some(lag) if self.cleanup.compact && !lag.is_zero() => lag.min(self.segment_age),
@@ -238,7 +238,7 @@ pub(crate) fn inherited_value(key: &Key, broker: &RawConfigs) -> Option<String> 
     Some(millis.to_string())
 }
 
-/// Any negative `log.retention.ms` means unlimited, but `retention.ms` allows only -1.
+/// Converts any negative `log.retention.ms`, which means unlimited, to -1: `retention.ms` accepts no other negative.
 fn normalize_negative_retention(name: &str, text: &str) -> String {
     match text.trim().parse::<i64>() {
         Ok(number) if number < 0 && name == "retention.ms" => "-1".to_owned(),

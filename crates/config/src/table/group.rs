@@ -1,7 +1,6 @@
 //! Group coordinator configs: groups, committed offsets and their internal topics.
 //!
 //! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
-//! Each row ends with its description.
 
 use crate::key::{Key, boolean, int, list, long, short, string};
 

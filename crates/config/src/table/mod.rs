@@ -1,7 +1,7 @@
 //! The table of all config keys.
 //!
-//! Everything else derives from it: the parser's types and bounds, the documentation, suggestions for misspelled keys,
-//! DescribeConfigs, and the validation of topic configs and dynamic updates. It contains the 340 public and 20 internal
+//! The parser's types and bounds, the documentation, suggestions for misspelled keys, DescribeConfigs, and the
+//! validation of topic configs and dynamic updates all derive from it. It contains the 340 public and 20 internal
 //! broker keys of Apache Kafka 4.3, the 4.4 keys for dead letter topics and warm-up tasks, and Ottla's own keys.
 
 mod group;
@@ -99,7 +99,7 @@ pub fn broker_synonyms(name: &str) -> Vec<String> {
 /// Extracts `KEY` from `listener.name.X.KEY`, also stripping the mechanism prefix of SASL keys.
 pub fn listener_base(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    // OAUTHBEARER has too many keys to list in `PER_MECHANISM_KEYS`; they are valid with or without its prefix.
+    // Strip the `oauthbearer.` prefix from any key: OAUTHBEARER has too many to list in `PER_MECHANISM_KEYS`.
     let rest = rest.strip_prefix("oauthbearer.").unwrap_or(rest);
     let with_mechanism = PER_MECHANISM_KEYS.iter().find(|key| rest.ends_with(*key));
     Some(with_mechanism.copied().unwrap_or(rest))

@@ -1,6 +1,6 @@
 //! Ottla-specific keys, and the Kafka broker keys that can only be set dynamically.
 //!
-//! Data only. Each row ends with its description.
+//! Data only.
 
 use crate::key::{Check, Key, boolean, long, password, string};
 

@@ -1,11 +1,10 @@
 //! Authorization, TLS, SASL and delegation tokens.
 //!
 //! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
-//! Each row ends with its description.
 
 use crate::key::{Key, boolean, class, double, int, list, long, password, short, string};
 
-/// The reason the keys of Kafka's ticket renewal thread have no effect.
+/// Why the keys that configure Kafka's Kerberos ticket renewal thread have no effect in Ottla.
 const NO_TICKET_RENEWAL: &str = "the system's Kerberos library obtains tickets on demand";
 
 /// The unsupported feature that a key requires if it names a class other than Kafka's built-in ones.

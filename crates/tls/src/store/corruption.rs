@@ -18,7 +18,7 @@ static MEMORY: CountingAllocator = CountingAllocator;
 
 const PASSWORD: &str = "secret";
 const KEY_PASSWORD: &str = "key-secret";
-/// The store password only: decrypting a key takes thousands of hashes.
+/// Opens a store without decrypting its keys, which would take thousands of hashes each.
 const TRUST_STORE_PASSWORDS: Passwords<'_> =
     Passwords { store: Some(PASSWORD), key: None, decrypts_keys: false };
 
@@ -56,7 +56,7 @@ fn corrupt(original: &[u8], random: &mut Random) -> Vec<u8> {
     bytes
 }
 
-/// Processes a parsed store as a node does at startup, and asserts that no message leaks a secret.
+/// Uses the parsed entries as a node does at startup, and asserts that no message contains `key` or the password.
 fn assert_no_leak(found: Result<Vec<Entry>, StoreError>, key: &[u8]) {
     let debug_text = format!("{found:?}");
     let mut texts = vec![debug_text];
@@ -176,7 +176,7 @@ fn pkcs12_corruption_never_panics_or_leaks() {
         );
         assert_no_leak(parse_binary_store(&corrupt(&store, random), TRUST_STORE_PASSWORDS), &key);
     });
-    // Fewer cases, because the empty password is tried, which takes thousands of hashes.
+    // Run fewer cases here: without a password the parser tries the empty one, which takes thousands of hashes.
     with_random("pkcs12", 300, |random| {
         // Without a password the MAC is not verified.
         let passwords = Passwords { store: None, ..TRUST_STORE_PASSWORDS };
@@ -206,7 +206,7 @@ fn encryption_corruption_never_panics_or_leaks() {
     });
 }
 
-/// Go omits the NULL parameter from the PBKDF2 function identifier, and other programs use long salts.
+/// Accepts a PBKDF2 function identifier without the NULL parameter, as Go writes it, and a 64-byte salt.
 #[test]
 fn pbes2_accepts_parameter_variants() {
     use openssl::symm::{Cipher, encrypt};
@@ -242,7 +242,7 @@ fn pem_corruption_never_panics_or_leaks() {
     });
 }
 
-/// Keys share their chain, so many keys with a long certificate use no more memory than their total size.
+/// Keys with the same chain must share its certificates in memory rather than each holding a copy.
 #[test]
 fn memory_use_is_proportional_to_store_size() {
     let (key, chain) = broker_key_and_chain();

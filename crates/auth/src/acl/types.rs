@@ -178,7 +178,7 @@ impl Operation {
         }
     }
 
-    /// Whether an ACL that denies this operation also denies `requested`. Denials imply no other operations.
+    /// Whether this is `requested` or `All`. DENY ACLs match this way, because denying an operation implies no other.
     pub const fn covers(self, requested: Self) -> bool {
         matches!(self, Self::All) || self.code() == requested.code()
     }
