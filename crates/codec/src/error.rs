@@ -15,7 +15,7 @@ pub struct DecodeError {
 #[non_exhaustive]
 pub enum DecodeErrorKind {
     /// The input ended inside the field.
-    #[error("needs {needed} bytes, {remaining} remain")]
+    #[error("needs {needed} bytes, but only {remaining} remain")]
     Truncated {
         /// The number of bytes the field needs.
         needed: usize,
@@ -48,14 +48,14 @@ pub enum DecodeErrorKind {
     /// The value is outside the range that the field allows.
     #[error("invalid value {0}")]
     InvalidValue(i64),
-    /// A tagged field did not consume exactly its declared size.
+    /// Bytes remain after decoding a tagged field, or a message that must fill its input.
     #[error("{0} bytes left over")]
     TrailingBytes(usize),
     /// The message does not exist in this version.
     #[error("version {0} is not supported")]
     UnsupportedVersion(i16),
     /// Decoding would exceed the reader's memory budget.
-    #[error("memory budget exhausted")]
+    #[error("decoding would exceed the memory budget")]
     BudgetExhausted,
 }
 
@@ -71,7 +71,7 @@ pub enum EncodeError {
         /// The requested version.
         version: i16,
     },
-    /// A field that this version lacks holds a value other than its default.
+    /// A field has a non-default value, but does not exist in the requested version.
     #[error("field {field} is set but does not exist in version {version}")]
     FieldNotInVersion {
         /// Name of the field.
@@ -88,7 +88,7 @@ pub enum EncodeError {
         version: i16,
     },
     /// A string or array is too long for its length prefix.
-    #[error("field {field} is too long: {len}")]
+    #[error("field {field} is too long to encode (length {len})")]
     TooLong {
         /// Name of the field.
         field: &'static str,

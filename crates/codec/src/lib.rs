@@ -31,7 +31,7 @@ pub use str::Str;
 /// A list that stores its first element inline, for lists that usually have one element.
 pub type Few<T> = SmallVec<[T; 1]>;
 
-/// The parts of an encoded message. Three parts, enough for a file range between two blocks, are stored inline.
+/// The parts of an encoded message. Up to three are stored inline: enough for bytes, a file range and more bytes.
 pub type Parts = SmallVec<[Part; 3]>;
 
 /// Deprecated alias of [`encode_with_prefix`].

@@ -43,8 +43,8 @@ pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, E
     Ok(writer.into_bytes())
 }
 
-/// Encodes a message after the `int16` prefix `prefix`. Coordinators prefix record keys with the record type id, and
-/// record values with their version.
+/// Encodes `prefix` as an `int16`, followed by the message. Coordinators prefix record keys with the record type id,
+/// and record values with their version.
 ///
 /// # Errors
 /// See [`Message::encode`].

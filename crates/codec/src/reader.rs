@@ -17,8 +17,8 @@ const BUDGET_PER_BYTE: usize = 8;
 
 /// A cursor over one frame.
 ///
-/// Reads are big-endian. Byte strings are returned as slices that share the frame. Strings may contain invalid UTF-8
-/// ([`Str::from_utf8_lossy`]), since some clients send names in their platform's encoding.
+/// Reads are big-endian. Byte strings are returned as slices that share the frame. Invalid UTF-8 in a string is
+/// replaced ([`Str::from_utf8_lossy`]), not rejected, since some clients send names in their platform's encoding.
 #[derive(Clone, Debug)]
 pub struct Reader {
     frame: Bytes,
@@ -33,7 +33,7 @@ impl Reader {
         Self { frame, position: 0, budget }
     }
 
-    /// Like [`Reader::new`], with a limit on the memory that decoded arrays may take, in bytes.
+    /// Like [`Reader::new`], but decoded arrays may use at most `budget` bytes of memory instead of the default.
     pub fn with_budget(frame: Bytes, budget: usize) -> Self {
         Self { frame, position: 0, budget }
     }
@@ -222,7 +222,7 @@ impl Reader {
     ) -> Result<Option<Str>, DecodeError> {
         let Some(len) = len else { return Ok(None) };
         let text = Str::from_utf8_lossy(self.bytes_exact(field, len)?);
-        // Replacement characters can triple the length. The limit ensures that the string can be re-encoded.
+        // U+FFFD takes three bytes, so replacing invalid bytes can make the string too long to encode again.
         let encoded_len = text.as_bytes().len();
         if MAX_STRING_LEN < encoded_len {
             let kind = DecodeErrorKind::TooLong { len: encoded_len, limit: MAX_STRING_LEN };
@@ -357,7 +357,7 @@ impl Reader {
     }
 }
 
-// Kafka's generated readers reject longer compact strings, because the classic form cannot encode their length.
+// Kafka's limit for compact strings too: the non-compact form stores the length in an `int16`.
 const MAX_STRING_LEN: usize = 0x7fff;
 
 fn truncated(field: &'static str, needed: usize, remaining: usize) -> DecodeError {

@@ -1,4 +1,4 @@
-//! Outgoing record data: in-memory bytes or a file range, never copied by the codec.
+//! Outgoing record data: in-memory bytes or a file range, passed to the socket by reference.
 #![expect(clippy::disallowed_types, reason = "only passes along files that the caller opened")]
 
 use std::fs::File;

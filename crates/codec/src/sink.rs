@@ -8,7 +8,7 @@ use crate::{EncodeError, Few, Part, Parts, RecordData};
 // Payloads below this size are copied into the current block: a separate part costs more than the copy.
 const MIN_SHARED_LEN: usize = 512;
 
-// Number of integers that are converted to bytes on the stack before they are appended.
+// How many integers `put_i32s` encodes into its stack buffer per call to `put`.
 const I32_CHUNK_LEN: usize = 64;
 
 /// A destination for big-endian encoded values.
@@ -16,10 +16,10 @@ pub trait Sink {
     /// Appends raw bytes (copied).
     fn put(&mut self, bytes: &[u8]);
 
-    /// Appends bytes that may be shared instead of copied.
+    /// Appends bytes. The sink may keep a reference to them instead of copying them.
     fn put_shared(&mut self, bytes: &Bytes);
 
-    /// Appends record data, which is never copied.
+    /// Appends record data by reference; only a small in-memory buffer may be copied.
     fn put_records(&mut self, records: &RecordData);
 
     /// The number of bytes written so far.
@@ -45,7 +45,7 @@ pub trait Sink {
         self.put(&value.to_be_bytes());
     }
 
-    /// Appends the error code of a response.
+    /// Appends an error code as an `int16`. [`Writer`] also counts it; see [`Writer::errors`].
     fn put_error_code(&mut self, code: i16) {
         self.put_i16(code);
     }
@@ -101,7 +101,7 @@ pub trait Sink {
         self.put_base128(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
 
-    /// Appends the seven-bit groups of `value`, lowest first.
+    /// Appends `value` as an unsigned varint: seven bits per byte, least significant first.
     fn put_base128(&mut self, mut value: u64) {
         let mut groups = [0_u8; 10];
         let mut used = 0;
@@ -235,9 +235,9 @@ impl Sink for Counter {
 /// Builds the parts of an encoded message.
 #[derive(Debug, Default)]
 pub struct Writer {
-    /// All copied bytes in one block. A short block is stored inline until the writer is finished.
+    /// All copied bytes, concatenated. Up to `BLOCK_LEN` bytes are stored inline, without a heap allocation.
     block: Block,
-    /// Shared parts, each with its position in the block.
+    /// The parts that were not copied, each with the position in `block` at which it is inserted.
     shared: Few<(usize, Part)>,
     shared_len: usize,
     errors: ErrorTally,
@@ -251,7 +251,7 @@ const BLOCK_LEN: usize = 256;
 /// Counts the occurrences of each error code in a response; 0 is success.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorTally {
-    /// The first code; nearly always the only one.
+    /// The first code seen and its count. Most responses have only one code, so `others` rarely allocates.
     first: Option<(i16, u64)>,
     others: Vec<(i16, u64)>,
 }
@@ -328,7 +328,7 @@ impl Writer {
     }
 }
 
-/// Converts a short block to shared bytes, with a single allocation.
+/// Converts a block to `Bytes`, reusing its heap buffer if it has one.
 fn freeze(block: Block) -> Bytes {
     if block.spilled() { block.into_vec().into() } else { Bytes::from_owner(block) }
 }

@@ -36,8 +36,8 @@ impl Str {
 
     /// The text.
     pub fn as_str(&self) -> &str {
-        // All constructors check the bytes, and `Bytes` is immutable, so the empty default is never
-        // used. The check is repeated here because skipping it needs unsafe code.
+        // Validation cannot fail: every constructor checks the bytes, and `Bytes` is immutable. It is repeated here
+        // only because skipping it needs unsafe code.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
@@ -54,9 +54,9 @@ impl Str {
 
 /// Decodes bytes, replacing each invalid sequence with U+FFFD.
 ///
-/// The result must match Kafka's Java brokers, since group ids are used as keys. It differs from
-/// `String::from_utf8_lossy` for surrogates, which old Java encoders and databases write as three bytes: Java replaces
-/// them with one character, Rust with three.
+/// The result must match Kafka's Java brokers, since group ids are used as keys. `String::from_utf8_lossy` differs for
+/// UTF-16 surrogates encoded as three bytes, as old Java encoders and databases write them: Java replaces each
+/// surrogate with one U+FFFD, Rust with three.
 fn decode_lossy(mut rest: &[u8]) -> String {
     let mut text = String::with_capacity(rest.len() + char::REPLACEMENT_CHARACTER.len_utf8());
     while let Some(chunk) = rest.utf8_chunks().next() {

@@ -1,7 +1,6 @@
-//! Functions for generated code: primitive types in the classic or the compact form.
+//! Helpers that generated code calls to read and write primitive types, in the compact or non-compact encoding.
 //!
-//! From a message's first flexible version on, lengths are unsigned variable-length integers plus
-//! one (KIP-482); `flexible` selects this form.
+//! `flexible` selects the compact encoding (KIP-482), which stores each length plus one as an unsigned varint.
 
 use bytes::Bytes;
 
@@ -64,7 +63,7 @@ pub fn nullable_bytes(
     if flexible { r.compact_nullable_bytes(field) } else { r.nullable_bytes(field) }
 }
 
-/// The list type of a decoded array.
+/// A collection that an array can be decoded into: `Vec` or [`Few`].
 pub trait Elements<T>: Default {
     /// Number of elements.
     fn len(&self) -> usize;
@@ -129,7 +128,7 @@ pub fn array<T, E: Elements<T>>(
 
 /// Reads an array that may be null.
 ///
-/// The list grows as elements arrive, and its memory is charged to the reader's budget first.
+/// The list grows in steps as elements are decoded; each step is first charged to the reader's memory budget.
 pub fn nullable_array<T, E: Elements<T>>(
     r: &mut Reader,
     field: &'static str,
@@ -146,7 +145,7 @@ pub fn nullable_array<T, E: Elements<T>>(
     let mut elements = E::default();
     for _ in 0..len {
         if elements.len() == elements.capacity() {
-            let more = elements.capacity().clamp(4, GROW_MAX).min(len - elements.len());
+            let more = elements.capacity().clamp(4, MAX_GROWTH_STEP).min(len - elements.len());
             r.charge(field, more.saturating_mul(size_of::<T>()))?;
             elements.grow(more);
         }
@@ -156,7 +155,7 @@ pub fn nullable_array<T, E: Elements<T>>(
 }
 
 // Maximum number of elements by which a vector grows at once.
-const GROW_MAX: usize = 1_000;
+const MAX_GROWTH_STEP: usize = 1_000;
 
 /// Writes a string.
 pub fn put_string<S: Sink>(

@@ -44,7 +44,7 @@ impl BrokerLink {
         let config = node.config.load_full();
         let endpoint =
             node.image.load().endpoint(self.broker_id, &config.listeners.inter_broker).cloned();
-        // An unregistered broker has no address, so the connection fails. Newer metadata will arrive shortly.
+        // For an unregistered broker, use an empty address so that connecting fails until its metadata arrives.
         let address = endpoint.map_or_else(
             || HostPort::new(String::new(), 0),
             |endpoint| HostPort::new(endpoint.host, endpoint.port),
@@ -64,7 +64,7 @@ pub struct BrokerLinks {
 }
 
 impl BrokerLinks {
-    /// Creates links that use the client id `broker-N-purpose`.
+    /// Creates links that use the client id `broker-<node.id>-<purpose>`.
     pub fn new(node: Arc<NodeContext>, purpose: &'static str) -> Self {
         Self { node, purpose, links: DashMap::new() }
     }

@@ -19,7 +19,7 @@ pub struct ControllerView {
     leader: watch::Sender<Option<NodeId>>,
     committed: watch::Sender<Offset>,
     voters: ArcSwap<VoterSet>,
-    /// Addresses learned from recent messages. The metadata log may not contain them.
+    /// Controller addresses learned from recent messages. The metadata log may not contain them yet.
     learned: Mutex<BTreeMap<NodeId, HostPort>>,
     /// The local controller's address, if this node has the controller role.
     local_address: Option<HostPort>,
@@ -92,7 +92,7 @@ impl ControllerView {
         self.learned.lock().insert(node, address);
     }
 
-    /// Discards an unreachable learned address; the address in the log is tried next.
+    /// Discards a learned address that was unreachable, so that [`Self::remote_address`] uses its next source.
     pub fn forget_address(&self, node: NodeId) {
         self.learned.lock().remove(&node);
     }
@@ -106,7 +106,7 @@ impl ControllerView {
     }
 
     /// The address of a remote controller: from recent messages, the voter set, the configuration or its registration,
-    /// in that order. The registration comes last because controllers with new addresses need a quorum to re-register.
+    /// in that order. A registration may be stale, because updating it requires a working quorum.
     pub fn remote_address(&self, node: &NodeContext, controller: NodeId) -> Option<HostPort> {
         let learned = self.learned.lock().get(&controller).cloned();
         if learned.is_some() {

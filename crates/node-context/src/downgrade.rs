@@ -1,7 +1,7 @@
 //! Downgrades requests to the API versions that older controllers and leaders support.
 //!
-//! A field that a version lacks must not be set, so it is omitted or replaced by its older form. Fields that must be
-//! omitted for other reasons, such as `metadata.version`, are handled where the request is built.
+//! Encoding fails if a field is set that the version lacks, so such a field is cleared or moved to its older form.
+//! Fields that depend on something else, such as `metadata.version`, are handled where the request is built.
 
 use ottla_client::{ClientError, Connection, Request};
 use ottla_protocol::{
@@ -112,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// The versions that Apache Kafka controllers advertise: API key, minimum and maximum version.
+    /// Each Apache Kafka release with the API versions that its controller advertises, as `key:min-max`.
     const CONTROLLERS: [(&str, &str); 2] = [
         (
             "3.9.2",
@@ -133,7 +133,7 @@ mod tests {
             .expect("the controller offers this API");
         let (low, high) = range.split_once('-').expect("a version range");
         let (low, high): (i16, i16) = (low.parse().unwrap(), high.parse().unwrap());
-        assert!(Q::VERSIONS.0.max(low) <= Q::VERSIONS.1.min(high), "{key} no common version");
+        assert!(Q::VERSIONS.0.max(low) <= Q::VERSIONS.1.min(high), "API {key} no common version");
         Q::VERSIONS.1.min(high)
     }
 

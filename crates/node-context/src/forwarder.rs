@@ -1,7 +1,7 @@
 //! Sends requests to the active controller: this node's own requests, and client requests wrapped in an Envelope.
 //!
-//! All requests share one connection, which is opened lazily and reopened after an error. A combined node connects to
-//! its local controller's listener in the same way.
+//! All requests share one connection, which is opened lazily and reopened after an error. A node with both roles also
+//! reaches its own controller this way, through the controller listener.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::{ControllerView, Downgrade, Link, LinkTimeouts, NodeContext, send_dow
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one attempt waits for the quorum to elect a leader.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum time a response is delayed while this broker applies the change.
+/// How long a response may wait for this broker to apply the metadata change that its request caused.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(50);
 
@@ -35,7 +35,7 @@ pub enum ForwardError {
     /// The controller rejected the request.
     #[error("the controller rejected the request: {0}")]
     Rejected(ErrorCode),
-    /// A message could not be encoded or decoded.
+    /// A message could not be encoded or decoded, or its content is invalid.
     #[error("failed to forward a message: {0}")]
     Codec(String),
 }
@@ -116,7 +116,7 @@ impl Forwarder {
     pub async fn wait_until_published(&self) {
         let committed = *self.0.controllers.committed().borrow();
         let mut published = self.0.node.published.subscribe();
-        // On timeout, a slow broker responds anyway.
+        // A timeout is ignored: a broker that lags behind still sends the response.
         let caught_up = published.wait_for(|end| *end >= committed);
         let _ = tokio::time::timeout(PUBLISH_TIMEOUT, caught_up).await;
     }

@@ -21,7 +21,7 @@ pub struct NodeIdentity {
     pub node_id: NodeId,
     /// Identifies this run of the process.
     pub incarnation: IncarnationId,
-    /// The metadata directory id. It is unique, unlike cluster and node ids, which users often copy from examples.
+    /// The metadata directory id. It is globally unique, whereas users often copy cluster and node ids from examples.
     pub directory: DirectoryId,
 }
 
@@ -53,7 +53,7 @@ pub struct NodeContext {
     pub published: watch::Sender<Offset>,
     /// Set to the reason when a fatal error requires the process to exit.
     pub fatal: watch::Sender<Option<String>>,
-    /// This broker's membership in the cluster.
+    /// This broker's registration with the controller: its phase, epoch and last heartbeat.
     pub registration: Registration,
 }
 
@@ -105,8 +105,8 @@ impl NodeContext {
         self.fatal.send_replace(Some(reason));
     }
 
-    /// Whether the controller has been unreachable for so long that it may have moved this broker's leaderships to
-    /// other brokers.
+    /// Whether no heartbeat has been acknowledged within the session timeout, so that the controller may have fenced
+    /// this broker and elected new leaders for its partitions.
     pub fn is_isolated(&self) -> bool {
         let since_heartbeat = self.clock.now().since(self.registration.last_heartbeat());
         let config = self.config.load();
@@ -123,7 +123,7 @@ pub enum BrokerPhase {
     Recovery,
     /// Unfenced and serving clients.
     Running,
-    /// No longer registered. The broker does not participate in the cluster but still responds from its local state.
+    /// No longer registered with the controller. The broker still responds to requests, using only its local state.
     Unregistered,
     /// Handing over its leaderships in a controlled shutdown.
     PendingShutdown,
@@ -131,7 +131,7 @@ pub enum BrokerPhase {
     Stopped,
 }
 
-/// A broker's membership in its cluster; the lifecycle task keeps it up to date.
+/// A broker's registration with the controller, kept up to date by the lifecycle task.
 #[derive(Debug)]
 pub struct Registration {
     /// The broker's phase.

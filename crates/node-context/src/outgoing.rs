@@ -1,5 +1,5 @@
-//! Security settings for this node's connections to other nodes. As in Kafka, they come from the listener being
-//! connected to.
+//! Security settings for this node's connections to other nodes. As in Kafka, they come from this node's own
+//! configuration of the inter-broker or controller listener.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl OutgoingSecurity {
         })
     }
 
-    /// Reads only [`Self::brokers`].
+    /// Reads only the settings for connections to other brokers.
     ///
     /// # Errors
     /// See [`Self::from_config`].
@@ -73,13 +73,17 @@ impl OutgoingSecurity {
         texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {
         let listener = config.roles.broker.then_some(&config.listeners.inter_broker);
-        let security =
-            to_listener(config, texts, listener, &config.security.inter_broker_mechanism)?;
+        let security = security_for_listener(
+            config,
+            texts,
+            listener,
+            &config.security.inter_broker_mechanism,
+        )?;
         security.tls.iter().for_each(|tls| tls.set_inter_broker());
         Ok(security)
     }
 
-    /// Reads only [`Self::controllers`].
+    /// Reads only the settings for connections to controllers.
     ///
     /// # Errors
     /// See [`Self::from_config`].
@@ -88,11 +92,11 @@ impl OutgoingSecurity {
         texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {
         let listener = config.listeners.controller_names.first();
-        to_listener(config, texts, listener, &config.security.controller_mechanism)
+        security_for_listener(config, texts, listener, &config.security.controller_mechanism)
     }
 }
 
-fn to_listener(
+fn security_for_listener(
     config: &BrokerConfig,
     texts: &RawConfigs,
     listener: Option<&String>,

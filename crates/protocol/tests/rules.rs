@@ -56,7 +56,7 @@ fn unknown_tags_are_skipped_and_limited() {
 fn huge_array_length_is_rejected_before_allocating() {
     let error =
         decode_exact::<MetadataRequest>(Bytes::from_static(&[0, 15, 66, 64, 0, 0]), 1).unwrap_err();
-    // A million names need at least two bytes each.
+    // The array claims 1,000,000 topic names, and each needs at least two bytes.
     let kind = DecodeErrorKind::Truncated { needed: 2_000_000, remaining: 2 };
     assert_eq!((error.field, error.kind), ("Topics", kind));
 }
@@ -100,7 +100,7 @@ fn header_version_depends_on_api_and_version() {
     assert_eq!(ApiKey::Fetch.request_header_version(11), 1);
     assert_eq!(ApiKey::Fetch.request_header_version(12), 2);
     assert_eq!(ApiKey::Fetch.response_header_version(12), 1);
-    // KIP-511: the client cannot know yet whether the broker supports flexible versions.
+    // KIP-511: the response header stays at version 0, so that a client can parse it before negotiating versions.
     assert_eq!(ApiKey::ApiVersions.request_header_version(4), 2);
     assert_eq!(ApiKey::ApiVersions.response_header_version(4), 0);
     assert_eq!(ApiKey::SaslHandshake.request_header_version(1), 1);

@@ -33,8 +33,8 @@ impl ClientRate {
         round_to_millis(excess * self.elapsed(window, now).as_secs_f64())
     }
 
-    /// The duration over which the rate is measured. All samples but the current one are treated as complete, so a new
-    /// client may burst by their combined allowance.
+    /// The duration over which the rate is measured. As in Kafka, it is padded to at least `window.samples - 1` full
+    /// samples, so a new client may use that many samples' worth of quota in one burst.
     fn elapsed(&mut self, window: &Window, now: MonoTime) -> Duration {
         self.samples.purge_expired(window, now);
         let start = self.samples.oldest_start().unwrap_or(now);
@@ -46,7 +46,7 @@ impl ClientRate {
     }
 }
 
-/// A token bucket that refills at the quota limit and holds up to one full window of tokens.
+/// A token bucket that refills at the quota rate and holds at most one window's worth of tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokenBucket {
     /// The token count and its timestamp; `None` means full.
@@ -61,7 +61,7 @@ impl TokenBucket {
         self.balance.map_or(capacity, |balance| refill(balance).min(capacity))
     }
 
-    /// Takes tokens, overdrawing the bucket if necessary.
+    /// Takes `amount` tokens, even if that makes the balance negative.
     pub fn take(&mut self, amount: f64, limit: f64, window: &Window, now: MonoTime) {
         self.balance = Some((self.tokens(limit, window, now) - amount, now));
     }

@@ -19,7 +19,7 @@ pub struct QuotaRules {
     pub window: Window,
 }
 
-/// The bytes recently sent to or fetched by throttled replicas. See the module documentation.
+/// Measures the recent traffic of throttled replicas, on either the leader or the follower side.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationQuota {
     samples: Samples<u64>,
@@ -48,7 +48,7 @@ impl ReplicationQuota {
         let within_limit_at = nanos.div_ceil(u128::from(rules.bytes_per_second.max(1)));
         let within_limit_at =
             start.after(Duration::from_nanos(u64::try_from(within_limit_at).unwrap_or(u64::MAX)));
-        // The oldest sample may expire before then.
+        // Check again earlier if the oldest sample expires first, since that changes the rate.
         Some(within_limit_at.min(start.after(rules.window.length())))
     }
 
@@ -56,7 +56,7 @@ impl ReplicationQuota {
     fn measure(&mut self, rules: &QuotaRules, now: MonoTime) -> (u64, Duration) {
         self.samples.purge_expired(&rules.window, now);
         let start = self.samples.oldest_start().unwrap_or(now);
-        // A burst is spread over at least one full sample.
+        // Use at least one sample length, so that a short burst does not produce a huge rate.
         (self.samples.sums().sum(), now.since(start).max(rules.window.sample_length))
     }
 }

@@ -78,8 +78,8 @@ struct UserQuotas {
 }
 
 impl QuotaTable {
-    /// Sets a limit for a user, a client id, or a (user, client id) pair. An inner `None` is the default entity, which
-    /// applies to clients without a more specific limit at that level.
+    /// Sets a limit for a user, a client id, or both. For each of the two, `Some(Some(name))` is a named entity,
+    /// `Some(None)` is the default entity, and `None` means that the quota is not scoped by it.
     pub fn set(
         &mut self,
         kind: QuotaKind,
@@ -129,7 +129,7 @@ impl QuotaTable {
         Some(Quota { user: "", client_id, limit })
     }
 
-    /// The limit for the user and client id returned by [`QuotaTable::find`]; `None` if the quota has been removed.
+    /// The current limit of a [`Quota`] that [`QuotaTable::find`] returned earlier; `None` if it has been removed.
     pub fn limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
         let quotas = self.kinds.get(&kind)?;
         if user.is_empty() {
@@ -164,8 +164,8 @@ mod tests {
         }
     }
 
-    /// Builds a table from kafka-configs entities written as `user/client`, with `*` for the default and an empty
-    /// string for any.
+    /// Builds a table from entities written as `user/client`: `*` is the default entity, and an empty name omits that
+    /// part. The entities get the limits 1, 2, 3 and so on.
     fn table(entities: &[&str]) -> QuotaTable {
         let mut table = QuotaTable::default();
         for (limit, entity) in (1..).zip(entities) {
@@ -189,12 +189,12 @@ mod tests {
                 assert_eq!(table.limit(QuotaKind::Produce, user, client_id), None);
             };
         for index in 0..all.len() {
-            let shared = match index {
+            let scope = match index {
                 2 | 5 => ("u", ""),
                 6 | 7 => ("", "c"),
                 _ => ("u", "c"),
             };
-            check(&all[index..], "u", "c", Some((shared.0, shared.1, 1.0)));
+            check(&all[index..], "u", "c", Some((scope.0, scope.1, 1.0)));
         }
         check(&all, "u", "other", Some(("u", "other", 2.0)));
         check(&all, "other", "c", Some(("other", "c", 4.0)));

@@ -97,7 +97,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// CRC-32C of a batch that consists of `header` (except for the checksum in it) and `body`.
+/// Computes the checksum of a batch from its `header` and `body`; the CRC field in `header` is ignored.
 pub(crate) fn crc_of(header: &[u8; HEADER_LEN], body: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(header.get(ATTRIBUTES_AT..).unwrap_or_default());

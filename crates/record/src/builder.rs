@@ -29,7 +29,7 @@ struct Buffer(Vec<u8>);
 impl BatchBuilder {
     /// An empty batch at offset 0, with these compression settings.
     pub fn new(settings: impl Into<CompressionSettings>) -> Self {
-        Self::with_capacity(settings, CAPACITY_MIN)
+        Self::with_capacity(settings, DEFAULT_CAPACITY)
     }
 
     /// Like [`Self::new`], with capacity for a batch of `bytes` bytes before compression.
@@ -100,7 +100,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets the timestamp of all records to the time of the append.
+    /// Sets the timestamp type to `LogAppendTime`, with `now` as the timestamp of all records.
     #[must_use]
     pub fn log_append_time(mut self, now: Timestamp) -> Self {
         let attributes = self.header.attributes;
@@ -178,7 +178,7 @@ impl Sink for Buffer {
         self.0.len()
     }
 
-    // A record has six varints, most of them one byte long: too short to be worth a memcpy call.
+    // Pushes bytes one at a time: most varints in a record are one byte long, too short to be worth a memcpy call.
     fn put_base128(&mut self, mut value: u64) {
         loop {
             let [.., low] = value.to_be_bytes();
@@ -208,5 +208,5 @@ fn finish_header(mut header: BatchHeader, body: &[u8]) -> Result<[u8; HEADER_LEN
     Ok(header.encode())
 }
 
-/// Enough for a marker or one short record, in bytes.
-const CAPACITY_MIN: usize = 160;
+/// The initial buffer size in bytes: enough for a transaction marker or one short record.
+const DEFAULT_CAPACITY: usize = 160;

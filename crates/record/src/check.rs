@@ -47,20 +47,20 @@ impl CheckRules {
         earliest <= timestamp.0 && timestamp.0 <= latest
     }
 
-    /// Whether the maximum timestamp in a compressed batch's header can be trusted without reading the records. It can
-    /// if it is close to the current time, so that a wrong value does no harm, and if the topic has no timestamp limits
-    /// that a wrong header could evade.
+    /// Whether a compressed batch can be accepted on its header's maximum timestamp, without reading the records. The
+    /// value must be close to the current time, so that a wrong one does no harm, and the topic must have no custom
+    /// timestamp limits that a wrong header could evade.
     fn trusts_header_timestamp(&self, header: &BatchHeader, now: WallTime) -> bool {
         let defaults = Self::default();
         let (before, after) = (self.timestamp_before_max, self.timestamp_after_max);
-        let limited = before < defaults.timestamp_before_max
+        let has_custom_limits = before < defaults.timestamp_before_max
             || (after != defaults.timestamp_after_max && after < Duration::MAX);
         let time = header.max_timestamp;
         let (from, to) = (now.minus(TRUSTED_TIMESTAMP_WINDOW), now.plus(TRUSTED_TIMESTAMP_WINDOW));
-        let near = (from.as_millis()..=to.as_millis()).contains(&time.0);
-        // The broker replaces the timestamps.
+        let is_near_now = (from.as_millis()..=to.as_millis()).contains(&time.0);
+        // With `LogAppendTime` the header's value is irrelevant, because the broker overwrites it.
         self.timestamp_type == TimestampType::LogAppendTime
-            || (!limited && near && header.is_time_plausible())
+            || (!has_custom_limits && is_near_now && header.is_time_plausible())
     }
 }
 
@@ -126,7 +126,7 @@ pub enum RecordsRefused {
     #[error("{} records failed validation", .0.len())]
     Records(Vec<RefusedRecord>),
     /// Offsets inside the batch are not 0, 1, 2 and so on.
-    #[error("record {index}: offset is not consecutive")]
+    #[error("record {index}: offset delta does not match its index in the batch")]
     Offsets {
         /// The record's zero-based index in the batch.
         index: u32,
@@ -154,8 +154,8 @@ pub enum RefusedReason {
 /// Checks the header and every record of a client's batch.
 ///
 /// # Errors
-/// Fails like [`check_header`] (but checks all timestamps), if a record cannot be parsed, or with the list of records
-/// that violate the rules.
+/// Fails if the header is invalid (see [`check_header`]) or a record cannot be parsed. If records violate `rules`, the
+/// error lists all of them.
 pub fn check_records(
     batch: &Batch,
     rules: &CheckRules,
@@ -217,7 +217,7 @@ pub fn check_times(
     let is_valid = |timestamp| timestamp_rejection(header, timestamp, rules, now).is_none();
     match times.filter(|times| is_valid(times.oldest) && is_valid(times.newest)) {
         Some(times) => Ok(Checked { max_timestamp: times.newest }),
-        // Fall back to the full check, because the error must list every rejected record.
+        // Parse every record: either the header cannot be trusted, or the error must list the rejected records.
         None => check_records(batch, &CheckRules { keys_required: false, ..*rules }, limits, now),
     }
 }

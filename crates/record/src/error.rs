@@ -6,8 +6,8 @@ use ottla_codec::DecodeError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// The input ends in the middle of the batch.
-    #[error("batch needs {needed} bytes, {remaining} remain")]
+    /// The input ends in the middle of the batch or, where exactly one batch is expected, continues after it.
+    #[error("batch needs {needed} bytes, but the input has {remaining}")]
     Truncated {
         /// Bytes that the batch needs.
         needed: usize,
@@ -34,7 +34,7 @@ pub enum BatchError {
     /// The attributes have an unknown codec.
     #[error("unknown compression type id {0}")]
     UnknownCodec(u16),
-    /// The base offset is negative, or does not fit the adjacent batches.
+    /// The base offset is negative, or out of order with the adjacent batches.
     #[error("base offset {0} is negative or out of order")]
     BaseOffset(i64),
     /// The last offset is below the base offset, or too large.
@@ -44,7 +44,7 @@ pub enum BatchError {
     #[error("invalid record count {0}")]
     RecordCount(i32),
     /// The range of offsets does not match the record count.
-    #[error("offsets span {offsets} records, but the count is {count}")]
+    #[error("batch spans {offsets} offsets, but its record count is {count}")]
     CountMismatch {
         /// Number of offsets from the base to the last one.
         offsets: u64,
@@ -97,7 +97,7 @@ pub enum BatchError {
     Control(#[source] DecodeError),
 }
 
-/// Class of a [`BatchError`]; Kafka has one error code for each.
+/// The category of a [`BatchError`], which determines the Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The bytes are corrupt (`CORRUPT_MESSAGE`).
@@ -106,8 +106,7 @@ pub enum Fault {
     Invalid,
     /// A timestamp is invalid (`INVALID_TIMESTAMP`).
     Timestamp,
-    /// The format is no longer supported (Kafka responds to Produce with `INVALID_RECORD`, since it no longer converts
-    /// batches).
+    /// The batch has a legacy format (`INVALID_RECORD`, because Kafka no longer converts such batches).
     Format,
     /// The codec is unknown (`UNSUPPORTED_COMPRESSION_TYPE`).
     Codec,
@@ -116,7 +115,7 @@ pub enum Fault {
 }
 
 impl BatchError {
-    /// Class of the error.
+    /// The category of the error, which determines the Kafka error code.
     pub fn fault(&self) -> Fault {
         match self {
             Self::Truncated { .. } | Self::Length(_) | Self::Magic(_) | Self::Crc { .. } => {
@@ -149,7 +148,7 @@ pub enum BuildError {
     #[error("batch of {0} bytes is too large")]
     TooLarge(usize),
     /// There are too many records for the count field.
-    #[error("too many records")]
+    #[error("too many records for one batch")]
     TooManyRecords,
     /// The codec failed, or does not support the level.
     #[error("{codec} compression failed: {reason}")]

@@ -1,11 +1,11 @@
 //! Layout of Kafka's record batch, version 2, and of its records.
 //!
-//! All numbers are big-endian. Source: Kafka's `DefaultRecordBatch` (KIP-98). `docs/formats/log.md`
-//! shows the layout.
+//! Each `*_AT` constant is the byte position of a header field. All numbers are big-endian. Source: Kafka's
+//! `DefaultRecordBatch` (KIP-98). `docs/formats/log.md` shows the layout.
 
 /// Offset of the first record, `int64`.
 pub const BASE_OFFSET_AT: usize = 0;
-/// Bytes after this field, `int32`.
+/// Number of bytes in the batch after this field, `int32`.
 pub const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
 /// Epoch of the leader that appended the batch, `int32`; not covered by the CRC.
 pub const LEADER_EPOCH_AT: usize = LENGTH_AT + size_of::<i32>();
@@ -32,13 +32,13 @@ pub const RECORD_COUNT_AT: usize = BASE_SEQUENCE_AT + size_of::<i32>();
 /// Bytes before the first record.
 pub const HEADER_LEN: usize = RECORD_COUNT_AT + size_of::<i32>();
 
-/// Bytes that are not included in the length field.
+/// Size of the base offset and length fields, which the length field does not count.
 pub const OVERHEAD: usize = LENGTH_AT + size_of::<i32>();
 /// Length up to and including the magic byte, which determines the format of the rest.
 pub const PREFIX_LEN: usize = MAGIC_AT + size_of::<i8>();
 /// The only supported format version.
 pub const MAGIC: u8 = 2;
-/// The minimum value of the length field in the oldest format; lower values are invalid.
+/// The smallest valid length field in any format version: that of an empty version 0 message.
 pub const LEGACY_LENGTH_MIN: usize = 14;
 
 /// Bits of the attributes that contain the codec.

@@ -125,8 +125,7 @@ impl Attributes {
         self.0 & CONTROL_BIT != 0
     }
 
-    /// Whether the base timestamp is a delete horizon, after which tombstones are removed
-    /// (KIP-534).
+    /// Whether the base timestamp is a delete horizon, after which tombstones are removed (KIP-534).
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & DELETE_HORIZON_BIT != 0
     }
@@ -149,7 +148,7 @@ pub struct BatchHeader {
     pub last_offset_delta: u32,
     /// Timestamp that the records' deltas are relative to.
     pub base_timestamp: Timestamp,
-    /// Maximum timestamp of the records, or the append time of all of them.
+    /// Maximum timestamp of the records; with `LogAppendTime`, the append time, which applies to all records.
     pub max_timestamp: Timestamp,
     /// Idempotent producer, if any.
     pub producer_id: Option<ProducerId>,
@@ -165,8 +164,7 @@ impl BatchHeader {
     /// Parses the header at the start of `bytes`; the rest is ignored.
     ///
     /// # Errors
-    /// There are too few bytes; the length or format is invalid; or an offset, delta or count is
-    /// negative.
+    /// There are too few bytes; the length or format is invalid; or an offset, delta or count is negative.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let total = batch_len(bytes)?;
         let Some(header) = bytes.first_chunk::<HEADER_LEN>() else {
@@ -264,7 +262,7 @@ impl BatchHeader {
 /// Size of the batch that starts at `bytes`, from its first [`PREFIX_LEN`] bytes.
 ///
 /// # Errors
-/// There are fewer bytes, the length is invalid, or the format is not version 2.
+/// `bytes` is shorter than [`PREFIX_LEN`], the length is invalid, or the format is not version 2.
 pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(prefix) = bytes.first_chunk::<PREFIX_LEN>() else {
         return Err(BatchError::Truncated { needed: PREFIX_LEN, remaining: bytes.len() });
@@ -281,8 +279,8 @@ pub fn batch_len(bytes: &[u8]) -> Result<usize, BatchError> {
     }
 }
 
-// Callers pass constant positions, and the `format` module asserts that they are in bounds. An out-of-bounds position
-// returns zeros instead of panicking, which any test would detect.
+// Reads `N` bytes at `at`. Callers pass the constants from `format`, which are in bounds; an out-of-bounds position
+// would return zeros instead of panicking.
 fn array_at<const N: usize, const M: usize>(bytes: &[u8; M], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(|rest| rest.first_chunk::<N>()).copied().unwrap_or([0; N])
 }

@@ -1,4 +1,4 @@
-//! The changes that a leader makes to a producer's batch: only to the header, never to the records.
+//! The changes that a leader makes to a producer's batch: patching the header, and recompressing the records.
 
 use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
@@ -21,8 +21,7 @@ pub struct Patch {
     pub leader_epoch: LeaderEpoch,
     /// Type of the timestamps.
     pub timestamp_type: TimestampType,
-    /// Maximum timestamp of the batch: that of its records, or the time of the append. `None` keeps
-    /// the producer's value.
+    /// The new maximum timestamp: the largest record timestamp, or the log append time. `None` keeps the producer's.
     pub max_timestamp: Option<Timestamp>,
 }
 
@@ -59,7 +58,7 @@ impl Batch {
     /// records are not parsed, so they should be checked first.
     ///
     /// # Errors
-    /// The outer error is for invalid data, the inner one for building the new batch.
+    /// The outer error means that this batch is invalid; the inner one, that the new batch could not be built.
     pub fn recompress(
         &self,
         settings: CompressionSettings,

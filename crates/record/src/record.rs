@@ -62,10 +62,10 @@ impl Records {
         }
         let start = self.body.position();
         let record = read_fields(&mut self.body, &self.header).map_err(record_error)?;
-        let read = self.body.position() - start;
+        let consumed = self.body.position() - start;
         let last = index.checked_add(1) == Some(self.header.record_count);
-        // As in Kafka, the record's size and the end of the batch must match exactly.
-        if read != size || (last && !self.body.is_empty()) {
+        // As in Kafka, a record must fill its declared size exactly, and no bytes may follow the last record.
+        if consumed != size || (last && !self.body.is_empty()) {
             return Err(BatchError::RecordSize { index });
         }
         Ok(record)
@@ -91,7 +91,7 @@ fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, Decode
     let timestamp_delta = body.varlong("record timestamp delta")?;
     let timestamp = match header.attributes.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
-        // Overflow wraps around, as in Kafka: an invalid delta merely yields a wrong timestamp.
+        // Overflow wraps around, as in Kafka: an invalid delta yields a wrong timestamp, not an error.
         TimestampType::CreateTime => {
             Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta))
         }
@@ -185,7 +185,7 @@ impl NewRecord<'_> {
     }
 }
 
-// The builder rejects a batch above 2 GiB, so a saturated length is never written.
+// The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.
 fn wire_len(len: usize) -> i32 {
     i32::try_from(len).unwrap_or(i32::MAX)
 }

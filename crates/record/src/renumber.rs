@@ -1,8 +1,7 @@
 //! Corrects the offsets of the records in a producer's batch.
 //!
-//! Some old clients give all records of a batch the same offset, or start at 1. Kafka's leader
-//! corrects that when it rewrites the records, and so does Ottla; nothing else in the records
-//! changes.
+//! Some old clients give all records of a batch the same offset, or start at 1. As in Kafka, the leader corrects the
+//! offsets when it rewrites the records; nothing else in the records changes.
 
 use ottla_codec::{DecodeError, Sink, Writer, varint_len};
 
@@ -14,10 +13,10 @@ use crate::header::Compression;
 use crate::rewrite::{negative_length, take, varint, varlong};
 
 impl Batch {
-    /// The same batch without compression, with record offsets that start at 0.
+    /// An uncompressed copy of the batch, with the offset deltas renumbered 0, 1, 2 and so on.
     ///
     /// # Errors
-    /// The outer error is for invalid data, the inner one for building the new batch.
+    /// The outer error means that this batch is invalid; the inner one, that the new batch could not be built.
     pub fn renumbered(
         &self,
         limits: &DecompressLimits,
@@ -49,7 +48,7 @@ fn write_renumbered(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<()
     varint(&mut fields, "record offset delta")?;
     let index = index.cast_signed();
     let size = prefix.len() + varint_len(index) + fields.len();
-    // The builder rejects a batch above 2 GiB, so a saturated length is never written.
+    // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.
     out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
     out.put(prefix);
     out.put_varint(index);

@@ -1,7 +1,7 @@
 //! Rewrites batches for log compaction: reads the records without copying them, and writes a batch with a subset of
 //! them.
 //!
-//! Offsets, gaps, producer and codec are unchanged (Kafka's `MemoryRecords.filterTo`). The caller selects the records.
+//! As in Kafka's `MemoryRecords.filterTo`, records keep their offsets, and the batch keeps its producer and codec.
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, DecodeErrorKind, Sink, Writer, varlong_len};
@@ -25,7 +25,7 @@ pub struct RawRecord<'a> {
     pub has_value: bool,
     /// The entire encoded record, including its size.
     encoded: &'a [u8],
-    /// The bytes from the offset delta on, which never change.
+    /// The bytes from the offset delta to the end of the record, which a rewrite copies unchanged.
     fields: &'a [u8],
 }
 
@@ -133,7 +133,7 @@ pub fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
 /// becomes the new delete horizon; `None` keeps the current one.
 ///
 /// # Errors
-/// The outer error is for invalid data, the inner one for building the new batch.
+/// The outer error means that `body` is invalid; the inner one, that the new batch could not be built.
 ///
 /// # Panics
 /// If no record is kept; use [`emptied`] in that case.
@@ -178,7 +178,7 @@ pub fn retain(
     Ok(compressed.and_then(|compressed| put_batch(new, &compressed, out)))
 }
 
-/// Writes an empty batch to replace one whose records were all removed, to preserve its producer state or last offset.
+/// Writes a batch without records in place of a fully compacted one, to preserve its producer state or last offset.
 pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
     let attributes = Attributes(header.attributes.0 & !DELETE_HORIZON_BIT);
     let new = BatchHeader {
@@ -187,16 +187,15 @@ pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
         record_count: 0,
         ..*header
     };
-    // A header alone is never too large.
     let written = put_batch(new, &[], out);
     assert!(written.is_ok(), "an empty batch is never too large");
 }
 
-// Writes a record with a timestamp relative to another base; attributes are always 0.
+// Writes a record with its timestamp delta recomputed from `base`. The record's attributes byte is always 0.
 fn put_rebased(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
     let delta = record.timestamp.0.wrapping_sub(base.0);
     let size = 1 + varlong_len(delta) + record.fields.len();
-    // The builder rejects a batch above 2 GiB, so a saturated length is never written.
+    // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.
     out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
     out.put_i8(0);
     out.put_varlong(delta);

@@ -14,8 +14,8 @@ use crate::error::BatchError;
 use crate::header::{BatchHeader, TimestampType};
 use crate::rewrite::{negative_length, raw_body, take, timestamp_of, varint, varlong};
 
-/// The timestamps in a batch rarely differ by more than this.
-const SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
+/// A header's maximum timestamp is implausible if it is more than this after the base timestamp.
+const MAX_PLAUSIBLE_SPAN: Duration = Duration::from_secs(24 * 3600);
 
 /// Range of the timestamps in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl RecordTimes {
         let mut rest = body;
         let (mut oldest, mut newest) = (None, Timestamp::NONE);
         for index in 0..header.record_count {
-            let delta = next_delta(&mut rest);
+            let delta = next_timestamp_delta(&mut rest);
             let delta = delta.map_err(|source| BatchError::Record { index, source })?;
             let timestamp = timestamp_of(header, delta);
             newest = newest.max(timestamp);
@@ -52,7 +52,7 @@ impl RecordTimes {
 
 /// Reads the next record's timestamp delta, and advances `rest` past that record.
 #[inline]
-fn next_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
+fn next_timestamp_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     // This runs for every produced record. Most records are short and have small deltas, so they get a fast path.
     if let Some((size, tail)) = short_varint(rest)
         && let Ok(size) = usize::try_from(size)
@@ -62,7 +62,7 @@ fn next_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
         *rest = next;
         return Ok(delta.into());
     }
-    next_delta_slow(rest)
+    next_timestamp_delta_slow(rest)
 }
 
 /// Reads a varint of at most three bytes; also returns the remaining bytes.
@@ -80,7 +80,7 @@ fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
 }
 
 #[cold]
-fn next_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
+fn next_timestamp_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     let size = varint(rest, "record size")?;
     let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
     let mut fields = take(rest, size, "record")?;
@@ -92,17 +92,18 @@ impl BatchHeader {
     /// Whether the header's maximum timestamp is plausible. It is not if it is missing, before the base timestamp, or
     /// more than a day after it. In those rare cases the records must be read.
     pub fn is_time_plausible(&self) -> bool {
-        // Append times are set by brokers, and compaction writes correct headers.
+        // Trust headers that a broker wrote: on append (`LogAppendTime`) or in compaction (delete horizon, empty).
         let set_by_broker = self.attributes.timestamp_type() == TimestampType::LogAppendTime
             || self.attributes.has_delete_horizon()
             || self.record_count == 0;
         let span = self.max_timestamp.0.saturating_sub(self.base_timestamp.0);
-        let fits = u64::try_from(span).is_ok_and(|span| u128::from(span) <= SPAN_MAX.as_millis());
+        let fits = u64::try_from(span)
+            .is_ok_and(|span| u128::from(span) <= MAX_PLAUSIBLE_SPAN.as_millis());
         set_by_broker || (fits && 0 < self.max_timestamp.0)
     }
 
     /// The header of the batch in `bytes`, with an implausible maximum timestamp replaced by the largest record
-    /// timestamp. Logs contain such batches from leaders that kept the clients' values.
+    /// timestamp. A log may contain such batches if an earlier leader stored the client's value unchecked.
     #[must_use]
     pub fn with_true_time(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
         if self.is_time_plausible() {

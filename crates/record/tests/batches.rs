@@ -38,13 +38,13 @@ fn records() -> impl Strategy<Value = Vec<TestRecord>> {
     prop::collection::vec(record, 1..20)
 }
 
-fn build(codec: Compression, base: u64, pairs: &[TestRecord]) -> Bytes {
+fn build(codec: Compression, base: u64, inputs: &[TestRecord]) -> Bytes {
     let mut builder = BatchBuilder::new(codec).base_offset(Offset(base)).producer(
         ProducerId(5),
         ProducerEpoch(1),
         Sequence(10),
     );
-    for (timestamp, key, value, headers) in pairs {
+    for (timestamp, key, value, headers) in inputs {
         let headers: Vec<_> =
             headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
         builder.push(&NewRecord {
@@ -59,36 +59,36 @@ fn build(codec: Compression, base: u64, pairs: &[TestRecord]) -> Bytes {
 
 proptest! {
     #[test]
-    fn records_round_trip(codec in codec(), base in 0..1_u64 << 40, pairs in records()) {
-        let batch = Batch::parse_checked(build(codec, base, &pairs)).unwrap();
+    fn records_round_trip(codec in codec(), base in 0..1_u64 << 40, inputs in records()) {
+        let batch = Batch::parse_checked(build(codec, base, &inputs)).unwrap();
         let header = *batch.header();
         prop_assert_eq!(header.base_offset, Offset(base));
-        prop_assert_eq!(header.next_offset(), Offset(base + pairs.len() as u64));
-        prop_assert_eq!(header.max_timestamp.0, pairs.iter().map(|pair| pair.0).max().unwrap());
+        prop_assert_eq!(header.next_offset(), Offset(base + inputs.len() as u64));
+        prop_assert_eq!(header.max_timestamp.0, inputs.iter().map(|input| input.0).max().unwrap());
         let got: Vec<_> = batch.records(&LIMITS).unwrap().map(Result::unwrap).collect();
-        prop_assert_eq!(got.len(), pairs.len());
-        for (index, (record, pair)) in got.iter().zip(&pairs).enumerate() {
+        prop_assert_eq!(got.len(), inputs.len());
+        for (index, (record, input)) in got.iter().zip(&inputs).enumerate() {
             let headers: Vec<_> = record.headers.iter()
                 .map(|header| (header.key.to_vec(), header.value.as_ref().map(|v| v.to_vec())))
                 .collect();
             let index = u32::try_from(index).unwrap();
             prop_assert_eq!(record.offset, Offset(base + u64::from(index)));
             prop_assert_eq!(record.sequence, Some(Sequence(10 + index)));
-            prop_assert_eq!(record.timestamp, Timestamp(pair.0));
-            prop_assert_eq!(record.key.as_deref(), pair.1.as_deref());
-            prop_assert_eq!(record.value.as_deref(), pair.2.as_deref());
-            prop_assert_eq!(&headers, &pair.3);
+            prop_assert_eq!(record.timestamp, Timestamp(input.0));
+            prop_assert_eq!(record.key.as_deref(), input.1.as_deref());
+            prop_assert_eq!(record.value.as_deref(), input.2.as_deref());
+            prop_assert_eq!(&headers, &input.3);
         }
     }
 
     #[test]
     fn mutated_bytes_are_errors_not_panics(
         codec in codec(),
-        pairs in records(),
+        inputs in records(),
         edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         cut in any::<prop::sample::Index>(),
     ) {
-        let mut bytes = build(codec, 0, &pairs).to_vec();
+        let mut bytes = build(codec, 0, &inputs).to_vec();
         for (at, value) in edits {
             let at = at.index(bytes.len());
             bytes[at] = value;
@@ -112,9 +112,9 @@ proptest! {
 
     #[test]
     fn crc_detects_any_single_corrupt_byte(
-        codec in codec(), pairs in records(), at in any::<prop::sample::Index>(), flip in 1..=255_u8,
+        codec in codec(), inputs in records(), at in any::<prop::sample::Index>(), flip in 1..=255_u8,
     ) {
-        let mut bytes = build(codec, 0, &pairs).to_vec();
+        let mut bytes = build(codec, 0, &inputs).to_vec();
         let at = format::ATTRIBUTES_AT + at.index(bytes.len() - format::ATTRIBUTES_AT);
         bytes[at] ^= flip;
         let got = Batch::parse_checked(bytes.into());
@@ -122,8 +122,8 @@ proptest! {
     }
 
     #[test]
-    fn recompression_keeps_everything_else(from in codec(), to in codec(), pairs in records()) {
-        let batch = Batch::parse(build(from, 3, &pairs)).unwrap();
+    fn recompression_keeps_everything_else(from in codec(), to in codec(), inputs in records()) {
+        let batch = Batch::parse(build(from, 3, &inputs)).unwrap();
         let other = batch.recompress(to.into(), &LIMITS).unwrap().unwrap();
         check_crc(other.bytes()).unwrap();
         prop_assert_eq!(other.header().compression(), Ok(to));
@@ -214,7 +214,7 @@ fn header_check_rejects_what_kafka_rejects() {
     let append_time = |h: &mut ottla_record::BatchHeader| {
         h.attributes = h.attributes.with_timestamp_type(TimestampType::LogAppendTime);
     };
-    assert_eq!(check(&append_time), Ok(()), "Kafka treats the timestamp as the producer's");
+    assert_eq!(check(&append_time), Ok(()), "on a CreateTime topic the flag is ignored");
     let rules = CheckRules { timestamp_type: TimestampType::LogAppendTime, ..rules };
     let mut header = *Batch::parse(two_record_builder().build().unwrap()).unwrap().header();
     header.max_timestamp.0 = 99_999;
@@ -262,8 +262,8 @@ fn records_must_fill_the_batch_exactly() {
 fn renumbering_corrects_record_offsets() {
     let correct = Batch::parse(two_record_builder().build().unwrap()).unwrap();
     let mut bytes = correct.bytes().to_vec();
-    // The offset delta of the first record, after size, attributes and timestamp delta: 5 instead
-    // of 0.
+    // Change the first record's offset delta (3 bytes after the 61-byte header) from 0 to 5, which zigzag-encodes as
+    // 10.
     bytes[61 + 3] = 10;
     let wrong = Batch::parse(bytes.into()).unwrap();
     for codec in [Compression::None, Compression::Gzip, Compression::Zstd] {

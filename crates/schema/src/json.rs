@@ -112,7 +112,7 @@ impl Decoder<'_> {
         Ok(match ty {
             Type::Struct(name) => self.read_struct(name, reader)?,
             Type::Array(element) => {
-                let Some(len) = read_len(compact, reader, LengthWidth::Long)? else {
+                let Some(len) = read_len(compact, reader, LengthWidth::Int32)? else {
                     return Ok(Value::Null);
                 };
                 let elements = (0..len).map(|_| self.read_value(element, compact, reader));
@@ -127,12 +127,12 @@ impl Decoder<'_> {
             Type::Plain("uint32") => Value::from(reader.u32(FIELD)?),
             Type::Plain("float64") => self.float_to_json(reader.f64(FIELD)?),
             Type::Plain("uuid") => Value::from(Uuid(reader.array16(FIELD)?).to_string()),
-            Type::Plain("string") => match read_blob(compact, reader, LengthWidth::Short)? {
+            Type::Plain("string") => match read_blob(compact, reader, LengthWidth::Int16)? {
                 None => Value::Null,
                 Some(bytes) => self.text_to_json(&String::from_utf8_lossy(&bytes)),
             },
             // `bytes` and `records`.
-            Type::Plain(_) => match read_blob(compact, reader, LengthWidth::Long)? {
+            Type::Plain(_) => match read_blob(compact, reader, LengthWidth::Int32)? {
                 None => Value::Null,
                 Some(bytes) => self.bytes_to_json(&bytes),
             },
@@ -230,10 +230,10 @@ fn read_len(
 ) -> Result<Option<usize>, DecodeError> {
     let len = match width {
         _ if compact => i64::from(reader.uvarint(FIELD)?) - 1,
-        LengthWidth::Short => i64::from(reader.i16(FIELD)?),
-        LengthWidth::Long => i64::from(reader.i32(FIELD)?),
+        LengthWidth::Int16 => i64::from(reader.i16(FIELD)?),
+        LengthWidth::Int32 => i64::from(reader.i32(FIELD)?),
     };
-    // An array cannot have more elements than there are bytes remaining.
+    // A negative length is null. A length above the remaining bytes is invalid; `skip` returns the error for it.
     let len = usize::try_from(len).ok();
     match len.filter(|len| reader.remaining() < *len) {
         Some(len) => reader.skip(FIELD, len).map(|()| None),
@@ -241,11 +241,11 @@ fn read_len(
     }
 }
 
-/// The width of a length prefix that is not a varint.
+/// The width of a non-compact length prefix.
 #[derive(Clone, Copy)]
 enum LengthWidth {
-    Short,
-    Long,
+    Int16,
+    Int32,
 }
 
 /// The placeholder field name in decode errors.

@@ -74,7 +74,7 @@ impl Versions {
 pub enum Type {
     /// A primitive type by its schema name: int8 .. float64, bool, string, bytes, records, uuid.
     Plain(&'static str),
-    /// A struct of the same message.
+    /// A struct defined in the same message, by name.
     Struct(String),
     /// An array.
     Array(Box<Self>),
@@ -125,7 +125,7 @@ pub struct Field {
     pub ignorable: bool,
     /// Whether the field keeps its non-flexible encoding in flexible versions.
     pub classic: bool,
-    /// Whether an array usually has one element, which is then stored without an allocation.
+    /// Whether the array usually has one element, so that generated code stores it inline in a `Few`.
     pub few: bool,
 }
 
@@ -240,7 +240,7 @@ fn add_line(
     let field = parse_field(&words)?;
     let (_, struct_index) = *open.last().ok_or("field outside any struct")?;
     if let Some(name) = field.ty.struct_name() {
-        // The struct's fields may follow, indented by two more spaces; a shared struct is defined later.
+        // The struct's fields may follow, indented two more spaces, or come later under a `struct` line.
         let inner = message.structs.iter().position(|inner| inner.name == name);
         let inner = inner.unwrap_or_else(|| find_or_add_struct(message, name));
         open.push((indent + 2, inner));
@@ -262,7 +262,7 @@ fn parse_message_header(words: &[&str]) -> ParseResult<Message> {
         return Err("expected `message NAME KIND`".to_owned());
     };
     if *first != "message" {
-        return Err("expected a message".to_owned());
+        return Err("an unindented line must start with `message`".to_owned());
     }
     let mut message = Message {
         name: (*name).to_owned(),
@@ -309,7 +309,7 @@ fn parse_field(words: &[&str]) -> ParseResult<Field> {
             Some(("nullable", versions)) => field.nullable = Versions::parse(versions)?,
             Some(("default", value)) => field.default = Some(value.to_owned()),
             Some(("tag", tag)) => {
-                let (tag, versions) = tag.split_once('@').ok_or("tag without versions")?;
+                let (tag, versions) = tag.split_once('@').ok_or("expected `tag=TAG@VERSIONS`")?;
                 field.tag = Some((parse_number(tag)?, Versions::parse(versions)?));
             }
             Some(("entity", _)) => {}

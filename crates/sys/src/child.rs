@@ -24,11 +24,11 @@ pub enum ProcessSignal {
 ///
 /// # Errors
 /// There is no such process, or it belongs to another user.
-pub fn send_signal(pid: u32, notice: ProcessSignal) -> io::Result<()> {
+pub fn send_signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
     // Zero and negative pids address process groups, which is never intended here.
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-    let signal = match notice {
+    let signal = match signal {
         ProcessSignal::Terminate => Signal::TERM,
         ProcessSignal::Kill => Signal::KILL,
         ProcessSignal::Pause => Signal::STOP,
@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn process_is_paused_continued_and_terminated() {
         let mut child = Command::new("tail").args(["-f", "/dev/null"]).spawn().unwrap();
-        for notice in [ProcessSignal::Pause, ProcessSignal::Continue, ProcessSignal::Terminate] {
-            send_signal(child.id(), notice).unwrap();
+        for signal in [ProcessSignal::Pause, ProcessSignal::Continue, ProcessSignal::Terminate] {
+            send_signal(child.id(), signal).unwrap();
         }
         assert!(!child.wait().unwrap().success());
     }

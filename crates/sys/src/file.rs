@@ -29,7 +29,7 @@ const DIRECT_IO: OFlags = OFlags::empty();
 /// # Errors
 /// Same as `open`.
 pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    open_if_allowed(options, NO_ATIME, path)
+    open_with_optional_flags(options, NO_ATIME, path)
 }
 
 /// Opens a file for writing whole 4 KiB blocks from aligned memory. Uses direct I/O, which bypasses the page cache, if
@@ -38,10 +38,14 @@ pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File
 /// # Errors
 /// Same as `open`.
 pub fn open_for_blocks(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    open_if_allowed(options, DIRECT_IO, path)
+    open_with_optional_flags(options, DIRECT_IO, path)
 }
 
-fn open_if_allowed(options: &mut OpenOptions, flags: OFlags, path: &Path) -> io::Result<File> {
+fn open_with_optional_flags(
+    options: &mut OpenOptions,
+    flags: OFlags,
+    path: &Path,
+) -> io::Result<File> {
     options.custom_flags(flags.bits().cast_signed());
     match options.open(path) {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::PERM | Errno::INVAL)) => {
@@ -69,7 +73,7 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
                 IoSlice::advance_slices(&mut rest, written);
             }
             Err(Errno::INTR) => {}
-            // The disk has a larger block size, so direct writes fail.
+            // Direct I/O rejected the alignment, as on a disk with blocks above 4 KiB: retry without direct I/O.
             Err(Errno::INVAL) if disable_direct_io(file)? => {}
             Err(error) => return Err(error.into()),
         }
@@ -125,7 +129,7 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
 /// # Errors
 /// Reading from the disk failed.
 pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
-    // Unlike `fadvise`, this blocks, and lets the kernel read ahead in large pages.
+    // Send the range to /dev/null: unlike `fadvise`, that blocks, and lets the kernel read ahead in large pages.
     let (dev_null, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
     while done < len {
         match sendfile(&dev_null, file, position + done as u64, len - done)? {
@@ -149,7 +153,6 @@ mod tests {
     use super::*;
 
     fn anonymous_file() -> File {
-        // An anonymous file, which needs no name and no cleanup.
         File::from(
             rustix::fs::memfd_create("test", rustix::fs::MemfdFlags::CLOEXEC).expect("memfd"),
         )

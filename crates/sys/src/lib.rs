@@ -4,8 +4,7 @@
 //! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `map.rs`, `lock.rs` and `gss/`, with
 //! a justification at each call.
 //!
-//! What this crate is not: it contains no policy, and its only state is the addresses of mapped files and, in a
-//! simulation, the scheduler.
+//! This crate contains no policy. Its only state is the addresses of mapped files and, in a simulation, the scheduler.
 
 #![doc = include_str!("../README.md")]
 

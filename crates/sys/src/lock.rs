@@ -1,7 +1,7 @@
 //! Locks a directory against other processes, including Java ones, and against being opened twice in this process.
 //!
-//! Only one kind of lock is used, because NFS turns `flock` into a record lock, which would then conflict with a second
-//! lock of the same process.
+//! Where possible, a single open file description (OFD) lock is used. Combining `flock` with a record lock fails on
+//! NFS, which turns `flock` into a record lock, so that the two conflict.
 
 #![allow(
     unsafe_code,
@@ -23,8 +23,8 @@ use rustix::io::Errno;
 /// Any failure other than the lock being held elsewhere; `ENOLCK` if the file system does not support locks.
 pub fn lock_exclusive(file: &File) -> io::Result<bool> {
     let result = match lock_ofd(file) {
-        // Linux before 3.15, gVisor and other systems lack OFD locks. They need two locks: a record lock to exclude
-        // Java, and `flock` to exclude this process, whose own record locks never conflict.
+        // Linux before 3.15, gVisor and other systems lack OFD locks, so take two locks: a record lock to exclude Java,
+        // and `flock` to exclude a second open in this process, which a record lock would allow.
         Err(Errno::INVAL | Errno::NOSYS) => {
             rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive).and_then(|()| {
                 rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive)
@@ -86,7 +86,7 @@ mod tests {
         let java = lock_like_java().unwrap();
         assert!(!lock_exclusive(&second).unwrap());
         drop(java);
-        // Only one kind of lock is held: over NFS a second kind would conflict with the first.
+        // `flock` must still succeed, which shows that only the OFD lock is held: on NFS the two would conflict.
         assert!(lock_exclusive(&second).unwrap());
         assert!(rustix::fs::flock(open(), FlockOperation::NonBlockingLockExclusive).is_ok());
         std::fs::remove_file(&path).unwrap();

@@ -4,7 +4,7 @@
 //! error. Here a signal handler replaces the page with zeros instead, so callers must treat the content as a hint.
 //! Signals for other addresses are forwarded to the previous handler.
 //!
-//! Not for writing, and not for content that must be correct.
+//! Do not use this module for writing, or for data that must be read correctly.
 
 #![allow(
     unsafe_code,
@@ -23,7 +23,7 @@ pub struct MappedFile {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     mapping: Mapping,
     #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-    nothing: std::convert::Infallible,
+    unsupported: std::convert::Infallible,
 }
 
 impl MappedFile {
@@ -52,7 +52,7 @@ impl MappedFile {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         return self.mapping.len();
         #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-        match self.nothing {}
+        match self.unsupported {}
     }
 
     /// Copies the bytes at offset `at` into `out`. Returns false and copies nothing if the range is not fully mapped.
@@ -109,7 +109,7 @@ mod linux {
                 }
             };
             let start = map.as_ptr().addr();
-            // Register up to the end of the last page, because reads there past the end of the file are harmless too.
+            // Round up to a whole page: the kernel maps whole pages, so the handler must cover all of the last one.
             range(slot).end.store(start + len.next_multiple_of(page_size()), Ordering::Relaxed);
             range(slot).start.store(start, Ordering::Release);
             Ok(Some(Self { map, slot }))
@@ -224,7 +224,7 @@ mod linux {
 
     static PREVIOUS_HANDLER: OnceLock<libc::sigaction> = OnceLock::new();
 
-    /// Installs the handler, once.
+    /// Installs the handler, unless it is already installed.
     fn install_sigbus_handler() -> io::Result<()> {
         static INSTALLED: Mutex<bool> = Mutex::new(false);
         let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);

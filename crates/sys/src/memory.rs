@@ -2,9 +2,9 @@
 
 #![allow(unsafe_code, reason = "malloc_trim has no safe wrapper; the call has a SAFETY comment")]
 
-/// Returns the allocator's free pages to the operating system where possible. glibc retains freed memory below a live
-/// allocation, and loading the metadata leaves a lot of such memory. Takes milliseconds per 100 MB; does nothing with
-/// other allocators.
+/// Returns the allocator's free pages to the operating system. By itself glibc only shrinks the top of the heap, so it
+/// retains much of the memory freed after loading the metadata. Takes milliseconds per 100 MB; does nothing with other
+/// allocators.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: the call takes no pointer, locks each arena itself (malloc_trim(3): MT-Safe), and touches only free

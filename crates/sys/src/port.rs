@@ -32,9 +32,9 @@ pub fn port_holder(port: u16) -> io::Result<Option<PortHolder>> {
 /// The owner of the local end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NearEnd {
-    /// One of the given processes.
+    /// The candidate process with this pid.
     Of(u32),
-    /// Another process.
+    /// A process that is not one of the candidates.
     Foreign,
     /// The kernel's socket table does not contain the connection: it was closed, or the table changed while it was
     /// read.

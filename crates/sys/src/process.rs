@@ -33,7 +33,7 @@ pub struct ProcessUsage {
 /// `/proc` is not available, as on systems other than Linux.
 pub fn process_usage() -> io::Result<ProcessUsage> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    let mut usage = parse_stat(&stat).ok_or_else(|| io::Error::other("/proc/self/stat"))?;
+    let mut usage = parse_stat(&stat).ok_or_else(|| io::Error::other("invalid /proc/self/stat"))?;
     let open = std::fs::read_dir("/proc/self/fd")?.count();
     // Listing the directory uses one descriptor itself.
     usage.open_files = u64::try_from(open.saturating_sub(1)).unwrap_or(u64::MAX);
@@ -77,8 +77,8 @@ pub fn open_files_max() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
 
-/// Whether the next file that this process opens would get one of the last `headroom(limit)` descriptors. `open` is any
-/// open file.
+/// Whether this process is within `headroom(limit)` file descriptors of its open file limit. `open` can be any open
+/// file; it is duplicated to find the next free descriptor.
 pub fn is_near_open_files_max(open: impl std::os::fd::AsFd, headroom: impl Fn(u64) -> u64) -> bool {
     use std::os::fd::AsRawFd as _;
     let Some(limit) = open_files_max() else { return false };
@@ -111,7 +111,7 @@ fn number_after(text: &str, prefix: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(prefix)?.trim().parse().ok())
 }
 
-// Fields are numbered as in proc(5); the name, field 2, may itself contain spaces and parentheses.
+// Fields are numbered as in proc(5). Parsing starts after field 2, the name, which may contain spaces and parentheses.
 fn parse_stat(stat: &str) -> Option<ProcessUsage> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();

@@ -111,7 +111,7 @@ pub enum Response {
 }
 
 impl Response {
-    /// Converts this to an error response, for a request whose record was not committed.
+    /// Replaces the result with `error`, for a request whose record was not committed.
     pub(crate) fn fail(self, error: TxnError) -> Self {
         match self {
             Self::InitProducerId(_) => Self::InitProducerId(Err(error)),
@@ -136,7 +136,7 @@ impl Request {
         }
     }
 
-    /// Builds the error response for this request. It needs no shard.
+    /// Builds the response that rejects this request with `error`.
     pub fn refuse(&self, error: TxnError) -> Response {
         match self {
             Self::InitProducerId(_) => Response::InitProducerId(Err(error)),
@@ -190,10 +190,10 @@ pub struct EndTxn {
     pub version: TransactionVersion,
 }
 
-/// Filters for ListTransactions (API key 66). An empty filter matches everything.
+/// Filters for ListTransactions (API key 66). The default value matches everything.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListFilter {
-    /// Only these producer ids.
+    /// Only these producer ids; empty for all.
     pub producers: BTreeSet<ProducerId>,
     /// Only these states; `None` for all.
     pub states: Option<BTreeSet<Status>>,
@@ -230,7 +230,7 @@ pub struct Described {
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Send a response. Every token gets exactly one response.
+    /// Send a response. Every request gets exactly one.
     Reply {
         /// Identifies the request.
         token: Token,
@@ -242,7 +242,7 @@ pub enum Output {
     Append {
         /// Identifies the append.
         id: AppendId,
-        /// Never empty.
+        /// The records; never empty.
         records: Vec<Record>,
     },
     /// Write transaction markers, retrying indefinitely, and report each partition with [`crate::TxnShard::marked`].
@@ -254,9 +254,9 @@ pub enum Output {
 /// An action, other than a response or an append, that a [`crate::TxnShard`] requests from its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// As [`Output::Mark`].
+    /// Write transaction markers; see [`Output::Mark`].
     Mark(Markers),
-    /// As [`Output::WantProducerId`].
+    /// Allocate a producer id; see [`Output::WantProducerId`].
     WantProducerId,
 }
 
@@ -271,6 +271,6 @@ pub struct Markers {
     pub outcome: Outcome,
     /// The `transaction.version` level that the client uses; leaders validate markers according to it (KIP-1228).
     pub version: TransactionVersion,
-    /// Never empty.
+    /// The partitions that need a marker; never empty.
     pub partitions: BTreeSet<TopicPartition>,
 }

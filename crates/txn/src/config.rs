@@ -23,12 +23,12 @@ pub struct TxnConfig {
     pub version: TransactionVersion,
     /// How long a response waits for its record to be committed (the broker's `request.timeout.ms`).
     pub commit_timeout: Duration,
-    /// How long a record or a transaction's markers may be pending before this coordinator assumes a network partition.
-    /// Other requests then fail with `CoordinatorNotAvailable`, so that clients rediscover the coordinator in case
-    /// another broker has taken over.
+    /// How long a record may stay uncommitted, or markers unwritten, before this coordinator suspects that it is cut
+    /// off. Blocked requests then fail with `CoordinatorNotAvailable` instead of `ConcurrentTransactions`, so that
+    /// clients rediscover the coordinator in case another broker has taken over.
     pub commit_patience: Duration,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a partition leader's request waits for the producer's
-    /// previous transaction to complete before the leader must retry.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long AddPartitionsToTxn from a partition leader waits for the
+    /// producer's previous transaction to complete. After that it fails, and the leader must retry.
     pub end_patience: Duration,
     /// Backoff before retrying a failed append of a transaction's completion record.
     pub retry_backoff: Duration,

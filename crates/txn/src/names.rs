@@ -11,18 +11,17 @@ text_names! {
 /// A level of the `transaction.version` feature, for the cluster or for one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TransactionVersion {
-    /// Up to Kafka 3.9.
+    /// The original transaction protocol, the only one up to Kafka 3.9.
     #[default]
     V0,
-    /// Records can have tagged fields (KIP-915).
+    /// `__transaction_state` records can have tagged fields (KIP-915).
     V1,
     /// Every transaction has a new producer epoch (KIP-890).
     V2,
 }
 
 impl TransactionVersion {
-    /// The version for a level from the feature or from a record; unknown higher levels map to the latest known
-    /// version.
+    /// Converts a numeric level, from the cluster feature or a log record. Levels above 2 map to `V2`.
     pub const fn from_level(level: i16) -> Self {
         match level {
             i16::MIN..=0 => Self::V0,

@@ -1,7 +1,7 @@
 //! The producer id and epochs of a transactional id.
 //!
-//! Each method returns the producer as it will be once its record is committed. A higher epoch fences processes with a
-//! lower epoch; when the epochs of a producer id are nearly exhausted, the producer gets a new id.
+//! The transitions do not modify a producer: they return its state once the record is committed. A higher epoch fences
+//! clients with a lower one; when the epochs of a producer id are nearly exhausted, the producer gets a new id.
 
 use ottla_types::{ProducerEpoch, ProducerId};
 
@@ -43,7 +43,7 @@ impl Producer {
         is_exhausted(self.epoch)
     }
 
-    /// Whether `id` is the current producer id, or is the previous id and `epoch` is exhausted (KIP-360).
+    /// Whether `id` is the current producer id, or the previous one with an exhausted `epoch`, as in a retry (KIP-360).
     pub(crate) fn matches_current_or_previous(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.id || (Some(id) == self.previous_id && is_exhausted(epoch))
     }
@@ -75,8 +75,8 @@ impl Producer {
         }
     }
 
-    /// Whether this producer results from ending a transaction with `id` and `epoch`, which means that the client is
-    /// retrying a request whose response it missed.
+    /// Whether `id` and `epoch` are what this producer had before its last epoch bump or id change. An EndTxn with
+    /// these values is a retry from a client that missed the response.
     pub(crate) fn is_successor_of(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let bumped = self.id == id && u32::from(self.epoch.0) == u32::from(epoch.0) + 1;
         bumped || self.has_replaced(id, epoch)

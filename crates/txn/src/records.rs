@@ -17,8 +17,8 @@ use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
 /// The only record type that a key can have.
 const TRANSACTION_LOG: i16 = 0;
 
-/// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's transaction
-/// version.
+/// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's
+/// `transaction.version`, which selects the version of the record value.
 pub(crate) fn encode(
     id: &TransactionalId,
     stage: Option<&Stage>,
@@ -81,7 +81,7 @@ pub(crate) fn decode(
 
 fn split_prefix(bytes: &Bytes) -> Option<(i16, Bytes)> {
     let mut reader = Reader::new(bytes.clone());
-    let prefix = reader.i16("lead").ok()?;
+    let prefix = reader.i16("prefix").ok()?;
     Some((prefix, bytes.slice(2..)))
 }
 

@@ -35,7 +35,7 @@ struct TxnEntry {
 }
 
 impl TxnEntry {
-    /// The committed state. Fails while a change is pending or markers are being written.
+    /// The committed state. Fails with `ConcurrentTransactions` while a change is pending or markers are being written.
     fn stable_stage(&self) -> Result<&Stage, TxnError> {
         match &self.stage {
             Some(stage @ (Stage::Idle(_) | Stage::Open(_))) if !self.has_pending_change => {
@@ -79,7 +79,7 @@ struct Timers {
     timeout_check: Option<MonoTime>,
     /// The next check for expired transactional ids.
     expiration_check: Option<MonoTime>,
-    /// The next retry of completion records that failed to append.
+    /// When to retry the CompleteCommit and CompleteAbort records whose append failed.
     retry: Option<MonoTime>,
 }
 
@@ -158,8 +158,8 @@ impl TxnShard {
         }
     }
 
-    /// Starts serving once all records up to `end` have been replayed; they are all committed. Transactions in
-    /// PrepareCommit or PrepareAbort are then completed.
+    /// Starts serving requests. All records before `end` must be replayed and committed. Transactions in PrepareCommit
+    /// or PrepareAbort are resumed: their markers are written again.
     ///
     /// # Panics
     /// If the shard is not loading.
@@ -213,8 +213,8 @@ impl TxnShard {
         }
     }
 
-    /// The error for a request that cannot be handled yet: the client should retry, or rediscover the coordinator if
-    /// this one appears to be partitioned from the cluster.
+    /// The error for a request that is blocked by a pending change or by markers: `ConcurrentTransactions`, or after
+    /// `commit_patience`, `CoordinatorNotAvailable`, which makes the client rediscover the coordinator.
     fn busy_error(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {
         let timeout = self.config.commit_patience;
         let stage = id.and_then(|id| self.ids.get(id)).and_then(|entry| entry.stage.as_ref());
@@ -255,7 +255,7 @@ impl TxnShard {
         }
     }
 
-    /// The next output: responses first, then appends.
+    /// The next action for the caller, in this order: responses, appends, markers, a request for a producer id.
     pub fn poll_output(&mut self) -> Option<Output> {
         if let Some((token, response)) = self.replies.pop_front() {
             return Some(Output::Reply { token, response });
@@ -293,12 +293,11 @@ impl TxnShard {
         let reject = |response: Response| response.fail(TxnError::NotCoordinator);
         let uncommitted = self.journal.close();
         self.replies.extend(uncommitted.map(|(token, response)| (token, reject(response))));
-        let awaiting_producer_id = std::mem::take(&mut self.awaiting_producer_id)
+        let parked = std::mem::take(&mut self.awaiting_producer_id)
             .into_iter()
             .chain(self.waiting.take_all());
         self.replies.extend(
-            awaiting_producer_id
-                .map(|(token, request)| (token, request.refuse(TxnError::NotCoordinator))),
+            parked.map(|(token, request)| (token, request.refuse(TxnError::NotCoordinator))),
         );
         // With no ids left, late marker completions and timers have no effect.
         self.ids.clear();

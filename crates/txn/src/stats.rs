@@ -7,11 +7,11 @@ pub struct Stats {
     pub ids: usize,
     /// Ids with an open transaction.
     pub open: usize,
-    /// Ids whose transaction is being ended.
+    /// Ids in PrepareCommit or PrepareAbort.
     pub ending: usize,
     /// Ids whose markers are written, but whose completion record failed to append and awaits a retry.
     pub unfinished: usize,
-    /// Pending changes.
+    /// Changes whose records are not committed yet.
     pub uncommitted: usize,
     /// Log records that could not be decoded.
     pub skipped_records: u64,

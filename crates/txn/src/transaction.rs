@@ -4,8 +4,8 @@
 //!
 //! ```text
 //!   Idle --begin--> Open --end--> Ending --complete--> Idle
-//!    | `-initialise-> Idle |                ^
-//!    `---- end_nothing ----|----------------'   (version 2: abort by a client unsure of the state)
+//!   Idle --initialise--> Idle
+//!   Idle --end_nothing--> Ending   (version 2: the client aborts without knowing whether a transaction is open)
 //! ```
 
 use std::collections::BTreeSet;
@@ -31,8 +31,8 @@ pub struct Transaction<S> {
     pub state: S,
 }
 
-/// The timeout of a two-phase commit transaction, which only its client ends (KIP-939): the largest value that a record
-/// can hold.
+/// The timeout that means "never", for a two-phase commit transaction, which only its client may end (KIP-939). It is
+/// `i32::MAX` milliseconds, the largest timeout that a record can hold.
 pub const NEVER: Duration = Duration::from_millis(2_147_483_647);
 
 /// No transaction is open.
@@ -56,7 +56,7 @@ pub struct Open {
 pub struct Ending {
     /// Commit or abort.
     pub outcome: Outcome,
-    /// Partitions that have not confirmed their marker.
+    /// Partitions whose marker is not known to be written yet.
     pub partitions: BTreeSet<TopicPartition>,
     /// Start time of the transaction.
     pub started: WallTime,
@@ -224,7 +224,7 @@ pub enum Stage {
     Idle(Transaction<Idle>),
     /// A transaction is open.
     Open(Transaction<Open>),
-    /// A transaction is being ended.
+    /// A transaction is being committed or aborted (PrepareCommit or PrepareAbort).
     Ending(Transaction<Ending>),
 }
 
@@ -268,7 +268,7 @@ impl Stage {
         }
     }
 
-    /// Partitions of a transaction that has not ended.
+    /// The partitions of an open transaction, or those of an ending one that still need a marker; `None` if idle.
     pub fn partitions(&self) -> Option<&BTreeSet<TopicPartition>> {
         match self {
             Self::Idle(_) => None,

@@ -1,6 +1,6 @@
 //! Classifies errors by who is responsible for them.
 
-/// The party that must act on an error. This determines where it is reported: a client's own mistakes go to that
+/// Who or what is responsible for an error. This determines where it is reported: a client's own mistakes go to that
 /// client, and everything else to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {

@@ -38,7 +38,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether a client may send the same request again.
+            /// Whether the error is transient, so that retrying the same request may succeed.
             pub const fn retriable(self) -> bool {
                 match self {
                     $(Self::$variant => $retriable,)*

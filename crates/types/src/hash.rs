@@ -25,8 +25,8 @@ pub fn murmur2(data: &[u8]) -> i32 {
     (hash ^ hash >> 15).cast_signed()
 }
 
-/// Java's `String.hashCode`. Kafka derives the coordinator partition of a group id or transactional id from the hash's
-/// absolute value (0 for `i32::MIN`), not from its lower 31 bits.
+/// Java's `String.hashCode`. The coordinator partition of a group id or transactional id is `abs(hash) % partitions`,
+/// with 0 for `abs(i32::MIN)`. Unlike with [`murmur2`], masking the sign bit would give the wrong partition.
 pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
 }

@@ -85,7 +85,7 @@ impl Offset {
         self.plus(1)
     }
 
-    /// The offset after this many more records.
+    /// This offset advanced by `records`.
     ///
     /// # Panics
     /// If the sum does not fit into 64 bits.
@@ -126,7 +126,7 @@ impl Generation {
 }
 
 impl Sequence {
-    /// The sequence number after this many more records, wrapping after `i32::MAX` to 0.
+    /// This sequence number advanced by `records`, wrapping to 0 after `i32::MAX`.
     #[must_use]
     pub fn plus(self, records: u32) -> Self {
         Self(self.0.wrapping_add(records) & i32::MAX.unsigned_abs())

@@ -69,8 +69,8 @@ impl TopicName {
         &self.0
     }
 
-    /// Whether two names would share a metric name: Kafka treats `.` and `_` as equal there and rejects the second
-    /// topic.
+    /// Whether the names are equal when `.` and `_` are treated as the same character, as in metric names. Kafka
+    /// rejects a new topic that collides with an existing one.
     pub fn collides_with(&self, other: &str) -> bool {
         let normalize = |byte: u8| if byte == b'.' { b'_' } else { byte };
         self.0.bytes().map(normalize).eq(other.bytes().map(normalize))

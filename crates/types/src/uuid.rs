@@ -15,7 +15,7 @@ pub struct ParseUuidError;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl Uuid {
-    /// All zero; Kafka's "none".
+    /// All zeros, which Kafka uses to mean "no id".
     pub const ZERO: Self = Self([0; 16]);
 
     /// `(0, 1)`: the id of `__cluster_metadata`.
@@ -138,7 +138,7 @@ impl DirectoryId {
     /// The replica's directory is lost or offline.
     pub const LOST: Self = Self(Uuid::from_parts(0, 2));
 
-    /// Whether it is the id of an actual directory.
+    /// Whether this is the id of an actual directory, not a reserved value such as [`Self::UNASSIGNED`].
     pub fn is_real(self) -> bool {
         !self.0.is_reserved()
     }

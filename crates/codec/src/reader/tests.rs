@@ -50,7 +50,7 @@ fn non_utf8_strings_are_decoded_lossily() {
 
 #[test]
 fn unknown_tags_are_skipped_and_known_tags_must_be_fully_read() {
-    // Tag 1 of 2 bytes, tag 7 of 1 byte.
+    // Two tagged fields: tag 1 with a 2-byte value, and tag 7 with a 1-byte value.
     let section = &[2, 1, 2, 0, 5, 7, 1, 9];
     let mut seen = Vec::new();
     let mut input = reader(section);

@@ -1,4 +1,4 @@
-//! Gzip (RFC 1952) as Java's `GZIPInputStream` reads it: there may be several members.
+//! Gzip (RFC 1952). Like Java's `GZIPInputStream`, the decoder accepts several concatenated gzip members.
 
 use std::io::{self, Write};
 

@@ -14,7 +14,7 @@ const VERSION_1: u8 = 0x40;
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
-    // Java clients cannot read other frames, so their records could never be fetched.
+    // Reject the frame variants that Java clients cannot decompress, or Java consumers could never read the records.
     let invalid = |text: &str| DecompressError::InvalidData(text.to_owned());
     let flags = match input.strip_prefix(&MAGIC) {
         Some([flags, ..]) => *flags,

@@ -16,15 +16,15 @@ use crate::header::Compression;
 
 /// Limits on the decompressed size of a batch.
 ///
-/// A few hundred bytes can decompress to gigabytes (zstd: 32,000 to 1), so both the size and the
-/// ratio are limited. Kafka has neither limit.
+/// A small input can decompress to a huge output (zstd: 32,000 to 1), so both the size and the compression ratio are
+/// limited. Kafka has neither limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecompressLimits {
     /// Maximum decompressed size in bytes.
     pub output_max: usize,
-    /// Decompressed size up to which the ratio is not limited, in bytes.
+    /// Output of up to this many bytes is exempt from `ratio_max`.
     pub ratio_free: usize,
-    /// Maximum ratio of decompressed to compressed size above `ratio_free`.
+    /// Maximum ratio of decompressed to compressed size, for output larger than `ratio_free`.
     pub ratio_max: usize,
 }
 
@@ -40,7 +40,7 @@ impl DecompressLimits {
 }
 
 impl Default for DecompressLimits {
-    /// 100 MiB, with a ratio of at most 1,024 above 16 MiB.
+    /// At most 100 MiB. Output above 16 MiB may be at most 1,024 times the compressed size.
     fn default() -> Self {
         Self { output_max: 100 << 20, ratio_free: 16 << 20, ratio_max: 1024 }
     }
@@ -107,7 +107,7 @@ pub fn compress(settings: CompressionSettings, input: &[u8]) -> Result<Vec<u8>, 
 }
 
 enum DecompressError {
-    /// The limit was reached.
+    /// The output exceeds the size limit.
     TooLarge,
     InvalidData(String),
 }

@@ -11,7 +11,7 @@ use super::DecompressError;
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 // The first half of the magic. Where a block length is expected, it marks the start of another stream.
 const MAGIC_HEAD: [u8; 4] = [0x82, b'S', b'N', b'A'];
-// Version of the framing, and the oldest version that can read it.
+// Written twice in the header: as the framing version, and as the minimum compatible version.
 const VERSION: u32 = 1;
 const HEADER_LEN: usize = MAGIC.len() + 2 * size_of::<u32>();
 // Uncompressed size of one block, as in Java.
@@ -40,10 +40,10 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Decompre
 }
 
 fn skip_framing_header(input: &[u8]) -> Result<&[u8], DecompressError> {
-    let oldest = input.get(MAGIC.len() + 4..).and_then(|rest| rest.first_chunk::<4>());
-    match (oldest, input.get(HEADER_LEN..)) {
-        (Some(oldest), Some(rest)) if input.starts_with(&MAGIC) => {
-            match u32::from_be_bytes(*oldest) {
+    let min_version = input.get(MAGIC.len() + 4..).and_then(|rest| rest.first_chunk::<4>());
+    match (min_version, input.get(HEADER_LEN..)) {
+        (Some(min_version), Some(rest)) if input.starts_with(&MAGIC) => {
+            match u32::from_be_bytes(*min_version) {
                 0 => Err(invalid_data("framing version is too old")),
                 _ => Ok(rest),
             }
@@ -63,8 +63,8 @@ fn decompress_block(
     let start = output.len();
     let end =
         start.checked_add(len).filter(|&end| end <= limit).ok_or(DecompressError::TooLarge)?;
-    // A snappy block yields at most 64 bytes per 3 bytes of input (a copy), so a larger declared size is wrong and
-    // would only waste memory.
+    // Snappy expands 3 input bytes to at most 64, so a size above 64 times the input must be wrong. Reject it before
+    // allocating that much memory.
     if len > compressed.len().saturating_mul(64) {
         return Err(invalid_data("declared block size is impossibly large"));
     }

@@ -11,7 +11,7 @@ const CODECS: [Compression; 5] = [
 ];
 
 fn sample(len: usize) -> Vec<u8> {
-    // Repeated and random bytes, longer than the blocks of all codecs.
+    // Alternates runs of compressible and pseudo-random bytes.
     let mut state = 1_u32;
     (0..len)
         .map(|at| {

@@ -363,21 +363,21 @@ const INDEFINITE: OmUint32 = OmUint32::MAX;
 const CONTINUE_NEEDED: OmUint32 = 1;
 /// The status bits that indicate errors rather than supplementary information.
 const ERROR_MASK: OmUint32 = 0xffff_0000;
-/// 1.2.840.113554.1.2.2
+/// 1.2.840.113554.1.2.2: the OID of the Kerberos 5 mechanism.
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
-/// 1.2.840.113554.1.2.2.1: a Kerberos principal name.
+/// 1.2.840.113554.1.2.2.1: the name type of a Kerberos principal.
 const KERBEROS_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
-/// 1.2.840.113554.1.2.1.4: `service@host`.
+/// 1.2.840.113554.1.2.1.4: the name type of a host-based service, `service@host`.
 const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
-/// The library only reads the bytes, despite the mutable pointer.
+/// Wraps an encoded OID. The pointer is mutable only to match the C type; the library never writes through it.
 fn oid(bytes: &'static [u8]) -> Oid {
     let length = OmUint32::try_from(bytes.len()).unwrap_or(0);
     Oid { length, elements: bytes.as_ptr().cast::<c_void>().cast_mut() }
 }
 
-fn c_string(c_string: &str) -> Result<CString, GssError> {
-    CString::new(c_string).map_err(|_| GssError::Refused {
+fn c_string(text: &str) -> Result<CString, GssError> {
+    CString::new(text).map_err(|_| GssError::Refused {
         doing: "read its configuration",
         reason: "a path contains a NUL byte".to_owned(),
     })
@@ -499,7 +499,7 @@ impl Library {
         Err(GssError::Refused { doing: operation, reason })
     }
 
-    /// The first message for a status code, which names the cause.
+    /// The library's first message for a status code. It may have more, but the first names the cause.
     fn status_message(self, status: OmUint32, kind: c_int) -> Option<String> {
         if status == 0 {
             return None;

@@ -1,8 +1,8 @@
 //! Locks, threads and clocks that a deterministic simulation can take over.
 //!
 //! Without the `simulation` feature, these are `parking_lot`'s locks and the standard library's threads and clocks.
-//! With it, a thread that has installed a `Scheduler` runs all threads spawned from it one at a time, on a virtual
-//! clock; other threads are unaffected.
+//! With the feature, a thread can install a `Scheduler`: all threads that it spawns then run one at a time, on a
+//! virtual clock. Other threads are unaffected.
 
 #[cfg(feature = "simulation")]
 mod scheduler;

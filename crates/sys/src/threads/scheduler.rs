@@ -1,5 +1,4 @@
-//! The interface that a simulation implements to run the threads of [`super`]. The simulation provides the scheduler
-//! itself.
+//! The [`Scheduler`] trait, which a simulation implements to control the threads, locks and clocks of [`super`].
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,7 +12,7 @@ use parking_lot::MutexGuard;
 pub trait Scheduler {
     /// Adds a thread.
     fn spawn(&self, name: String, work: Box<dyn FnOnce() + Send>);
-    /// May let other threads run.
+    /// A preemption point: the scheduler may run other threads before this call returns.
     fn preempt(&self);
     /// Suspends this thread, which is waiting for a contended lock, until another thread has run.
     fn contend(&self);

@@ -22,7 +22,7 @@ impl TxnShard {
         self.write_change_via(id, None, next, reply);
     }
 
-    /// Like [`Self::write_change`], but first writes a record for `intermediate`, a state that never takes effect.
+    /// Like [`Self::write_change`], but the batch first has a record for `intermediate`, which is never applied.
     fn write_change_via(
         &mut self,
         id: &TransactionalId,
@@ -75,7 +75,7 @@ impl TxnShard {
                 (None, _) => {
                     self.ids.remove(&id);
                 }
-                // The markers are already written, so this record must be written too: retry indefinitely.
+                // The markers are already written, so the completion record must follow: retry indefinitely.
                 (Some(Stage::Ending(_)), Some(Stage::Idle(_) | Stage::Open(_))) => {
                     self.completion_retries.insert(id.clone());
                     let at = now.mono.after(self.config.retry_backoff);
@@ -157,8 +157,8 @@ impl TxnShard {
         }
     }
 
-    /// Writes a transaction's completion record once all partitions have their marker. If the next transaction is
-    /// already waiting, its first record shares the append, and therefore the fsync.
+    /// Writes CompleteCommit or CompleteAbort once all partitions have their marker. If a request to begin the next
+    /// transaction is already waiting, its Ongoing record shares the append, and therefore the fsync.
     pub(super) fn write_completion(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
         let Some(Stage::Ending(ending)) = stage else { return };

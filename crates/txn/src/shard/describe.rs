@@ -27,7 +27,7 @@ impl TxnShard {
         let matches_filter = |stage: &Stage| {
             let (producer, status) = (stage.producer().id, stage.status());
             let is_older_than = |longer_than| {
-                // As in Kafka, an id without a transaction matches any duration.
+                // As in Kafka, an id with no transaction start time passes any duration filter.
                 stage.started().is_none_or(|started| started.plus(longer_than) < now.wall)
             };
             (filter.producers.is_empty() || filter.producers.contains(&producer))

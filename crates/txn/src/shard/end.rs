@@ -34,7 +34,7 @@ impl TxnShard {
             (Stage::Open(open), outcome) => {
                 Ok(prepare_end(open.end(outcome, request.version, None, now.wall)))
             }
-            (stage, outcome) if has_ended(stage, outcome) => Ok(retry_response(stage)),
+            (stage, outcome) if is_completed_with(stage, outcome) => Ok(retry_response(stage)),
             _ => Err(TxnError::InvalidTxnState),
         }
     }
@@ -56,7 +56,7 @@ impl TxnShard {
         }
         let is_completed = matches!(stage.status(), Status::CompleteCommit | Status::CompleteAbort);
         if is_completed && producer.is_successor_of(id, epoch) {
-            let is_same_outcome = has_ended(stage, request.outcome);
+            let is_same_outcome = is_completed_with(stage, request.outcome);
             return if is_same_outcome {
                 Ok(retry_response(stage))
             } else {
@@ -88,7 +88,7 @@ fn abort_without_transaction(
     })
 }
 
-/// Ends a transaction. If the producer's epochs are exhausted, it also reserves the next producer id.
+/// Prepares the commit or abort that `end` builds, passing it a new producer id if the epochs are `exhausted`.
 fn end_with_next_id(
     spare: &mut SpareProducerId,
     exhausted: bool,
@@ -106,15 +106,15 @@ fn end_with_next_id(
 /// Prepares the commit or abort. The response is sent once that record is committed, before the markers are written.
 fn prepare_end(ending: Transaction<Ending>) -> RequestOutcome {
     let completed = Stage::Idle(ending.complete(ending.updated));
-    let credentials = producer_id_and_epoch(&completed);
-    RequestOutcome::Change(Stage::Ending(ending), Response::EndTxn(Ok(credentials)))
+    let producer = producer_id_and_epoch(&completed);
+    RequestOutcome::Change(Stage::Ending(ending), Response::EndTxn(Ok(producer)))
 }
 
 fn retry_response(stage: &Stage) -> RequestOutcome {
     RequestOutcome::Respond(Response::EndTxn(Ok(producer_id_and_epoch(stage))))
 }
 
-fn has_ended(stage: &Stage, outcome: Outcome) -> bool {
+fn is_completed_with(stage: &Stage, outcome: Outcome) -> bool {
     match stage.status() {
         Status::CompleteCommit => outcome == Outcome::Commit,
         Status::CompleteAbort => outcome == Outcome::Abort,

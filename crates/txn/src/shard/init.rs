@@ -47,7 +47,7 @@ impl TxnShard {
                     None
                 };
                 let next = Stage::Ending(open.fence(config.version, new_id, now.wall));
-                // The client retries until the transaction has ended.
+                // Abort the open transaction first. The client retries InitProducerId until the abort is complete.
                 let retry_response =
                     Response::InitProducerId(Err(TxnError::ConcurrentTransactions));
                 Ok(RequestOutcome::Change(next, retry_response))
@@ -78,8 +78,8 @@ impl TxnShard {
 }
 
 fn init_outcome(stage: Stage) -> RequestOutcome {
-    let credentials = producer_id_and_epoch(&stage);
-    RequestOutcome::Change(stage, Response::InitProducerId(Ok(credentials)))
+    let producer = producer_id_and_epoch(&stage);
+    RequestOutcome::Change(stage, Response::InitProducerId(Ok(producer)))
 }
 
 /// The producer id and epoch to return to a client.

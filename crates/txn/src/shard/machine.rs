@@ -1,4 +1,4 @@
-//! The shard as a [`Machine`], for a [`Driver`](ottla_coordinator::Driver) that runs it on its partition.
+//! Implements [`Machine`], so that a [`Driver`](ottla_coordinator::Driver) can run the shard on its partition.
 
 use ottla_coordinator::{Machine, Phase, Step, Writer};
 use ottla_record::{Batch, BatchError, DecompressLimits};

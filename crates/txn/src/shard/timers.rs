@@ -38,7 +38,7 @@ impl TxnShard {
         timers.into_iter().flatten().chain(deadlines).min()
     }
 
-    /// Schedules each periodic check that has something to check.
+    /// Schedules the timeout check if a transaction is open, and the expiration check if any transactional id exists.
     pub(super) fn arm_timers(&mut self, now: Now) {
         let config = &self.config;
         if !self.open.is_empty() {

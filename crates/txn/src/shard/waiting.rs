@@ -1,6 +1,6 @@
-//! Partition leaders' requests that wait for a producer's previous transaction to complete. In transaction version 2
-//! the next transaction begins before the previous transaction's markers are written. Waiting here is usually faster
-//! than the leader's retry backoff.
+//! AddPartitionsToTxn requests from partition leaders that wait for the producer's previous transaction to complete. In
+//! transaction version 2, a producer can start its next transaction before the previous one's markers are written.
+//! Holding the request here is usually faster than rejecting it and letting the leader back off and retry.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use super::TxnShard;
 use crate::api::{Partitions, ProducerIdAndEpoch, Request};
 use crate::names::{Now, Token, TransactionalId};
 
-/// Waiting requests, in order of arrival.
+/// The waiting requests of each transactional id, with their deadlines, in order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct WaitingRequests(BTreeMap<TransactionalId, Vec<(MonoTime, Token, Request)>>);
 
-/// Whether a request should wait instead of being rejected. Requests from clients never wait: clients have their own
-/// retry backoff.
+/// Whether a blocked request should wait instead of being rejected. Only version 2 AddPartitions waits: partition
+/// leaders send it, whereas other requests come from clients, which have their own retry backoff.
 pub(super) fn should_wait(request: &Request, now: Now, deadline: MonoTime) -> bool {
     let is_from_leader =
         matches!(request, Request::AddPartitions(add) if add.version.bumps_epochs());

@@ -20,7 +20,7 @@ fn response_waits_until_the_record_is_committed() {
     harness.commits_appends = false;
     let commit = harness.send(end(producer, Outcome::Commit, V2));
     assert!(harness.responses.is_empty() && harness.markers.is_empty());
-    // Other requests must wait, and the committed state is still visible.
+    // Until the record is committed, other requests for the id get a retriable error.
     let retry = harness.call(end(producer, Outcome::Commit, V2));
     assert_eq!(retry, Response::EndTxn(Err(TxnError::ConcurrentTransactions)));
     harness.commits_appends = true;
@@ -99,8 +99,8 @@ fn new_coordinator_completes_prepared_transactions() {
         harness.writes_markers = true;
         harness.failover(TxnConfig::default());
         assert_eq!(harness.shard.stats().ending, 0);
-        let next = if version == V2 { 1 } else { 0 };
-        assert_eq!(harness.init_producer(), shift_epoch(producer, next + 1));
+        let bumps = if version == V2 { 1 } else { 0 };
+        assert_eq!(harness.init_producer(), shift_epoch(producer, bumps + 1));
     }
 }
 
@@ -276,7 +276,7 @@ fn a_two_phase_transaction_never_times_out() {
     config.two_phase_commit = true;
     harness.shard.set_config(config);
     let Response::InitProducerId(Ok(producer)) = harness.call(request(true, false, 1)) else {
-        panic!("allowed");
+        panic!("two-phase commit was rejected although it is enabled");
     };
     harness.call(add(producer, &["a-0"], V2));
     harness.advance_ms(30 * 24 * 3600 * 1000);

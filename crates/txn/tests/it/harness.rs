@@ -117,7 +117,7 @@ impl Harness {
     pub(crate) fn call(&mut self, request: Request) -> Response {
         let token = self.send(request);
         if !self.responses.contains_key(&token) {
-            // Requests from partition leaders may wait for a while.
+            // A partition leader's request may be held for `end_patience` (100 ms) before it is rejected.
             self.advance_ms(100);
         }
         self.responses.remove(&token).expect("a prompt response")
@@ -127,7 +127,7 @@ impl Harness {
         self.call(init(expected))
     }
 
-    /// Initialises a producer without an earlier epoch.
+    /// Sends InitProducerId as a new client, with no expected epoch; returns the assigned producer id and epoch.
     pub(crate) fn init_producer(&mut self) -> ProducerIdAndEpoch {
         match self.init(None) {
             Response::InitProducerId(Ok(producer)) => producer,

@@ -1,4 +1,4 @@
-//! Kafka's decision tables as data: every state with every request.
+//! Table-driven tests of Kafka's state machine: the response to each request in each transaction state.
 
 use ottla_txn::{
     Outcome, ProducerIdAndEpoch, Response, Status, TransactionVersion, TxnConfig, TxnError,
@@ -48,24 +48,24 @@ type EndTxnResult = Result<i32, TxnError>;
 
 #[test]
 fn end_txn_follows_kafkas_decision_table() {
-    // Kafka immediately marks an ending transaction as pending, so its table entries for PrepareCommit and PrepareAbort
-    // are never used: the client always gets a retriable error.
-    let wait: EndTxnResult = Err(E::ConcurrentTransactions);
+    // In PrepareCommit and PrepareAbort, every request gets a retriable error. Kafka's table lists other results there,
+    // but they are unreachable: Kafka first rejects requests for a transaction with a pending transition.
+    let retriable: EndTxnResult = Err(E::ConcurrentTransactions);
     #[rustfmt::skip]
     let table: [(Status, [EndTxnResult; 4]); 6] = [
-        // state           abort again             abort                   commit again            commit
+        // state           abort, old epoch        abort                   commit, old epoch       commit
         (Empty,          [Err(E::ProducerFenced),  Ok(1),                  Err(E::ProducerFenced), Err(E::InvalidTxnState)]),
         (CompleteAbort,  [Ok(1),                   Ok(1),                  Err(E::InvalidTxnState), Err(E::InvalidTxnState)]),
         (CompleteCommit, [Err(E::InvalidTxnState), Ok(1),                  Ok(1),                  Err(E::InvalidTxnState)]),
         (Ongoing,        [Err(E::ProducerFenced),  Ok(1),                  Err(E::ProducerFenced), Ok(1)]),
-        (PrepareCommit,  [wait, wait, wait, wait]),
-        (PrepareAbort,   [wait, wait, wait, wait]),
+        (PrepareCommit,  [retriable, retriable, retriable, retriable]),
+        (PrepareAbort,   [retriable, retriable, retriable, retriable]),
     ];
     for (state, row) in table {
         let requests = [(Abort, -1), (Abort, 0), (Commit, -1), (Commit, 0)];
         for (expected, (outcome, epochs)) in row.into_iter().zip(requests) {
             let mut harness = Harness::new(TxnConfig::default());
-            harness.init_producer();
+            harness.init_producer(); // Uses up epoch 0, so that an older epoch exists.
             let current = drive_to_state(&mut harness, state, V2);
             assert_eq!(status(&mut harness), state);
             let sent = shift_epoch(current, epochs);
@@ -92,7 +92,7 @@ fn end_txn_from_older_clients_keeps_the_epoch() {
         let requests = [(Abort, -1), (Abort, 0), (Commit, -1), (Commit, 0)];
         for (expected, (outcome, epochs)) in row.into_iter().zip(requests) {
             let mut harness = Harness::new(TxnConfig::default());
-            harness.init_producer();
+            harness.init_producer(); // Uses up epoch 0, so that an older epoch exists.
             let current = drive_to_state(&mut harness, state, V0);
             let response = harness.call(end(shift_epoch(current, epochs), outcome, V0));
             let expected = expected.map(|delta| shift_epoch(current, delta));
@@ -102,17 +102,17 @@ fn end_txn_from_older_clients_keeps_the_epoch() {
 }
 
 #[test]
-fn init_producer_id_fences_retries_or_bumps_by_state() {
+fn init_producer_id_result_depends_on_state_and_epoch() {
     // The epoch that the client sends and the epoch that is returned, both relative to the current epoch.
     type InitCase = (Option<i32>, Result<i32, TxnError>);
-    let wait = Err(E::ConcurrentTransactions);
+    let retriable = Err(E::ConcurrentTransactions);
     let idle: &[InitCase] = &[
         (None, Ok(1)),
         (Some(0), Ok(1)),
         (Some(-2), Err(E::ProducerFenced)),
         (Some(1), Err(E::ProducerFenced)),
     ];
-    let busy: &[InitCase] = &[(None, wait), (Some(0), wait), (Some(-2), wait)];
+    let busy: &[InitCase] = &[(None, retriable), (Some(0), retriable), (Some(-2), retriable)];
     let table: [(Status, &[InitCase]); 6] = [
         (Empty, idle),
         (CompleteCommit, idle),
@@ -153,14 +153,14 @@ fn init_producer_id_fences_retries_or_bumps_by_state() {
 fn partitions_are_added_and_verified_by_state() {
     let missing = Ok(crate::harness::partitions(&["b-1"]));
     let both = Ok(crate::harness::partitions(&["a-0", "b-1"]));
-    let wait = Err(E::ConcurrentTransactions);
+    let retriable = Err(E::ConcurrentTransactions);
     let table = [
         (Empty, both.clone(), Ok(())),
         (CompleteCommit, both.clone(), Ok(())),
         (CompleteAbort, both, Ok(())),
         (Ongoing, missing, Ok(())),
-        (PrepareCommit, Err(E::ConcurrentTransactions), wait),
-        (PrepareAbort, Err(E::ConcurrentTransactions), wait),
+        (PrepareCommit, Err(E::ConcurrentTransactions), retriable),
+        (PrepareAbort, Err(E::ConcurrentTransactions), retriable),
     ];
     for (state, verified, added) in table {
         let mut harness = Harness::new(TxnConfig::default());
