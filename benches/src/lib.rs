@@ -22,5 +22,5 @@ pub fn batch_of_size(bytes: usize, value_len: usize) -> Bytes {
     batch((bytes / (value_len + RECORD_OVERHEAD)).max(1), value_len)
 }
 
-// Length, attributes, timestamp and offset deltas, null key, value length and header count.
+// Approximate bytes per record besides its value: length, attributes, two deltas, null key, value length, header count.
 const RECORD_OVERHEAD: usize = 8;

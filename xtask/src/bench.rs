@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
 }
 
-/// Makes the test helpers use Kafka's jars and the release binary, which is built unless `OTTLA_BIN` names one.
+/// Fetches the peers and builds the release binary (unless `OTTLA_BIN` is set), and makes the testkit use them.
 fn use_release_binary(workspace: &Workspace) -> Result<()> {
     if std::env::var_os("OTTLA_BIN").is_none() {
         process::run(&mut process::cargo(&workspace.root, &["build", "--release"]))?;

@@ -45,11 +45,10 @@ pub(crate) struct FuzzArguments {
 /// The environment variable that selects the broker under test.
 const TARGET_VARIABLE: &str = "OTTLA_CONFORMANCE_TARGET";
 
-/// Environment variables for the test programs.
 type Environment = Vec<(&'static str, String)>;
 
 /// Returns the environment variable that makes the tests run against three nodes.
-pub(crate) fn cluster_variable() -> (&'static str, String) {
+pub(crate) fn cluster_env_var() -> (&'static str, String) {
     (TARGET_VARIABLE, "cluster".to_string())
 }
 
@@ -89,7 +88,7 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
         setup.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
     }
     if 0 < arguments.cases {
-        // Only the tests with corrupt input, because the others interpret `OTTLA_CASES` differently.
+        // Run only the tests with `corrupt` in their name; the others interpret `OTTLA_CASES` differently.
         setup.run(&mut summary, &environment, "corrupt", |p| p.name.ends_with(" generated"));
     }
     setup.report(&summary)
@@ -100,7 +99,7 @@ fn environment(arguments: &Arguments) -> Environment {
     match (arguments.against_kafka, arguments.cluster) {
         (true, true) => environment.push((TARGET_VARIABLE, "kafka-cluster".to_string())),
         (true, false) => environment.push((TARGET_VARIABLE, "kafka".to_string())),
-        (false, true) => environment.push(cluster_variable()),
+        (false, true) => environment.push(cluster_env_var()),
         (false, false) => {}
     }
     if let Some(kills) = arguments.kills {
@@ -151,7 +150,7 @@ impl TestSetup {
         is_chosen: impl Fn(&TestProgram) -> bool,
     ) {
         let mut environment = environment.clone();
-        environment.push(peers::unreachable_variable(&self.statuses));
+        environment.push(peers::unreachable_env_var(&self.statuses));
         test::run_programs(
             &self.workspace,
             &self.artifacts,

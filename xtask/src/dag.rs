@@ -57,18 +57,18 @@ pub(crate) fn pure_crates() -> Vec<&'static str> {
     low.map(|(name, ..)| name).filter(|name| !IMPURE.contains(name)).collect()
 }
 
-/// Whether a crate's public functions must use the newtypes of crate `types` for the protocol's integers.
-pub(crate) fn is_typed(name: &str) -> bool {
+/// Whether a crate's public functions must use the newtypes of `ottla-types`, such as `Offset`, instead of `i64`.
+pub(crate) fn requires_newtypes(name: &str) -> bool {
     position(name).is_some_and(|(layer, _)| layer == CORES)
 }
 
-/// Whether other programs may depend on a crate, which makes its public items a compatibility promise.
+/// Whether a crate is a library for use outside Ottla, so that its public API must stay backward compatible.
 pub(crate) fn is_embeddable(name: &str) -> bool {
     position(name).zip(position("client")).is_some_and(|(own, client)| own.1 <= client.1)
 }
 
-/// Restricted dependencies, each with the crates that may use it and the advice for all other crates.
-const RESERVED: &[(&str, &[&str], &str)] = &[
+/// Each restricted dependency, the crates that may use it, and the advice printed if any other crate does.
+const RESTRICTED: &[(&str, &[&str], &str)] = &[
     (
         "tokio",
         &[
@@ -89,7 +89,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "storage-sim",
             "benches",
         ],
-        "a core takes events and returns effects; its shell waits",
+        "a core takes events and returns effects; do async work in the crate that drives it",
     ),
     (
         "ottla-protocol",
@@ -131,9 +131,9 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "server",
             "storage-sim",
         ],
-        "return what happened; the shell logs it",
+        "return the event to the caller, which logs it",
     ),
-    ("rand", &[], "take random numbers as arguments; the shell gets them from `sys`"),
+    ("rand", &[], "take random numbers as arguments; callers get them from `sys`"),
     ("memmap2", &["sys"], "only `sys` maps files"),
     ("libc", &["sys"], "use rustix; libc is for `sys`, where rustix lacks a call"),
     ("openssl", &["tls"], "only `tls` handles certificates and keys"),
@@ -160,7 +160,7 @@ fn check(package: &Package) -> Vec<String> {
     };
     let mut violations = Vec::new();
     for dependency in &package.dependencies {
-        if let Some((reserved, users, advice)) = RESERVED.iter().find(|r| r.0 == dependency.name)
+        if let Some((reserved, users, advice)) = RESTRICTED.iter().find(|r| r.0 == dependency.name)
             && !users.contains(&name)
             && !dependency.dev
         {
@@ -179,17 +179,17 @@ fn check(package: &Package) -> Vec<String> {
     violations
 }
 
-/// Reports stale entries in [`RESERVED`]: crates that are allowed a dependency but do not use it.
+/// Reports stale entries in [`RESTRICTED`]: crates that are allowed a dependency but do not use it.
 fn unused_exceptions(packages: &[Package]) -> Vec<String> {
     let uses = |user: &str, name: &str| {
         let package = packages.iter().find(|package| package.short_name == user);
         package.is_some_and(|p| p.dependencies.iter().any(|used| used.name == name && !used.dev))
     };
     let permitted =
-        RESERVED.iter().flat_map(|(name, users, _)| users.iter().map(move |u| (*u, *name)));
+        RESTRICTED.iter().flat_map(|(name, users, _)| users.iter().map(move |u| (*u, *name)));
     permitted
         .filter(|(user, name)| !uses(user, name))
-        .map(|(user, name)| format!("{user} does not use {name}: remove it from RESERVED"))
+        .map(|(user, name)| format!("{user} does not use {name}: remove it from RESTRICTED"))
         .collect()
 }
 
@@ -221,7 +221,7 @@ mod tests {
             let found = check(&package(name, dependency, false));
             assert!(matches!(&found[..], [only] if only.contains(expected)), "{name}: {found:?}");
         }
-        for (dependency, _, advice) in RESERVED {
+        for (dependency, _, advice) in RESTRICTED {
             let found = check(&package("group", dependency, false));
             assert!(matches!(&found[..], [only] if only.contains(advice)), "{found:?}");
         }
@@ -251,7 +251,10 @@ mod tests {
 
     #[test]
     fn crates_are_classified_by_their_layer() {
-        assert_eq!(["record", "log", "txn", "net"].map(is_typed), [false, true, true, false]);
+        assert_eq!(
+            ["record", "log", "txn", "net"].map(requires_newtypes),
+            [false, true, true, false]
+        );
         assert_eq!(
             ["codec", "client", "node-context", "cli"].map(is_embeddable),
             [true, true, false, false]

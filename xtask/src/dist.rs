@@ -158,11 +158,11 @@ fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
     let bytes = binary.metadata()?.len();
     ensure!(
         bytes <= BINARY_BYTES_MAX,
-        "{} is {bytes} bytes, which exceeds the limit of {BINARY_BYTES_MAX}",
+        "{} is {bytes} bytes, which exceeds the limit of {BINARY_BYTES_MAX} bytes",
         binary.display()
     );
     if architecture == Architecture::HOST {
-        // Scripts expect the unpackaged binary at this path.
+        // Also copy the binary to a path without the target triple, where scripts expect it.
         std::fs::copy(&binary, workspace.target.join("dist/ottla"))?;
     }
     Ok(binary)

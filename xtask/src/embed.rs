@@ -1,10 +1,10 @@
 //! `cargo xtask embed`: checks that a crate is usable from its published package alone.
 //!
 //! Packages the crate and its dependencies as `cargo publish` would, and unpacks them outside the workspace. Then
-//! builds and runs the README's example, with the dependencies that the README lists. This exposes errors that a
-//! missing file, a leaked path or feature unification would hide. The example programs form a separate workspace but
-//! use our target directory, so that shared third-party crates are compiled once. One more program depends on
-//! `ottla-log` through git, as users of an unpublished crate do.
+//! builds and runs the README's example, with the dependencies that the README lists. This finds what a workspace build
+//! hides: unpackaged files, paths outside the crate, and missing features. The example programs form a separate
+//! workspace but use our target directory, so that shared third-party crates are compiled once. One more program
+//! depends on `ottla-log` through git, as users of an unpublished crate do.
 
 mod packages;
 mod readme;
@@ -21,7 +21,7 @@ use readme::Readme;
 
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The crate that is also fetched from git.
+/// The crate that is also tested as a git dependency.
 const GIT_CRATE: &str = "log";
 
 /// Options of `cargo xtask embed`.
@@ -148,8 +148,8 @@ fn check_git_dependency(workspace: &Workspace, dir: &Path, profile: &str) -> Res
     Ok(())
 }
 
-/// Returns our dev profile, which the programs need in order to share build artifacts with the workspace. Our own
-/// crates are not shared, and compile fastest without optimisation.
+/// Returns the workspace's dev profile, so that the example programs can reuse its compiled third-party crates. Ottla's
+/// crates must be recompiled anyway, so they get `opt-level = 0`, which compiles fastest.
 fn dev_profile(manifest: &str, needed: &[&Package]) -> Result<String> {
     let from = manifest.find("[profile.dev]\n").context("Cargo.toml has no [profile.dev]")?;
     let rest = &manifest[from..];

@@ -14,7 +14,7 @@ use crate::process;
 use crate::workspace;
 
 const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
-const COUNTED_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
+const FIXED_COUNTS_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
 
 /// Selects the cluster, the operations and the faults.
 #[derive(clap::Args)]
@@ -93,7 +93,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     process::run(test_command(test).envs(variables))
 }
 
-/// Returns the command that runs combined faults on `binary` until the first failure, or for about `limit`.
+/// Returns the command that runs the combined fault test on `binary` until the first failure, or for about `limit`.
 pub(crate) fn campaign_command(binary: &Path, limit: Duration, record: &Path) -> Command {
     let mut command = test_command(COMBINED_TEST);
     command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
@@ -128,7 +128,7 @@ fn test_and_environment(
     ];
     let test = if counts.iter().any(|(_, count, _)| count.is_some()) {
         numbers.extend(counts.map(|(name, count, default)| (name, count.or(Some(default)))));
-        COUNTED_TEST
+        FIXED_COUNTS_TEST
     } else {
         numbers.push(("OTTLA_MINUTES", combined.minutes.or(Some(0))));
         COMBINED_TEST
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_fault_count_selects_the_counted_test_with_defaults_for_the_others() {
         let (test, variables) = parse("faults --kills 60 --brokers 4").unwrap();
-        assert_eq!(test, COUNTED_TEST);
+        assert_eq!(test, FIXED_COUNTS_TEST);
         for (name, value) in [("OTTLA_KILLS", "60"), ("OTTLA_STOPS", "10"), ("OTTLA_BROKERS", "4")]
         {
             assert!(variables.contains(&(name, value.into())), "{variables:?}");

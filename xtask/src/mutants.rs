@@ -1,6 +1,6 @@
-//! `cargo xtask mutants`: injects bugs into the core logic, one at a time, and checks that the tests detect them. The
-//! segment log's own tests must detect its mutants; the simulation must detect those in clusters, transactions and
-//! groups.
+//! `cargo xtask mutants`: injects bugs into the core logic, one at a time, and checks that the tests detect them. A bug
+//! in the segment log must be detected by the log's own tests, and most bugs in replication, transactions and groups by
+//! the simulation.
 //!
 //! Each mutant is built in a copy of the sources with a separate target directory. docs/testing.md lists them.
 
@@ -30,12 +30,12 @@ struct Suite {
     sources: &'static str,
     /// The package whose tests must detect the mutants.
     package: &'static str,
-    /// Only tests whose name contains one of these are run; if empty, the tests of the mutant's `test` module.
+    /// Test name filters. If there are none, each mutant's `test` field selects the tests to run.
     filters: &'static [&'static str],
 }
 
 impl Suite {
-    /// The package's integration test program.
+    /// The name of the package's integration test target.
     fn program(&self) -> &'static str {
         if self.package == "ottla-server" { "node" } else { "it" }
     }
@@ -132,7 +132,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             build_tests(&source_copy, &dir, suite, test)?;
             ensure!(
                 tests_pass(&source_copy, &dir, suite, test)?,
-                "{test} fails even without a mutant"
+                "the `{test}` tests fail even without a mutant"
             );
         }
     }
@@ -167,7 +167,7 @@ fn apply_mutant(original: &str, mutant: &Mutant) -> Result<String> {
     let count = original.matches(mutant.find).count();
     ensure!(
         count == 1,
-        "{}: the text to replace occurs in {} {count} times instead of once",
+        "mutant `{}`: its `find` text must occur once in {}, but occurs {count} times",
         mutant.name,
         mutant.file
     );

@@ -289,9 +289,9 @@ pub(crate) fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Resu
     }
 }
 
-/// Returns the environment variable that lists the optional peers with an unreachable registry, whose tests may be
-/// skipped in CI.
-pub(crate) fn unreachable_variable(statuses: &[(&Peer, PeerStatus)]) -> (&'static str, String) {
+/// Returns `OTTLA_UNREACHABLE` and its value: the optional peers that could not be fetched because their registry was
+/// unreachable. Tests that need these peers may be skipped even in CI.
+pub(crate) fn unreachable_env_var(statuses: &[(&Peer, PeerStatus)]) -> (&'static str, String) {
     let optional = statuses.iter().filter(|(peer, status)| {
         matches!(status, PeerStatus::Unreachable(_)) && !peer.required_in_ci
     });
@@ -395,7 +395,7 @@ mod tests {
         let missing = PeerStatus::Missing("no node".into());
         let statuses =
             [(&optional, timed_out()), (&optional, missing), (&required_in_ci, timed_out())];
-        assert_eq!(unreachable_variable(&statuses).1, "p");
+        assert_eq!(unreachable_env_var(&statuses).1, "p");
         let text = table(&[(&optional, PeerStatus::Unreachable("timeout".into()))]);
         assert!(text.contains("SKIPPED") && text.contains("timeout"), "{text}");
     }
@@ -416,7 +416,7 @@ mod tests {
             Peer { required_programs: &[("no-such-program", "its-package")], ..peer(false) };
         let workspace = Workspace { root: "/".into(), target: "/".into(), packages: Vec::new() };
         let PeerStatus::Missing(reason) = incomplete.prepare(&workspace) else {
-            panic!("expected Status::Missing")
+            panic!("expected PeerStatus::Missing")
         };
         assert!(reason.contains("no-such-program (Debian: its-package)"), "{reason}");
     }

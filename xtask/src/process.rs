@@ -45,7 +45,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         .with_context(|| format!("the output of `{command_line}` is not valid UTF-8"))
 }
 
-/// Runs a command with a time limit, and passes each line of stdout to `on_line`. Returns true if it exited with code 0.
+/// Runs a command with a time limit, passing each line of stdout to `on_line`. Returns whether it exited with code 0.
 ///
 /// The child is killed at the limit, so that a hanging test cannot block the run.
 pub(crate) fn run_bounded(

@@ -36,7 +36,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     Err(error).with_context(|| format!("failed to start {}", binary.display()))
 }
 
-/// Runs the simulator with these arguments.
 pub(crate) fn sim(package: &str, profile: &str, arguments: &[String]) -> Result<()> {
     let run = ["run", "--quiet", "--profile", profile, "--package", package, "--"];
     let mut command = process::cargo(&workspace::root(), &run);

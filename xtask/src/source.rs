@@ -53,7 +53,7 @@ impl Source {
         if self.is_test_file() { 0 } else { self.test.iter().filter(|t| !**t).count() }
     }
 
-    /// Returns the blanked text with the test lines emptied.
+    /// Returns the source without comments, literals and `#[cfg(test)]` items. Line numbers are preserved.
     pub(crate) fn production_code(&self) -> String {
         let code: String = self.code.iter().collect();
         let lines = code

@@ -38,12 +38,12 @@ pub(crate) struct Arguments {
 
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// The number of test programs that run concurrently. They often wait for their child processes.
+/// The number of test programs that run concurrently; one alone would leave the CPU idle while it waits for nodes.
 const WORKERS: usize = 2;
 
-/// A compiled test program, or one module of the `it` program. Each has its own time limit and summary line.
+/// A test binary, or one module of the integration test binary `it`. Each has its own time limit and summary line.
 pub(crate) struct TestProgram {
-    /// The package followed by the target or module, for example `log crash`.
+    /// The package's short name and the test target or module, for example `log crash`.
     pub(crate) name: String,
     /// The package's short name.
     pub(crate) package: String,
@@ -112,7 +112,7 @@ fn run_selected(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         let needs_peers = packages.contains(&"conformance");
         let found = if needs_peers { peers::prepare_all(workspace) } else { Vec::new() };
         let (built, environment) =
-            (build(workspace, &packages)?, [peers::unreachable_variable(&found)]);
+            (build(workspace, &packages)?, [peers::unreachable_env_var(&found)]);
         run_programs(workspace, &built, &mut summary, &environment, "", |program| {
             packages.contains(&program.package.as_str())
         });
@@ -166,14 +166,14 @@ fn run_all_programs(
     arguments: &Arguments,
     statuses: &[(&Peer, PeerStatus)],
 ) {
-    let unreachable = peers::unreachable_variable(statuses);
+    let unreachable = peers::unreachable_env_var(statuses);
     let with_conformance = !arguments.no_conformance;
     run_programs(workspace, artifacts, summary, std::slice::from_ref(&unreachable), "", |p| {
         with_conformance || p.package != "conformance"
     });
     if with_conformance {
         // Repeats a few tests with three replicas of every partition.
-        let environment = [unreachable, conformance::cluster_variable()];
+        let environment = [unreachable, conformance::cluster_env_var()];
         run_programs(workspace, artifacts, summary, &environment, "", |p| {
             p.name == "conformance produce_consume"
         });
@@ -267,8 +267,8 @@ pub(crate) fn run_programs(
     test_filter: &str,
     is_selected: impl Fn(&TestProgram) -> bool,
 ) {
-    // Runs in reverse order: tests with third-party clients and real nodes take longest, and the short ones then fill
-    // the gaps.
+    // Workers take programs from the end of the list, so that the slowest (with third-party clients and real nodes)
+    // start first.
     let pending: Mutex<Vec<&TestProgram>> =
         Mutex::new(artifacts.programs.iter().filter(|p| is_selected(p)).collect());
     let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).pop();

@@ -20,7 +20,6 @@ pub(crate) struct Workspace {
 pub(crate) struct Package {
     /// The package name without the `ottla-` prefix: `log` for `ottla-log`.
     pub(crate) short_name: String,
-    /// Package name.
     pub(crate) name: String,
     /// The directory that contains its `Cargo.toml`.
     pub(crate) dir: PathBuf,
@@ -30,7 +29,6 @@ pub(crate) struct Package {
 }
 
 pub(crate) struct Dependency {
-    /// Package name.
     pub(crate) name: String,
     pub(crate) dev: bool,
 }

@@ -15,7 +15,7 @@ pub(crate) enum Scalar {
 }
 
 impl Series {
-    /// The MBean attributes of a series. A series that is itself an attribute usually yields only one.
+    /// The MBean attributes of this series. A gauge has one, named `Value` unless its definition sets `is_attribute`.
     pub(crate) fn attributes(&self) -> Vec<(&'static str, Scalar)> {
         let definition = self.definition;
         let attribute_name = if definition.is_attribute { definition.name } else { "Value" };
@@ -92,7 +92,7 @@ fn histogram_attributes(snapshot: &Distribution, scale: f64) -> Vec<(&'static st
     all
 }
 
-/// Represents integral values as integers, as Java shows them.
+/// Converts a whole number to an integer, so that it is printed without a decimal point, like a Java `long`.
 fn number(value: f64) -> Scalar {
     if value.fract() == 0.0 && value.abs() < 2_f64.powi(53) {
         return Scalar::Integer(value as i64);

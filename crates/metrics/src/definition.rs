@@ -33,13 +33,13 @@ pub struct Definition {
     pub name: &'static str,
     /// Whether `name` is an MBean attribute rather than part of the object name.
     pub is_attribute: bool,
-    /// Names of the additional tags that a series may have, in object name order.
+    /// The label names that a series may have, in the order in which they follow `type` and `name` in the object name.
     pub tags: &'static [&'static str],
     /// The metric type.
     pub shape: MetricType,
     /// For a counter that is an attribute: the name of the attribute that reports its rate per second.
     pub rate: Option<&'static str>,
-    /// Factor from recorded to reported values, such as 0.001 to report microseconds as milliseconds.
+    /// Recorded values are multiplied by this when reported; for example, 0.001 converts microseconds to milliseconds.
     pub scale: f64,
     /// A one-sentence description.
     pub doc: &'static str,
@@ -58,7 +58,7 @@ pub enum MetricType {
     Share,
     /// A distribution of values.
     Histogram,
-    /// A distribution of values, with their rate per second.
+    /// A histogram that also reports how many values are recorded per second.
     Timer,
     /// A string value, exported as a label on a series whose value is 1.
     State,
@@ -155,7 +155,7 @@ impl Definition {
         self
     }
 
-    /// Sets the factor from recorded to reported values.
+    /// Sets the multiplier applied to recorded values when they are reported.
     #[must_use]
     pub const fn scale(mut self, scale: f64) -> Self {
         self.scale = scale;
@@ -176,7 +176,7 @@ impl Definition {
         self
     }
 
-    /// Makes the name an attribute of the MBean `domain:type=kind`, which may have other attributes.
+    /// Exposes the metric as an attribute of the shared MBean `domain:type=kind`, instead of as an MBean of its own.
     #[must_use]
     pub const fn attribute(mut self) -> Self {
         self.is_attribute = true;
@@ -227,7 +227,7 @@ fn quoted(value: &str) -> Cow<'_, str> {
     out.into()
 }
 
-macro_rules! starters {
+macro_rules! constructors {
     ($($function:ident $shape:ident)*) => {
         $(pub(crate) const fn $function(
             domain: &'static str,
@@ -239,7 +239,7 @@ macro_rules! starters {
     };
 }
 
-starters! { meter Meter gauge Gauge histogram Histogram }
+constructors! { meter Meter gauge Gauge histogram Histogram }
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,8 @@
 //! Instruments for recording metrics: counters, meters, gauges and histograms.
 //!
-//! Recording takes a few relaxed atomic operations, or a mutex for a windowed mean and maximum. It does not read a clock,
-//! or allocate after the first value. Rates and windows are updated only when metrics are read, using the time that
-//! the reader passes in.
+//! Recording takes a few relaxed atomic operations; only `WindowedStats` takes a mutex. It never reads a clock, and
+//! allocates only on first use. Rates and windows are updated only when metrics are read, using the time that the
+//! reader passes in.
 
 use std::{
     cell::Cell,
@@ -33,7 +33,7 @@ enum Cells {
 struct Padded(AtomicU64);
 
 impl Counter {
-    /// Creates an eight-byte counter, for rarely updated series.
+    /// Creates a counter backed by a single atomic, for rarely updated series.
     pub fn small() -> Self {
         Self { cells: Cells::Single(AtomicU64::new(0)) }
     }
@@ -188,8 +188,8 @@ impl Gauge {
 
 /// A distribution of values up to 2^40, over the last five to ten minutes.
 ///
-/// A bucket is at most 1/16 as wide as its values, so the quantile error is at most about 3%. Memory is allocated on
-/// first use: about 2.5 KiB for each of two windows, the active one and the previous one.
+/// A bucket's width is at most 1/16 of its lower bound, so the quantile error is at most about 3%. Memory is allocated
+/// on first use: about 2.5 KiB for each of two windows, the active one and the previous one.
 #[derive(Debug, Default)]
 pub struct Histogram {
     windows: [OnceLock<Box<[AtomicU32]>>; 2],
@@ -212,9 +212,9 @@ pub struct Distribution {
     pub min: u64,
     /// Largest value ever recorded.
     pub max: u64,
-    /// Quantiles of the window, in the order of [`QUANTILES`].
+    /// Quantiles of the last five to ten minutes, in the order of [`QUANTILES`].
     pub quantiles: [u64; 6],
-    /// Standard deviation of the window.
+    /// Standard deviation of the last five to ten minutes.
     pub deviation: f64,
 }
 
@@ -228,7 +228,7 @@ impl Histogram {
         let window = self.windows[active].get_or_init(new_window);
         window[bucket(value)].fetch_add(1, Relaxed);
         self.count.fetch_add(1, Relaxed);
-        // Check first, because writes are more expensive and most values change neither the minimum nor the maximum.
+        // Skip atomic writes that would change nothing; most values are neither a new minimum nor a new maximum.
         if 0 < value {
             self.sum.fetch_add(value, Relaxed);
         }

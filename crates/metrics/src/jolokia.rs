@@ -22,7 +22,7 @@ use request::{Action, Request};
 /// The HTTP response to a Jolokia request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct JolokiaReply {
-    /// HTTP status: 400 for invalid requests, otherwise 200. MBean errors have their status in the body.
+    /// HTTP status: 400 for an invalid request, otherwise 200, even if the body reports an MBean error.
     pub status: u16,
     /// Value of the Content-Type header.
     pub content_type: &'static str,
@@ -294,7 +294,7 @@ fn descend(mut value: Value, path: &[String]) -> Value {
     value
 }
 
-/// The tree of domains, MBeans and their descriptions, down to the maximum depth.
+/// Builds the value of a `list` response: the tree of domains and MBeans under `path`, down to `maxDepth`.
 fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     let depth = if options.max_depth == 0 { usize::MAX } else { options.max_depth };
     if depth <= path.len().min(2) {
@@ -309,8 +309,8 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     for bean in beans.all() {
         let (domain, properties) = (bean.name.domain(), bean.name.properties(options.canonical));
         match path.first() {
-            // As in Jolokia's agent, a truncated subtree is the number 1 here, but the string "1" when listing all
-            // domains.
+            // Like Jolokia's agent, replace a subtree beyond the maximum depth with the number 1 when listing one
+            // domain, but with the string "1" when listing all domains.
             Some(requested_domain) if requested_domain == domain => {
                 tree.insert(properties, if depth <= 2 { json!(1) } else { bean.description() });
             }

@@ -66,7 +66,7 @@ labels! {
     pub struct Feature { feature: "featureName" }
     /// A feature that this node supports.
     pub struct KnownFeature { feature: "feature-name" }
-    /// A replica fetcher, for replication or for moves between log directories.
+    /// A fetcher that replicates from a leader, or that moves replicas between log directories.
     pub struct Fetcher { client: "clientId" }
     /// A replica fetcher and the leader it fetches from.
     pub struct FetcherLeader { client: "clientId", host: "brokerHost", port: "brokerPort" }

@@ -51,7 +51,7 @@ pub use snapshot::{Columns, LabelTable, Labels, Reading, Row, Series};
 pub use text::Format;
 pub use topic::{TopicEvent, TopicMetrics};
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Former names, kept for compatibility. These are re-exports, as type aliases would break imports of enum variants.
 #[deprecated(since = "0.1.2", note = "renamed to `MetricType`")]
 #[doc(hidden)]
 pub use MetricType as Shape;

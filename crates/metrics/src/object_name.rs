@@ -1,11 +1,11 @@
 //! Object names and patterns, with the rules of `javax.management.ObjectName`.
 
-/// `domain:key=value,...`. The domain and the values may contain wildcards, and a `*` property matches any additional
-/// properties.
+/// A JMX object name: `domain:key=value,...`. The domain and the values may contain wildcards, and a `*` property
+/// matches any additional properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectName {
     domain: String,
-    /// In their original order; values keep their quotes.
+    /// The key-value pairs in their original order; quoted values keep their quotes.
     properties: Vec<(String, String)>,
     /// Whether the name has a `*` property, which matches any additional properties.
     is_property_pattern: bool,
@@ -69,7 +69,7 @@ impl ObjectName {
         parts.join(",")
     }
 
-    /// The name as shown in Jolokia's responses, where patterns are in canonical order.
+    /// The name as Jolokia prints it: a pattern's properties are sorted, and other names keep their original order.
     pub(crate) fn text(&self) -> String {
         format!("{}:{}", self.domain, self.properties(self.is_pattern()))
     }
@@ -96,8 +96,8 @@ enum GlobToken {
     Literal(char),
 }
 
-/// Tokenizes a pattern. A backslash escapes the next character and is kept, because object names keep their
-/// backslashes.
+/// Tokenizes a pattern. A backslash escapes the next character but remains a literal token itself, because the names
+/// being matched are not unescaped either.
 fn tokenize(pattern: &str) -> Vec<GlobToken> {
     let mut escaped = false;
     let token = |char| {

@@ -1,7 +1,7 @@
 //! OpenTelemetry metrics: decodes client metrics (KIP-714) and renders them as Prometheus text, and encodes the
 //! registry's metrics for a collector.
 //!
-//! Clients send only plain numbers; for histograms, only the sum and count are read.
+//! Gauges and sums are decoded in full. Of a histogram, only the sum and count are read; summaries are ignored.
 
 mod messages;
 mod response;
@@ -52,7 +52,7 @@ pub enum OtlpError {
     /// The payload is not a valid OpenTelemetry metrics message.
     #[error("invalid OpenTelemetry metrics payload")]
     Unreadable(#[from] prost::DecodeError),
-    /// The decoded points would use too much memory. Each point repeats the attributes of its resource.
+    /// The decoded points would use too much memory, for example because each copies large resource attributes.
     #[error("the decoded data points exceed the limit of {limit} bytes")]
     TooLarge {
         /// The limit in bytes.
@@ -107,8 +107,8 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
     Ok(points)
 }
 
-/// Renders client metrics, adding each client's labels to its points. The text has no end marker, so that the output of
-/// [`Format::render`] can follow it.
+/// Renders client metrics, adding each client's labels to its points. The text has no `# EOF` line, so that the output
+/// of [`Format::render`] can follow it.
 pub fn render_points<'a>(
     format: Format,
     clients: impl IntoIterator<Item = (&'a [(&'static str, String)], &'a [Point])>,
@@ -120,7 +120,7 @@ pub fn render_points<'a>(
             let point_labels =
                 point.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
             let point_labels = point_labels
-                .filter(|(name, _)| client.iter().all(|(client_labels, _)| client_labels != name));
+                .filter(|(name, _)| client.iter().all(|(client_label, _)| client_label != name));
             let new_family = || Family { is_counter: point.is_counter, series: Vec::new() };
             let family = families.entry(&point.name).or_insert_with(new_family);
             family.series.push((labels(client_labels.chain(point_labels)), point.value));

@@ -1,7 +1,7 @@
 //! Renders metrics in the Prometheus text format, under Strimzi's names.
 //!
 //! A meter is exported as a `_total` counter, a histogram as quantiles and `_count`, and a state as a label on a series
-//! with the value 1. Rates are left to queries.
+//! with the value 1. Rates are not exported; compute them in PromQL.
 
 use std::{ptr, time::Duration, vec};
 
@@ -47,7 +47,7 @@ pub struct SnapshotChunks {
 }
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Extra capacity for the last series of a chunk and its family header.
+/// Extra buffer capacity, because the last series of a chunk and its HELP and TYPE lines overshoot `CHUNK_BYTES`.
 const CHUNK_HEADROOM: usize = 1 << 10;
 
 impl Iterator for SnapshotChunks {
@@ -117,7 +117,7 @@ impl Writer {
         write_series(text, name, series);
     }
 
-    /// Writes the family's header unless it is the current family. Returns the output and the family's name.
+    /// Writes the HELP and TYPE lines if `definition` starts a new family. Returns the writer and the family's name.
     fn begin_family(&mut self, definition: &'static Definition) -> (&mut TextWriter, &str) {
         let current = self.family.take().filter(|(last, _)| ptr::eq(*last, definition));
         let (_, name) = self.family.insert(current.unwrap_or_else(|| {

@@ -75,8 +75,8 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// Creates a registry with at most `series_max` series per family. Additional series can be recorded into but are
-    /// not exported; `ottla_metrics_dropped_series_total` counts them.
+    /// Creates a registry with at most `series_max` series per family. Series over the limit still accept values but
+    /// are not exported; `ottla_metrics_dropped_series_total` counts them.
     pub fn new(series_max: usize) -> Self {
         let dropped = Arc::new(Counter::small());
         let shared = RegistryInner {
@@ -98,7 +98,7 @@ impl Registry {
     ) -> Arc<Meter> {
         assert_eq!(definition.shape, MetricType::Meter, "{} is not a meter", definition.name);
         let create = || {
-            // A series without labels covers the whole node, so every request updates it.
+            // Shard the counter of a series without labels: it is a node-wide total that all threads update.
             let count = if labels.is_empty() { Counter::hot() } else { Counter::small() };
             Instrument::Meter(Arc::new(Meter::new(count)))
         };
@@ -118,7 +118,7 @@ impl Registry {
         let create = || Instrument::Counter(Arc::new(Counter::small()));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Counter(counter) => counter,
-            // The series is computed, so return a detached counter that is not exported.
+            // A computed series already has these labels, so return a counter that is not exported.
             _ => Arc::new(Counter::small()),
         }
     }
@@ -133,7 +133,7 @@ impl Registry {
         let create = || Instrument::Gauge(Arc::new(Gauge::default()));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Gauge(gauge) => gauge,
-            // The series is computed, so return a detached gauge that is not exported.
+            // A computed series already has these labels, so return a gauge that is not exported.
             _ => Arc::new(Gauge::default()),
         }
     }
@@ -179,8 +179,8 @@ impl Registry {
         self.put(definition, labels, Instrument::State(Arc::new(compute)));
     }
 
-    /// Registers gauges for a changing set of objects, such as partitions, with one series per row and definition. They
-    /// are computed when metrics are read and cost nothing in between. `read` must not modify the registry.
+    /// Registers gauges for a changing set of objects, such as partitions. Whenever metrics are read, `read` is called
+    /// and returns each object's labels and its value for each definition. `read` must not modify the registry.
     pub fn listed(
         &self,
         definitions: &[&'static Definition],

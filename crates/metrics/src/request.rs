@@ -119,7 +119,7 @@ impl RequestTypeMetrics {
         self.throttle.record_time(phases.throttle);
     }
 
-    /// Records the errors in a response under Kafka's error name, `NONE` for success.
+    /// Records `count` occurrences of an error in a response. `error` is Kafka's error name, or `NONE` for success.
     pub fn errors(&self, error: &'static str, count: u64) {
         let create_meter = || {
             let labels = label::RequestError { request: self.name, error };

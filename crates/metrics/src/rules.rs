@@ -33,7 +33,7 @@ pub struct MetricsRules {
     customizers: Vec<Customizer>,
     filter: Filter,
     ignored: Vec<String>,
-    /// Cached rule results for the series of the previous scrape.
+    /// The rule results of the previous scrape: one per attribute, keyed by each series' `cache_key`.
     cache: Mutex<HashMap<String, Vec<CachedResult>>>,
 }
 
@@ -91,7 +91,7 @@ struct CachedResult {
 /// An MBean in the form that rule patterns match against.
 struct Bean<'a> {
     series: &'a Series,
-    /// `domain<property=value, ...><>`.
+    /// The MBean's name in jmx_exporter's syntax: `domain<property=value, ...><>`.
     text: &'a str,
     /// Attributes that are added as labels to all of the MBean's metrics.
     labels: &'a [(String, String)],
@@ -122,7 +122,7 @@ impl MetricsRules {
         Self::new(Config::parse(text)?)
     }
 
-    /// Warnings about keys and values in the file that are ignored, as they are by jmx_exporter.
+    /// One warning for each unknown key or invalid value in the file. Like jmx_exporter, the parser ignores them.
     pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
@@ -314,7 +314,7 @@ impl Filter {
     fn includes(&self, series: &Series, attribute: &str) -> bool {
         let Ok(bean) = ObjectName::parse(&series.object_name()) else { return false };
         let matches_any = |names: &[ObjectName]| names.iter().any(|name| name.matches(&bean));
-        // These names are compared for equality, so a name with a wildcard never applies.
+        // Attribute filters need an exact object name; an entry with a wildcard matches nothing.
         let is_listed = |entries: &[(ObjectName, Vec<String>)]| {
             let bean_entries =
                 entries.iter().filter(|(name, _)| !name.is_pattern() && name.matches(&bean));
@@ -343,8 +343,8 @@ fn write_family(text: &mut TextWriter, name: &str, lines: &[Line<'_>]) {
             text.series(&name, &line.sample.labels, line.value);
             continue;
         }
-        // If the rules drop the labels that distinguish MBeans, each series of the family gets its object name as a
-        // label.
+        // The rules gave several series the same labels, so add an `_objectname` label to every series of the family to
+        // tell them apart.
         let origin = format!("{}{}", line.bean.text, line.attribute);
         let mut all = labels([("_objectname", origin.as_str())]);
         if let Some(labels) = line.sample.labels.strip_prefix('{') {
@@ -373,7 +373,7 @@ fn cache_key(series: &Series) -> (String, usize) {
     (key, length)
 }
 
-/// Formats a value for matching by rules.
+/// Formats an attribute value as the text that rule patterns match against.
 fn format_value(value: &Scalar) -> String {
     match value {
         Scalar::Integer(value) => value.to_string(),

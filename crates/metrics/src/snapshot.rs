@@ -60,7 +60,7 @@ pub struct Series {
 #[derive(Clone, Debug)]
 enum LabelStorage {
     Owned(Labels),
-    /// In a row of a shared table.
+    /// A table shared with other series, and the index of this series' row in it.
     Row(Arc<LabelTable>, usize),
 }
 
@@ -105,7 +105,7 @@ pub(crate) enum Family {
     Column(Column),
 }
 
-/// A cursor over one definition's column.
+/// A cursor over one definition's values: `at` is the column index, and `next` is the next row to read.
 #[derive(Debug)]
 pub(crate) struct Column {
     pub(crate) definition: &'static Definition,
@@ -119,11 +119,11 @@ pub(crate) struct Column {
 pub struct LabelTable {
     /// Values of all labels, concatenated.
     values: String,
-    /// Tag of each label, and the end position of its value.
+    /// Each label's name, and the position in `values` where its value ends.
     cells: Vec<(&'static str, usize)>,
-    /// End position of each row's labels.
+    /// For each row, the index in `cells` where its labels end.
     rows: Vec<usize>,
-    /// The labels of each row in braces, concatenated, and their end positions.
+    /// Cache of all rows rendered as `{name="value",...}` and concatenated, and the position where each row ends.
     texts: OnceLock<(String, Vec<usize>)>,
 }
 
@@ -174,8 +174,8 @@ impl LabelTable {
 }
 
 impl Columns {
-    /// Creates columns from one value per row and definition, starting with all values of the first definition. NaN
-    /// values are omitted from the output.
+    /// Creates columns. `values` holds the first definition's value for every row, then the second definition's, and so
+    /// on. NaN values are omitted from the output.
     ///
     /// # Panics
     /// Panics if the number of values is not a multiple of the number of rows.
@@ -253,7 +253,7 @@ impl Column {
         Some(found)
     }
 
-    /// The next value that is not NaN, and its index.
+    /// The row index and scaled value of the next row that is not NaN.
     fn peek(&self) -> Option<(usize, f64)> {
         let rows = self.columns.labels.rows.len();
         let mut remaining = self.next..rows;

@@ -72,7 +72,7 @@ impl TextWriter {
         Self { out: String::new(), format }
     }
 
-    /// Starts a family; `name` is the name of its series.
+    /// Writes a family's HELP and TYPE lines. `name` is the series name, including any `_total` suffix.
     pub(crate) fn family(&mut self, name: &str, kind: Kind, help: &str) {
         let mut help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let (name, kind) = match (self.format, kind) {
@@ -94,7 +94,7 @@ impl TextWriter {
         let _ = writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// Adds a series; `labels` are in braces or empty.
+    /// Writes one series. `labels` is already formatted as `{name="value",...}`, or is empty.
     pub(crate) fn series(&mut self, name: &str, labels: &str, value: f64) {
         self.out.push_str(name);
         self.out.push_str(labels);
@@ -128,7 +128,7 @@ impl TextWriter {
         std::mem::take(&mut self.out)
     }
 
-    /// Writes the end marker, if the format has one.
+    /// Writes the `# EOF` line that OpenMetrics requires; the Prometheus format has none.
     pub(crate) fn end(&mut self) {
         if self.format == Format::OpenMetrics {
             self.out.push_str("# EOF\n");

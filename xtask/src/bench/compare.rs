@@ -1,7 +1,7 @@
 //! `cargo xtask bench compare`: runs the suites that compare Ottla with Apache Kafka.
 //!
-//! Except in `failover`, the contestants take turns in each round, and their order is reversed in the next round, so
-//! that a slow period of the machine affects all of them.
+//! Except in `failover`, the contestants (the systems being compared) take turns in each round, in reverse order every
+//! other round, so that a temporary slowdown of the machine affects all of them.
 
 use std::path::PathBuf;
 
@@ -53,14 +53,14 @@ impl Arguments {
     /// The brokers in the order of their turns, for a suite that starts a new broker for each turn.
     pub(super) fn turns(&self) -> Vec<Broker> {
         let (mut brokers, mut turns) = (self.brokers(), Vec::new());
-        for _ in 0..self.slow_rounds() {
+        for _ in 0..self.slow_suite_rounds() {
             turns.extend(brokers.iter().cloned());
             brokers.reverse();
         }
         turns
     }
 
-    pub(super) fn slow_rounds(&self) -> u32 {
+    pub(super) fn slow_suite_rounds(&self) -> u32 {
         self.rounds.min(3)
     }
 

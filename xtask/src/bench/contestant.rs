@@ -1,4 +1,4 @@
-//! Starts the processes of one contestant, and runs `ottla load` against them.
+//! Starts one contestant (Ottla, Kafka, the baseline or another broker), and runs `ottla load` against it.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -38,7 +38,7 @@ impl Broker {
         if self.name == KAFKA { NodeKind::Kafka } else { NodeKind::Ottla }
     }
 
-    /// Returns formatted nodes that have not been started. Topics are replicated to all of them.
+    /// Formats the storage of `count` nodes without starting them. The default replication factor is `count`.
     pub(super) fn prepare(&self, count: u32, mut options: NodeOptions) -> Result<Vec<Node>> {
         options.jvm = KAFKA_FLAGS.split(' ').map(String::from).collect();
         let options = options
@@ -89,7 +89,7 @@ impl Contestant {
 
     pub(super) fn start(broker: &Broker, count: u32, options: NodeOptions) -> Result<Self> {
         let mut nodes = broker.prepare(count, options)?;
-        // A node responds only once a majority of the quorum is running.
+        // Start the nodes in parallel, because none becomes ready until a majority of the quorum is running.
         std::thread::scope(|scope| {
             let threads: Vec<_> = nodes
                 .iter_mut()
@@ -165,14 +165,14 @@ impl Contestant {
         Ok(())
     }
 
-    /// The CPU time of all its processes so far, in seconds.
+    /// The total CPU time that the contestant's processes have used so far, in seconds.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
         let nodes = self.nodes.iter().map(Node::usage);
         let usages = nodes.chain(self.processes.iter().map(Process::usage));
         usages.map(|usage| Ok(usage?.cpu.as_secs_f64())).sum()
     }
 
-    /// Deletes the topic `bench`, and waits until the deletion no longer takes CPU time from the next contestant.
+    /// Deletes the topic `bench`, and waits up to 5 s for CPU usage to drop, so as not to slow the next contestant.
     pub(super) fn delete_topic(&self) -> Result<()> {
         ottla_at(&self.bootstrap, &["topic", "delete", "bench", "--yes"], "")?;
         for _ in 0..20 {
@@ -185,7 +185,7 @@ impl Contestant {
         Ok(())
     }
 
-    /// Evicts its large files from the page cache.
+    /// Evicts the contestant's files larger than 20 MiB from the page cache.
     pub(super) fn evict_files(&self) -> Result<()> {
         let dirs = self.nodes.iter().map(Node::data_dir).chain([self.dir.path().into()]);
         let actions =
@@ -193,7 +193,7 @@ impl Contestant {
         process::output(Command::new("find").args(dirs).args(actions.split(' '))).map(drop)
     }
 
-    /// Runs a scenario and returns its summary, with the contestant's CPU seconds during the load as `cpu`.
+    /// Runs a scenario and returns its summary, adding the field `cpu`: the contestant's CPU seconds in the load phase.
     pub(super) fn load(&self, scenario: &str) -> Result<Value> {
         let default_target = [self.bootstrap.clone()];
         let target = self.load_target.as_deref().unwrap_or(&default_target);
@@ -246,12 +246,12 @@ pub(super) fn run_load(
 /// Fails unless every record was acknowledged. Unacknowledged records have no latency sample, so they would make the
 /// result look better.
 fn check_complete(summary: &Value) -> Result<()> {
-    // The default `gracefulStop`; only a run that abandons iterations lasts this long.
+    // The default `gracefulStop` of `ottla load`. A run lasts this long only if some iterations never finished.
     const GRACEFUL_STOP_MS: f64 = 30_000.0;
     // Dropped iterations are expected: the throughput scenarios end at `maxDuration`.
     for (metric, field) in [("kafka_produce_failed", "passes"), ("kafka_errors", "count")] {
         let count = summary["metrics"][metric][field].as_u64().unwrap_or(0);
-        ensure!(count == 0, "{metric} is {count}");
+        ensure!(count == 0, "ottla load reported {count} failures in metric {metric}");
     }
     let millis = summary["state"]["testRunDurationMs"].as_f64().context("no duration")?;
     ensure!(millis < GRACEFUL_STOP_MS, "some iterations did not finish");

@@ -1,6 +1,6 @@
 //! The `failover` suite: how long producers stall when one of three nodes stops, with default durability and timeouts.
 //!
-//! Latency counts from the time at which a record was due, so the highest latency is the length of the stall.
+//! Latency is measured from each record's scheduled send time, so the highest latency is the length of the stall.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
         // Warms up Kafka's JIT compiler.
         cluster.load("failover")?;
         cluster.delete_topic()?;
-        for _ in 0..arguments.slow_rounds() {
+        for _ in 0..arguments.slow_suite_rounds() {
             for (title, fault) in FAULTS {
                 let stall = measure_stall(&mut cluster, fault)?;
                 results.add([SUITE, title, "longest stall, ms"], broker.name, stall);
@@ -45,7 +45,7 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
     Ok(())
 }
 
-/// Injects the fault under load, and then restores the cluster.
+/// Injects the fault under load and restores the cluster. Returns the longest stall in ms; `None` if the load failed.
 fn measure_stall(cluster: &mut Contestant, fault: Fault) -> Result<Option<f64>> {
     let bootstrap = cluster.bootstrap.clone();
     let leader_id = describe(&bootstrap, &["quorum", "describe"])?["leader"].as_u64();

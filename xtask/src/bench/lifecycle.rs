@@ -19,7 +19,7 @@ const MANY_PARTITIONS: &str = "10,000 idle partitions";
 const TOPICS: usize = 10;
 const PARTITIONS_PER_TOPIC: usize = 1000;
 const CONNECTIONS: u32 = 5000;
-/// How long a node is left alone before its memory is read.
+/// How long a node is left idle before a measurement.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
@@ -63,7 +63,7 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     std::thread::sleep(SETTLE_TIME);
     add(MANY_PARTITIONS, "clean shutdown, s", node.stop_with_timeout(NODE_TIMEOUT)?.as_secs_f64());
 
-    // Kafka has no metrics endpoint, and its heap hides the memory of connections.
+    // Ottla only: Kafka has no HTTP metrics endpoint, and its fixed-size JVM heap hides per-connection memory.
     if broker.kind() == NodeKind::Ottla {
         node.restart()?;
         let bytes = connection_bytes(&node)?;

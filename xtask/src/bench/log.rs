@@ -47,7 +47,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         process::output(&mut command)
     };
     let mut runs = Vec::new();
-    // This part runs first because it needs Java and Kafka, which may be missing.
+    // Measure Kafka's cleaner first, so that the run fails early if Java or Kafka is missing.
     if !arguments.short && "compaction".contains(&arguments.only) {
         let keyed_dir = dir.join("keyed");
         measure(&["--keyed", keyed_dir.to_str().context("path")?])?;

@@ -34,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let options = NodeOptions::default().with("log.retention.check.interval.ms", "1000");
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Ottla)?;
-    // The node reads its memory limit at startup, so the cgroup must exist by then.
+    // The node reads its memory limit at startup, so this process joins the cgroup briefly and the node inherits it.
     let cgroup = Cgroup::create(arguments.memory << 20);
     match &cgroup {
         Ok(cgroup) => cgroup.add_process(std::process::id())?,
@@ -66,7 +66,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     raw::save(workspace, "overload", json!([run])).map(drop)
 }
 
-/// Limits retention, because the records that are read back at the end must fit on the disk.
+/// Sets `retention.bytes` on the topic, so that a long overload phase does not fill the disk.
 fn limit_retention(node: &Node, topic: &str) -> Result<()> {
     let mut command = vec!["config", "alter", "topic", topic];
     for config in ["retention.bytes=536870912", "segment.bytes=67108864", "file.delete.delay.ms=0"]
@@ -109,7 +109,7 @@ impl Cgroup {
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // A cgroup can only be removed after its processes have exited.
+        // Ignore the error: removal fails while the cgroup still has a process.
         std::fs::remove_dir(&self.dir).ok();
     }
 }

@@ -28,18 +28,18 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
     } else {
         eprintln!("{RDKAFKA} is not in PATH; skipping librdkafka");
     }
-    for _ in 0..arguments.slow_rounds() {
+    for _ in 0..arguments.slow_suite_rounds() {
         for (millions, bytes) in [(5, 100), (1, 1024)] {
             let (records, scenario) =
                 (millions * 1_000_000, format!("{millions} million {bytes}-byte records"));
-            // With `--record-size`, Kafka's tool would spend its time generating random bytes.
+            // Use a payload file: with `--record-size`, Kafka's tool would spend its time generating random bytes.
             let payload = node.nodes[0].dir().join("payload");
             std::fs::write(&payload, "x".repeat(bytes) + "\n")?;
             for client in &clients {
                 ottla_at(&node.bootstrap, &["topic", "create", "bench", "--partitions", "1"], "")?;
                 let command = command(client, &node.bootstrap, records, &payload, bytes)?;
                 let [real, user, system] = time(&command)?;
-                // Kafka's tool exits with 0 even if sends fail.
+                // Check that the last record exists, because Kafka's tool exits with 0 even if sends fail.
                 let last =
                     ["consume", "bench", "--offset", &(records - 1).to_string(), "--exit-at-end"];
                 let stored = ottla_at(&node.bootstrap, &last, "")?;

@@ -1,4 +1,4 @@
-//! Saves the raw data of a benchmark, with the commit and the machine.
+//! Saves the raw data of a benchmark, with the git commit and a description of the machine.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The measurements of a comparison, and the verdict on each.
+//! The measurements of `cargo xtask bench compare`, and whether Ottla did better or worse in each.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ pub(super) struct Spread {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Verdict {
     Better(f64),
-    /// The ranges overlap.
+    /// The two contestants' min-max ranges overlap.
     Tie,
     Worse(f64),
 }
@@ -114,7 +114,7 @@ impl std::fmt::Display for Verdict {
             Self::Tie => return f.write_str("tie"),
             Self::Worse(ratio) => (ratio, "worse"),
         };
-        // A median below the resolution of the measurement is 0.
+        // The ratio is infinite if one median was too small to measure and is 0.
         if ratio.is_finite() {
             write!(f, "{ratio:.*}× ", usize::from(ratio < 10.0))?;
         }

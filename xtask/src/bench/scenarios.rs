@@ -1,7 +1,7 @@
 //! The suites that run files of benches/scenarios with `ottla load`.
 //!
-//! All contestants of a suite keep running while it lasts. Kafka gets additional rounds first, to warm up its JIT
-//! compiler. `ottla load` verifies every record, and the CPU time of that is not counted.
+//! All contestants stay up for the whole suite. Kafka gets additional rounds first, to warm up its JIT compiler. `ottla
+//! load` verifies every record, but CPU time during verification is not counted.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -44,13 +44,13 @@ fn produce_latency(summary: &Value, name: &str) -> Option<f64> {
 struct Suite {
     name: &'static str,
     nodes: u32,
-    /// `ottla.durability`, which the baseline uses too.
+    /// The value of `ottla.durability`; the baseline server runs in the same mode.
     durability: &'static str,
-    /// Whether Kafka syncs each write. By default it leaves that to the kernel.
+    /// Whether Kafka fsyncs each write (`log.flush.interval.messages=1`) instead of leaving flushes to the kernel.
     kafka_syncs: bool,
-    /// The baseline has no TLS, and holds only one topic.
+    /// Whether the baseline server takes part. It cannot if the suite needs TLS or several topics.
     has_baseline: bool,
-    /// Kafka's unmeasured rounds. A suite with few scenarios needs more of them.
+    /// Number of unmeasured rounds that warm up Kafka's JIT compiler. A suite with few scenarios needs more.
     warm_up_rounds: u32,
     scenarios: &'static [(&'static str, &'static [Metric])],
 }
@@ -185,7 +185,7 @@ impl Suite {
     }
 }
 
-/// Returns the summary, or reports the error and returns `None`: a failed run is a result too.
+/// Runs a scenario and returns its summary. On failure, prints the error and returns `None`, so the suite continues.
 fn run_scenario(contestant: &Contestant, file: &str) -> Option<Value> {
     let prepared = if file == "catch-up" {
         contestant.load("fill").and_then(|_| contestant.evict_files())

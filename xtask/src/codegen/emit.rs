@@ -1,7 +1,7 @@
 //! Generates the Rust code for one message: its structs, each with defaults, a decoder and an encoder.
 //!
-//! Encoding is generic over the sink, so the same function computes the size and writes the bytes. The output is left
-//! to rustfmt to format.
+//! Encoding is generic over the sink, so the same function computes the size and writes the bytes. The output is not
+//! indented; rustfmt formats it later.
 
 use std::fmt::Write as _;
 
@@ -420,7 +420,7 @@ fn element_writer(message: &Message, element: &Type, name: &str) -> String {
     }
 }
 
-/// Wraps a statement in a check for `versions`.
+/// Wraps a statement in an `if`, where needed, so that it runs only for `versions`.
 fn version_guarded(message: &Message, versions: Versions, statement: &str) -> String {
     let versions = versions.within(message.versions);
     if versions.is_empty() {
@@ -432,7 +432,7 @@ fn version_guarded(message: &Message, versions: Versions, statement: &str) -> St
     }
 }
 
-/// Returns the condition under which a version in `outer` is also in `versions`, or `None` if that always holds.
+/// Returns a Rust expression that tests whether `version` is in `versions`; `None` if all of `outer` would pass.
 fn condition(versions: Versions, outer: Versions) -> Option<String> {
     let versions = versions.within(outer);
     if versions.is_empty() {

@@ -14,7 +14,7 @@ const TABLES: [&str; 6] = [
 
 static DESCRIPTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| lines().collect());
 
-/// Returns the description of this struct's field, falling back to the one for all fields with that name.
+/// Looks up a field's description under `Struct.Field`, and then under the field name alone.
 pub(super) fn description(struct_name: &str, field: &str) -> Option<&'static str> {
     let exact = DESCRIPTIONS.get(&*format!("{struct_name}.{field}"));
     exact.or_else(|| DESCRIPTIONS.get(field)).copied()

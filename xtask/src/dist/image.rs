@@ -15,7 +15,7 @@ use crate::{process, workspace};
 const APPLETS: &str = "awk basename cat chmod chown cp cut date df dirname du echo env expr false find grep gzip head hostname id \
                        kill less ln ls mkdir mktemp mv netstat nslookup printf ps readlink rm sed seq sh sleep sort stat tail \
                        tar tee test timeout touch tr true uniq vi wc wget which xargs";
-/// Directories writable by the node's user and by group 0, which OpenShift uses to run the container.
+/// Directories writable by the node's user and by group 0, because OpenShift runs containers with that group.
 const WRITABLE_DIRS: [&str; 5] = [
     "etc/kafka/secrets",
     "mnt/shared/config",
@@ -115,7 +115,7 @@ fn ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathB
     tree.copy(&workspace::root().join("LICENSE"), "usr/share/doc/ottla/copyright")?;
     for tool in contents.tools {
         tree.link("/usr/bin/ottla", &format!("opt/kafka/bin/{tool}"))?;
-        // The name used in Confluent's image.
+        // Confluent's image has the tools in /usr/bin, without the `.sh` suffix.
         tree.link("ottla", &format!("usr/bin/{}", tool.trim_end_matches(".sh")))?;
     }
     tree.link("/etc/kafka/docker/run", "etc/confluent/docker/run")?;

@@ -51,8 +51,8 @@ pub(super) fn unpack(workspace: &Workspace, needed: &[&Package], dir: &Path) -> 
     Ok(patches)
 }
 
-/// Makes `old` identical to `new`. Unchanged files keep their modification time, which cargo uses to decide what to
-/// recompile; the files in a package all have the same timestamp.
+/// Makes `old` identical to `new`. Only changed files are rewritten, so cargo rebuilds only changed crates. Unpacking
+/// over `old` would hide changes from cargo, because packaged files have a fixed modification time.
 fn sync_directory(new: &Path, old: &Path) -> Result<()> {
     std::fs::create_dir_all(old)?;
     for entry in std::fs::read_dir(old)? {

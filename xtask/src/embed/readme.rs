@@ -66,7 +66,7 @@ fn wrap_in_main(example: &str) -> String {
     if example.contains("fn main(") {
         return example.to_string();
     }
-    // An example may use `?`, which rustdoc allows if it ends in a type-annotated `Ok`.
+    // Rustdoc lets an example use `?` if the example ends in `Ok::<..>`; a closure has the same effect here.
     if example.contains("Ok::<") {
         return format!(
             "fn main() {{\n    let result = (|| {{\n{example}    }})();\n    result.unwrap();\n}}\n"

@@ -110,7 +110,7 @@ pub(crate) const MUTANTS: [Mutant; 15] = [
     },
 ];
 
-/// Mutants that the simulation detects too rarely: about once in 2,000 simulated hours.
+/// Mutants left to unit tests, because the simulation detects them only about once in 2,000 simulated hours.
 pub(crate) const RARE: [Mutant; 1] = [Mutant {
     name: "a follower keeps old-epoch records below the leader's log start",
     file: "replica/src/follower.rs",

@@ -1,4 +1,4 @@
-//! `cargo xtask mutants --storage`: measures how long the two generic storage harnesses take to find known bugs.
+//! `cargo xtask mutants --storage`: measures how long `storage-sim` or `faults` takes to find known storage bugs.
 //!
 //! Each harness runs its usual seeds from the beginning, with no knowledge of the bug.
 

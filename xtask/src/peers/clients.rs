@@ -1,7 +1,7 @@
 //! Client libraries in other languages and other tools, fetched from their registries at locked versions and checksums.
 //!
-//! Each set has its own subdirectory of the peers directory. A copy of the lock file there marks the download as
-//! complete and records its versions.
+//! Each package set has its own subdirectory of the peers directory. A copy of the lock file there marks the download
+//! as complete and records its versions.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -91,7 +91,7 @@ pub(super) fn kubernetes(workspace: &Workspace) -> Result<(), FetchError> {
     build_go_program(workspace, "kubernetes", "crates/conformance/clients/kubernetes/go.sum")
 }
 
-/// Builds the program in the directory of `lock`, using only the compiler from the machine's Go installation.
+/// Builds the Go program whose `go.sum` is `lock`. Modules and build caches go to the peers directory.
 fn build_go_program(
     workspace: &Workspace,
     name: &'static str,
@@ -118,7 +118,7 @@ fn build_go_program(
     PackageSet { name, lock, fetch }.prepare(workspace)?;
     let dir = workspace::peers_dir(workspace).join(name);
     let sources = workspace.root.join(lock).with_file_name("");
-    // The driver's source is in this repository and may have changed since the last build.
+    // Always rebuild: the program's source is in this repository and can change while `go.sum` does not.
     run_fetch_command(command(&sources, &dir).args(["build", "-o"]).arg(dir.join("driver")))
         .map_err(|error| FetchError::Other(format!("go build: {error:#}")))
 }
@@ -254,7 +254,7 @@ fn classify_error(message: String) -> FetchError {
     } else if message.contains("(from versions: ") && !message.contains("(from versions: none)")
         || message.contains("was not found") && message.contains("E: Version")
     {
-        // `from versions: none` means that the index was unreachable.
+        // The registry responded but lacks this version. (pip prints `from versions: none` if it is unreachable.)
         FetchError::Other(format!(
             "the locked version is not published for this platform: {message}"
         ))
@@ -266,7 +266,7 @@ fn classify_error(message: String) -> FetchError {
 fn run_fetch_command(command: &mut Command) -> Result<()> {
     let mut lines = Vec::new();
     let mut with_stderr = Command::new("sh");
-    // Errors go to stderr, but `run_bounded` reads only stdout.
+    // Redirect stderr to stdout, because `run_bounded` captures only stdout.
     with_stderr.args(["-c", "exec \"$@\" 2>&1", "sh"]).arg(command.get_program());
     with_stderr.args(command.get_args());
     let succeeded = process::run_bounded(&mut with_stderr, ATTEMPT_TIMEOUT, |line| {

@@ -64,7 +64,7 @@ impl JarSet {
         }
     }
 
-    /// Fetches the jars, unless they already match the current pom and lock file.
+    /// Downloads the jars if the pom has changed, and verifies them against the lock file.
     pub(super) fn fetch(&self, workspace: &Workspace) -> Result<(), FetchError> {
         self.fetch_unchecked(workspace)?;
         self.check_fetched(workspace)
@@ -73,7 +73,7 @@ impl JarSet {
     /// Fetches the jars and writes their checksums to the lock file. Used after the pom has changed.
     pub(super) fn update_lock(&self, workspace: &Workspace) -> Result<()> {
         let paths = self.paths(workspace);
-        // The existing jars may be the rejected ones, so they are refetched.
+        // Force a new download, so that the lock file is not written from stale or tampered jars.
         std::fs::remove_file(&paths.fetched_pom).ok();
         self.fetch_unchecked(workspace)
             .map_err(FetchError::into_error)
@@ -250,7 +250,7 @@ mod tests {
             std::fs::remove_file(&paths.checked_lock).unwrap();
             std::fs::write(paths.libs.join("one-1.jar"), "other").unwrap();
             let Err(FetchError::ChecksumMismatch(reason)) = KAFKA.check_fetched(&workspace) else {
-                panic!("taken")
+                panic!("expected a checksum mismatch")
             };
             assert!(
                 reason.contains("one-1.jar has") && reason.contains("peers java --update-lock"),

@@ -8,7 +8,7 @@ use crate::source::Source;
 const IMPURE_CALLS: [(&str, &str); 9] = [
     ("Instant::now", "take `now: MonoTime` as an argument"),
     ("SystemTime::now", "take `WallTime` as an argument"),
-    ("thread::spawn", "let the shell that owns this core supply the thread"),
+    ("thread::spawn", "spawn the thread in the crate that drives this core"),
     ("thread::sleep", "return a deadline from poll_timeout"),
     ("std::net::Tcp", "sockets belong to `net`"),
     ("std::fs::", "use the trait `Storage` of crate `log`"),
@@ -22,7 +22,7 @@ const PURITY_EXCEPTIONS: [(&str, &str); 3] = [
     ("crates/log/src/storage/", "std::fs::"),
     // An injected fault, for tests.
     ("crates/log/src/storage/fs.rs", "thread::sleep"),
-    // A file range is a value that names an open file; only `net` reads it.
+    // `FileRange` only holds a file handle; the I/O happens in `net`.
     ("crates/codec/src/records.rs", "std::fs::"),
 ];
 
@@ -44,22 +44,22 @@ pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
     check_vague_words(source, violations);
 }
 
-/// Limit of a file's lines, without its tests. Tables of data are exempt.
+/// Maximum number of lines in a file, excluding tests. Data tables (`table.rs` and `table/`) are exempt.
 const FILE_LINES_MAX: usize = 600;
 
 fn check_file_length(source: &Source, violations: &mut Vec<Violation>) {
     let is_table = source.path.contains("/table/") || source.path.ends_with("/table.rs");
     let lines = source.production_lines();
     if FILE_LINES_MAX < lines && !is_table {
-        let problem = format!("{lines} lines, and the limit is {FILE_LINES_MAX}");
+        let problem = format!("{lines} lines exceed the limit of {FILE_LINES_MAX}");
         violations.push(violation(source, 0, problem, "split the file by responsibility"));
     }
 }
 
-/// Rejects `i64` in public signatures, because Kafka's offsets, timestamps and producer ids are easy to mix up. Sizes
-/// and counts are unsigned.
+/// Rejects `i64` in the public functions of core crates, because offsets, timestamps and producer ids are easy to mix
+/// up. Sizes and counts are unsigned, so the rule does not affect them.
 fn check_bare_integers(source: &Source, violations: &mut Vec<Violation>) {
-    if source.is_test_file() || !crate_name(source).is_some_and(dag::is_typed) {
+    if source.is_test_file() || !crate_name(source).is_some_and(dag::requires_newtypes) {
         return;
     }
     let code = source.production_code();
@@ -127,7 +127,7 @@ fn check_module_comment(source: &Source, violations: &mut Vec<Violation>) {
             source,
             0,
             "no `//!` comment",
-            "begin the file with what it is for",
+            "start the file with a comment that states its purpose",
         ));
     }
 }
@@ -251,7 +251,7 @@ pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violati
     }
 }
 
-/// Where unsafe code is allowed. The testkit needs it for a counting allocator, and for an ioctl that simulates power loss.
+/// Where unsafe code is allowed. The testkit needs it for a counting allocator and an ioctl that simulates power loss.
 const UNSAFE_PATHS: [&str; 3] =
     ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power.rs"];
 

@@ -105,7 +105,7 @@ fn check_unsafe_justified(
         if code.contains("unsafe {") && !decisions.iter().any(|d| d.contains(&source.path)) {
             violations.push(Violation {
                 location: source.path.clone(),
-                problem: "unsafe without a decision page".into(),
+                problem: "unsafe code without a decision page".into(),
                 advice: "explain in docs/decisions why it is needed and why it is sound",
             });
         }
@@ -116,7 +116,7 @@ fn check_unsafe_justified(
 fn check_no_scripts(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
     for ending in [".sh", ".bash", ".py", "Makefile"] {
         for path in source::files(root, ending)? {
-            // A third-party client can only be driven in its own language.
+            // Exempt: the test driver for a third-party client must be written in that client's language.
             if path.starts_with("crates/conformance/clients") {
                 continue;
             }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::workspace::Package;
 
-    /// The violations of a small valid repository, after one file is written or, without content, removed.
+    /// Creates a valid repository, writes `content` to `path` (or deletes it if `None`), and returns the violations.
     fn problems(path: &str, content: Option<&str>) -> Result<Vec<String>> {
         let dir = TempDir::new("tidy")?;
         let root = dir.path();

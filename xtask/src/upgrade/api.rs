@@ -1,7 +1,7 @@
-//! Generates a program from rustdoc's JSON that uses every public item of a release, one per line.
+//! Reads a release's rustdoc JSON and generates Rust code that uses each of its public items, one per line.
 //!
-//! The compiler then checks that the items still work, so aliases and re-exports are accepted just as they are in user
-//! code. Not covered: new required trait methods, and functions whose bounds need third-party types.
+//! Compiling that code against the current crates checks backward compatibility, and accepts aliases and re-exports.
+//! Not covered: new required trait methods, and functions whose bounds need third-party types.
 
 mod syntax;
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 use self::syntax::{TypeRenderer, elements, str_value, variant};
 use crate::{dag, process};
 
-/// Generates the lines for the embeddable crates of the workspace at `source`.
+/// Generates the contents of `api.txt` for the embeddable crates of the workspace at `source`.
 pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
     let names = std::fs::read_dir(source.join("crates"))?
         .flatten()
@@ -126,8 +126,8 @@ fn item_usage(mut syntax: TypeRenderer<'_>, item: &Value) -> Vec<String> {
     }
 }
 
-/// Whether a trait implementation is part of the public API. Of the compiler-generated ones, only `Send` and `Sync`
-/// are.
+/// Whether a trait implementation is part of the public API. Among compiler-generated implementations, only `Send` and
+/// `Sync` count.
 fn is_public_api(implementation: &Value) -> bool {
     let name = str_value(&implementation["trait"]["path"]);
     let is_generated = implementation["is_synthetic"] == true || name.starts_with("Structural");

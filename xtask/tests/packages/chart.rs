@@ -1,5 +1,5 @@
-//! Tests of the Helm chart: Helm renders it, Kubernetes' types parse it, and its pods run with their commands, files
-//! and probes.
+//! Tests of the Helm chart. They render it with Helm, parse the manifests with Kubernetes' Go types, and run each pod
+//! as a container with its command, files and probes.
 
 use std::process::Command;
 

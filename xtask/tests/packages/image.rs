@@ -109,8 +109,8 @@ fn run_compose_file(file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// As in Testcontainers 2.0, the container waits for a script that contains the mapped port, and the test waits for a
-/// log line.
+/// Imitates Testcontainers 2.0: the container waits until a start script that sets the advertised listeners is copied
+/// in, and the test then waits for the log line that signals readiness.
 #[test]
 fn testcontainers_starts_it_as_apache_and_confluent_image() -> Result<()> {
     if should_skip("containers") {

@@ -77,14 +77,14 @@ fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> 
         let commands = format!("{SUDO}\n{}", documented_commands("Debian and Ubuntu")?);
         let (install, read) = (
             commands.lines().take(2).collect::<Vec<_>>().join("\n"),
-            commands.lines().last().context("page")?,
+            commands.lines().last().context("docs/install.md has no Debian commands")?,
         );
         let stdout = machine.sh(&commands)?;
         ensure!(stdout.ends_with("\nhello\n"), "{stdout}");
         let show_state = "systemctl show --value -p MainPID -p StatusText ottla";
         let initial_state = machine.sh(show_state)?;
         ensure!(initial_state.contains("ready"), "{initial_state}");
-        // The exposure score must be below 2.5.
+        // systemd's exposure score for the service must be at most 2.4 out of 10; lower means better sandboxing.
         machine.sh("systemd-analyze security --offline=true --threshold=24 /lib/systemd/system/ottla.service")?;
 
         machine.sh(&format!(

@@ -1,4 +1,4 @@
-//! Packages the test binary with `cargo xtask dist`, then installs and runs the packages as described in
+//! Packages the `ottla` binary under test with `cargo xtask dist`, then installs and runs the packages as described in
 //! docs/install.md.
 //!
 //! Everything runs in namespaces with an isolated network, which requires root; otherwise the tests are skipped.

@@ -41,7 +41,7 @@ fn serve(mut client: TcpStream, store: &Store, followers: &[&str]) -> Result<()>
     let port = client.local_addr()?.port();
     let (mut buffer, mut filled) = (vec![0; 256 << 10], 0);
     loop {
-        // Stop reading at the end of a large request, so that the next request need not be moved in the buffer.
+        // Read no further than the end of a large request, so that no leftover bytes must be copied to the front.
         let large_len = frame_len(buffer.split_at(filled).0).filter(|len| 64 << 10 < *len);
         buffer.resize(buffer.len().max(large_len.unwrap_or_default()), 0);
         match client.read(
@@ -57,7 +57,7 @@ fn serve(mut client: TcpStream, store: &Store, followers: &[&str]) -> Result<()>
             &mut client,
             &mut followers,
         )?;
-        // All slices have been dropped, so this does not copy.
+        // No slice of `bytes` is left, so converting it back to a `Vec` does not copy.
         buffer = bytes.into();
         if 0 < used {
             buffer.copy_within(used..filled, 0);

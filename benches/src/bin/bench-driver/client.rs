@@ -1,4 +1,4 @@
-//! Helpers shared by the clients: raw requests, pacing and percentiles.
+//! Helpers shared by the benchmark clients: raw requests, pacing and percentiles.
 
 use std::fmt;
 use std::io::Read;
@@ -17,7 +17,7 @@ use ottla_protocol::{
 use ottla_record::{Batches, DecompressLimits};
 use serde_json::{Value, json};
 
-/// Request versions that identify topics by name; supported since Kafka 2.7.
+/// The Fetch and ListOffsets versions to send. They identify topics by name, not by ID.
 const FETCH: i16 = 12;
 const LIST_OFFSETS: i16 = 6;
 
@@ -30,10 +30,10 @@ pub(crate) enum OffsetBound {
     End,
 }
 
-/// Returns an error unless every partition was written.
+/// Fails if the Produce response has an error for any partition.
 pub(crate) fn check(response: &ProduceResponse) -> Result<()> {
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    ensure!(partitions.all(|partition| partition.error_code == 0), "rejected: {response:?}");
+    ensure!(partitions.all(|partition| partition.error_code == 0), "produce failed: {response:?}");
     Ok(())
 }
 
@@ -44,11 +44,11 @@ pub(crate) fn read_response(mut stream: impl Read) -> Result<()> {
     let mut response = vec![0; usize::try_from(i32::from_be_bytes(length))?];
     stream.read_exact(&mut response)?;
     ensure!(5 < response.len(), "the response has only {} bytes", response.len());
-    // Correlation id and an empty tag buffer.
+    // Skip the 5-byte response header: the correlation id and an empty tag buffer.
     check(&decode_exact(Bytes::from(response).slice(5..), PRODUCE_VERSION)?)
 }
 
-/// Returns the offset at which a partition begins or ends.
+/// Returns a partition's earliest or latest offset.
 pub(crate) fn offset(
     client: &mut RawClient,
     topic_partition: (&str, i32),
@@ -71,7 +71,7 @@ pub(crate) fn offset(
     let response: ListOffsetsResponse = client.call(ApiKey::ListOffsets, LIST_OFFSETS, &request)?;
     let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     let found = found.context("no partition in the response")?;
-    ensure!(found.error_code == 0, "list offsets: error {}", found.error_code);
+    ensure!(found.error_code == 0, "ListOffsets failed with error code {}", found.error_code);
     Ok(found.offset)
 }
 
@@ -105,14 +105,14 @@ pub(crate) fn fetch(
     let response: FetchResponse = client.call(ApiKey::Fetch, FETCH, &request)?;
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let data = data.context("no partition in the response")?;
-    ensure!(data.error_code == 0, "fetch: error {}", data.error_code);
+    ensure!(data.error_code == 0, "Fetch failed with error code {}", data.error_code);
     match data.records {
         Some(RecordData::Bytes(records)) => Ok(records),
         _ => Ok(Bytes::new()),
     }
 }
 
-/// Calls `visit` with the value of every record of these batches, which begin at `offset`; returns the offset after them.
+/// Calls `visit` with each record's value. The first batch must start at `offset`. Returns the next offset to fetch.
 pub(crate) fn for_each_value(
     batches: Bytes,
     mut offset: i64,
@@ -188,7 +188,7 @@ impl fmt::Display for Percentiles {
     }
 }
 
-/// Returns the percentiles of times in nanoseconds, as a JSON object.
+/// Takes latencies in nanoseconds, and returns their percentiles in microseconds as a JSON object.
 pub(crate) fn percentiles(nanos: Vec<u64>) -> Result<Value> {
     ensure!(!nanos.is_empty(), "nothing was measured");
     Ok(Percentiles::of(nanos.into_iter().map(|nanos| nanos / 1000).collect()).json())

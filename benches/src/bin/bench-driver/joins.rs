@@ -28,7 +28,7 @@ const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 900;
 const PARTITIONS_PER_MEMBER: usize = 90;
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Pause between two heartbeats of a member that has nothing to report.
+/// Pause between two heartbeats while a member's assignment is unchanged.
 const HEARTBEAT_PAUSE: Duration = Duration::from_micros(100);
 
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
@@ -84,7 +84,7 @@ struct SharedGroupState {
 
 impl Default for SharedGroupState {
     fn default() -> Self {
-        // The members, and the thread that measures the time.
+        // The extra participant is the main thread, which starts the timer.
         let connected = Barrier::new(MEMBERS + 1);
         Self { connected, settled: AtomicUsize::new(0), leave: AtomicI32::new(0) }
     }
@@ -108,7 +108,7 @@ impl SharedGroupState {
     }
 }
 
-/// A member of the classic protocol; the leader assigns the same number of partitions to every member.
+/// Runs a member that uses the classic protocol. The group leader divides the partitions equally.
 fn run_classic_member(bootstrap: &str, group: &str, shared: &SharedGroupState) -> Result<()> {
     let mut client = shared.connect(bootstrap)?;
     let mut member_id = Str::default();
@@ -120,7 +120,7 @@ fn run_classic_member(bootstrap: &str, group: &str, shared: &SharedGroupState) -
             None | Some(ErrorCode::None) => {}
             Some(ErrorCode::MemberIdRequired | ErrorCode::CoordinatorNotAvailable) => continue,
             Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => continue,
-            Some(error) => bail!("join: {error}"),
+            Some(error) => bail!("JoinGroup failed: {error}"),
         }
         let synced = sync(&mut client, group, &joined)?;
         if synced.error_code != 0 {
@@ -208,7 +208,7 @@ fn sync(
     client.call(ApiKey::SyncGroup, 5, &request)
 }
 
-/// Encodes a message as in group metadata, prefixed by its version.
+/// Encodes a consumer protocol subscription or assignment in version 0, prefixed by that version number.
 fn encode_with_version(message: &impl Message) -> Result<Bytes> {
     let body = encode_to_bytes(message, 0)?;
     Ok(Bytes::from([&[0, 0][..], &body].concat()))
@@ -221,7 +221,7 @@ fn count_assigned_partitions(bytes: Bytes) -> Result<usize> {
     Ok(assignment.assigned_partitions.iter().map(|topic| topic.partitions.len()).sum())
 }
 
-/// A member of the protocol of KIP-848, which applies each new assignment at once.
+/// Runs a member that uses the consumer protocol (KIP-848). It acknowledges each new assignment immediately.
 fn run_consumer_member(bootstrap: &str, group: &str, shared: &SharedGroupState) -> Result<()> {
     static NUMBER: AtomicUsize = AtomicUsize::new(0);
     let mut client = shared.connect(bootstrap)?;
@@ -247,7 +247,7 @@ fn run_consumer_member(bootstrap: &str, group: &str, shared: &SharedGroupState) 
         match ErrorCode::from_code(response.error_code) {
             None | Some(ErrorCode::None) => {}
             Some(error) if error.retriable() => continue,
-            Some(error) => bail!("heartbeat: {error}"),
+            Some(error) => bail!("ConsumerGroupHeartbeat failed: {error}"),
         }
         if epoch == LEAVE_GROUP_EPOCH {
             return Ok(());

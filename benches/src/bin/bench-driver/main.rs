@@ -1,4 +1,4 @@
-//! The parts of `cargo xtask bench` that `ottla load` cannot provide: a baseline server, and three special clients.
+//! The parts of `cargo xtask bench` that `ottla load` cannot provide: a baseline server, and three custom clients.
 //!
 //! `bench-driver NAME ...` runs one of the modules below, each of which documents its arguments. A client prints its
 //! result to stdout as one JSON object.

@@ -91,7 +91,7 @@ async fn work(client: Client, records: u64, members: usize) -> Result<Value> {
                 let all = member.poll(POLL_TIMEOUT).await?;
                 ensure!(all.iter().all(|it| it.deliveries == 1), "a record was redelivered");
                 all.iter().for_each(|it| member.acknowledge(it, Acknowledgement::Accept));
-                // The next fetch could carry the acknowledgements, but its response would wait for more records.
+                // Commit now: acknowledgements sent with the next fetch are confirmed only when that fetch returns.
                 member.commit().await?;
                 accepted.fetch_add(all.len() as u64, Ordering::Relaxed);
             }
@@ -105,7 +105,7 @@ async fn work(client: Client, records: u64, members: usize) -> Result<Value> {
         ends.into_iter().collect::<Result<Vec<_>>>()?.into_iter().min().context("no member")?;
     ensure!(
         accepted.load(Ordering::Relaxed) == records,
-        "{accepted:?} records instead of {records}"
+        "the share group accepted {accepted:?} records, expected {records}"
     );
     Ok(json!({"seconds": first.as_secs_f64()}))
 }
@@ -113,7 +113,7 @@ async fn work(client: Client, records: u64, members: usize) -> Result<Value> {
 async fn release(client: Client, times: u64) -> Result<Value> {
     let [mut first, mut second] = <[_; 2]>::try_from(start_group(&client, "release", 2).await?)
         .ok()
-        .context("two members")?;
+        .context("expected exactly two members")?;
     let (mut producer, mut nanos) = (Producer::new(client, ProducerOptions::default()), Vec::new());
     for _ in 0..times {
         producer.send("release", record()).await?.await??;

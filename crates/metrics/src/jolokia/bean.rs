@@ -22,7 +22,7 @@ pub(super) struct Beans<'a> {
 
 pub(super) struct Bean {
     pub(super) name: ObjectName,
-    /// A single series, or one series per attribute.
+    /// Usually one series; several if their definitions are attributes of the same MBean.
     series: Vec<Series>,
 }
 

@@ -1,5 +1,5 @@
 //! Jolokia's processing parameters, which limit and format values. They can be set in the query string of a GET or
-//! POST, or per request in the body, which takes precedence.
+//! POST, or per request in the body. The body takes precedence.
 //!
 //! `callback` (JSONP) is not supported, because it would let any web page read data that is meant only for this
 //! machine.
@@ -11,16 +11,16 @@ use super::JavaException;
 /// The supported parameters. A limit of 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options {
-    /// Errors are returned in place of values that cannot be read.
+    /// Whether an unknown attribute yields an error object as its value, instead of failing the request.
     pub(super) ignores_errors: bool,
-    /// Object names list their properties in alphabetical order.
+    /// Whether object names list their properties in alphabetical order.
     pub(super) canonical: bool,
     pub(super) max_depth: usize,
     /// Maximum number of entries in a list or map.
     max_collection_size: usize,
     /// Maximum number of lists and maps.
     max_objects: usize,
-    /// Integers are serialized as strings, for clients whose numbers have only 53 bits of precision.
+    /// Whether integers are serialized as strings, for clients whose numbers have only 53 bits of precision.
     long_as_string: bool,
     includes_stack_trace: bool,
     serializes_exception: bool,
@@ -64,7 +64,7 @@ impl Options {
             "false" | "off" | "no" | "n" | "0" => Ok(false),
             _ => Err(invalid_value()),
         };
-        // As in Java, negative numbers are accepted; they mean unlimited.
+        // As in Jolokia's agent, a negative limit is accepted and means unlimited.
         let limit = || {
             let limit = value.parse::<i32>().map_err(|_| invalid_value())?;
             Ok::<_, String>(usize::try_from(limit).unwrap_or_default())

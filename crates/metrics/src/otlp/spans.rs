@@ -1,4 +1,4 @@
-//! Encodes requests as OpenTelemetry spans for a trace collector.
+//! Encodes traced Kafka requests as OpenTelemetry spans for a trace collector.
 
 use std::time::Duration;
 
@@ -45,7 +45,6 @@ pub fn write_spans(resource_attributes: &[(&str, &str)], spans: &[Span]) -> Vec<
     TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans }] }.encode_to_vec()
 }
 
-/// `SPAN_KIND_SERVER`: the span covers the server side of a call.
 const SPAN_KIND_SERVER: i32 = 2;
 const STATUS_CODE_ERROR: i32 = 2;
 

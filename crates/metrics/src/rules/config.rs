@@ -11,7 +11,7 @@ use serde_norway::{Mapping, Value};
 
 use super::RulesError;
 
-/// Keys that affect the output.
+/// The top-level settings of the file that affect the exported metrics.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Config {
@@ -109,7 +109,7 @@ const AGENT_KEYS: [&str; 11] = [
     "username",
 ];
 
-/// Supported keys.
+/// The supported top-level keys; others produce a warning, unless they are in [`AGENT_KEYS`].
 const TOP_LEVEL_KEYS: [&str; 11] = [
     "lowercaseOutputName",
     "lowercaseOutputLabelNames",
@@ -201,7 +201,7 @@ impl RuleConfig {
     }
 }
 
-/// Parses YAML like the exporter: the last value of a duplicate key wins, and `yes` means true.
+/// A YAML value parsed as the exporter parses it: the last value of a duplicate key wins, and `yes` means true.
 struct LenientValue(Value);
 
 impl<'de> Deserialize<'de> for LenientValue {

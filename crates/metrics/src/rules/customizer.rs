@@ -6,7 +6,6 @@ use super::config::{CustomizerConfig, ExtraMetric, YamlScalar};
 use super::{Bean, Filter, cache_key, format_value};
 use crate::snapshot::Series;
 
-/// A compiled customizer.
 #[derive(Debug)]
 pub(super) struct Customizer {
     domain: String,
@@ -26,7 +25,7 @@ pub(super) struct ParsedExtraMetric {
     pub(super) number: Option<f64>,
 }
 
-/// Extra labels, keyed by the MBean's string form.
+/// Extra labels, keyed by MBean name in the form `domain<property=value, ...><>`.
 pub(super) type ExtraLabels = HashMap<String, Vec<(String, String)>>;
 
 impl Customizer {
@@ -113,7 +112,7 @@ pub(super) fn labels(
 }
 
 impl<'a> Bean<'a> {
-    /// Creates the bean for a series. `text` is its string form, under which `added` holds its extra labels.
+    /// Creates the bean for a series. `text` is its MBean name, which is also the key of its extra labels in `added`.
     pub(super) fn new(series: &'a Series, text: &'a str, added: &'a ExtraLabels) -> Self {
         Self { series, text, labels: added.get(text).map_or(&[], Vec::as_slice) }
     }

@@ -1,4 +1,4 @@
-//! Sanitizes metric names like jmx_exporter 1.x and its client library.
+//! Sanitizes metric names like jmx_exporter 1.x and the Prometheus Java client that it uses.
 
 /// Replaces each run of characters other than letters, digits and `:` with a single `_`.
 pub(super) fn sanitize(name: &str) -> String {

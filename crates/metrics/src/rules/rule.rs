@@ -100,7 +100,7 @@ impl Rule {
 
     fn sample(&self, bean: &Bean<'_>, attribute: &str, captures: &Captures<'_>) -> Option<Sample> {
         let value = match &self.value {
-            // A value that is not a number ends the search without a sample; an empty value counts as not set.
+            // If the rule's `value` does not expand to a number, there is no sample. An empty `value` counts as unset.
             Some(value) if !value.0.is_empty() => Some(value.expand(captures).trim().parse().ok()?),
             _ => None,
         };
@@ -133,7 +133,7 @@ impl Rule {
         })
     }
 
-    /// Sanitizes the labels and sorts them by name, as the client library does.
+    /// Sanitizes the labels and sorts them by name, as the Prometheus Java client does.
     fn format_labels(&self, pairs: Vec<(String, String)>) -> String {
         let sanitize_label = |(name, value): (String, String)| {
             (lowercase_if(sanitize(&name), self.lowercase_labels).replace(':', "_"), value)
@@ -169,12 +169,12 @@ struct Pattern {
 
 impl Pattern {
     fn new(text: &str) -> Result<Self, String> {
-        // Matches bytes, because `\w` and `\d` are ASCII in Java, and because it is faster.
+        // Disable Unicode: `\w` and `\d` match only ASCII in Java, and byte matching is faster.
         let compile = |text: &str| {
             let regex = RegexBuilder::new(text).unicode(false).build();
             regex.map_err(|error| error.to_string())
         };
-        // The first `.*` is greedy, which affects what the capture groups match.
+        // Wrap the pattern as jmx_exporter does. The leading `.*` must stay greedy, or groups would capture other text.
         let full_regex = compile(&format!("^.*(?:{text}).*$"))?;
         let halves =
             text.rfind(ATTRIBUTE_SEPARATOR).map(|at| text.split_at(at + ATTRIBUTE_SEPARATOR.len()));
@@ -195,7 +195,7 @@ impl Pattern {
     }
 }
 
-/// Separator between an MBean and its attribute; numeric values do not contain it.
+/// Separates the MBean name from the attribute in the text that rules match. It cannot occur in a numeric value.
 const ATTRIBUTE_SEPARATOR: &str = "><>";
 
 /// Whether part of a regex is valid on its own: its brackets are balanced, and it has no top-level alternation.
@@ -215,7 +215,7 @@ fn is_self_contained(part: &str) -> bool {
     depth == 0
 }
 
-/// Whether the attribute part of a regex is certain not to match the space before the value.
+/// Whether `tail`, the attribute part of a regex, can never match past the attribute name into the value.
 fn stops_at_space(tail: &str) -> bool {
     let tail = tail.replace("\\d", "").replace("\\w", "").replace("(?:", "(");
     tail.chars().all(|char| char.is_ascii_alphanumeric() || "_-()[]|+*?".contains(char))

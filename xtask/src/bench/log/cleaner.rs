@@ -1,4 +1,4 @@
-//! Has Apache Kafka compact the same log as the log crate, and reads the rate from the log cleaner's output.
+//! Measures Apache Kafka's log cleaner on the log that `ottla-log` compacts, using the rate that the cleaner logs.
 //!
 //! The segments of a topic's partitions are replaced while the node is down. The node then recovers them and cleans the
 //! partitions one by one, on one thread and without throttling. Only the fastest pass is reported, which excludes JVM
@@ -99,7 +99,7 @@ fn replace_segments(log: &Path, data: &Path) -> Result<()> {
 
 /// Returns the rate of each pass over more than 100 MiB of log, in decimal MB/s.
 fn parse_rates(text: &str) -> Vec<f64> {
-    // "	488.3 MB of log processed in 3.1 seconds (157.5 MB/sec)."
+    // Example: "488.3 MB of log processed in 3.1 seconds (157.5 MB/sec)." Kafka's "MB" means MiB.
     let rate = |line: &str| {
         let (size, rest) = line.trim().split_once(" MB of log processed in ")?;
         let rate = rest.split_once('(')?.1.split_once(' ')?.0;

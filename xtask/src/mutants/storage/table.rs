@@ -1,5 +1,5 @@
-//! Storage bugs from Ottla 0.1.1, expressed as changes to the current code. Most need several changes, because more
-//! than one check prevents them.
+//! Storage bugs from Ottla 0.1.1, expressed as changes to the current code. A bug needs several changes if more than
+//! one check now prevents it.
 
 /// A source change that an environment variable enables, so that one build contains all the bugs.
 #[derive(PartialEq)]

@@ -156,7 +156,7 @@ impl<'a> TypeRenderer<'a> {
         })
     }
 
-    /// Renders `<...>` and ` where ...` for these declarations combined.
+    /// Merges these generics declarations into one parameter list (`<...>`) and one ` where ...` clause.
     pub(super) fn generics(&self, declarations: &[&Value]) -> Option<(String, String)> {
         let mut parameters = Vec::new();
         for entry in declarations.iter().flat_map(|generics| elements(&generics["params"])) {

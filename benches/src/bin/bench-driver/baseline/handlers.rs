@@ -19,7 +19,7 @@ pub(super) struct RequestBatch<'a> {
     pub(super) must_replicate: bool,
     port: u16,
     locked_topic: Option<MutexGuard<'a, Topic>>,
-    /// The assigned base offset and the remaining bytes of each batch.
+    /// The batches to write, each split into its assigned base offset and the bytes that follow that field.
     batches: Vec<([u8; 8], Bytes)>,
 }
 

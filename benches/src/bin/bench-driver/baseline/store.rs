@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 pub(super) struct Store {
     pub(super) topic: Mutex<Topic>,
     pub(super) appended: Condvar,
-    /// The synced length, and whether an fsync is in progress; `None` with `os` durability.
+    /// The number of bytes fsynced so far, and whether an fsync is in progress; `None` if the server never fsyncs.
     synced: Option<Mutex<(u64, bool)>>,
     sync_ended: Condvar,
     path: PathBuf,
@@ -20,7 +20,7 @@ pub(super) struct Store {
 pub(super) struct Topic {
     pub(super) file: Arc<File>,
     pub(super) partitions: Vec<Vec<StoredBatch>>,
-    /// The file length. Consumers may read only up to `visible`.
+    /// The file length in bytes. Consumers read only up to `visible`, which advances after fsync and replication.
     pub(super) written: u64,
     visible: u64,
 }
@@ -92,7 +92,7 @@ impl Topic {
         self.batches(partition).last().map_or(0, |last| last.next_offset)
     }
 
-    /// Returns up to `bytes_max` bytes of batches; the first batch may exceed the limit.
+    /// Returns the batches from `offset` on, up to `bytes_max` bytes; the first batch may exceed the limit.
     pub(super) fn read(&self, partition: i32, offset: i64, bytes_max: usize) -> Vec<Part> {
         let (all, mut parts, mut bytes) = (self.batches(partition), Vec::new(), 0);
         for StoredBatch { position, len, .. } in

@@ -68,8 +68,8 @@ struct RequestCounts {
 }
 
 impl Producers {
-    /// Starts `per_workload` producers for each workload. `capacity_rates` is each workload's throughput with 32
-    /// connections, in requests per second; each producer sends at 1/32 of that rate. `None` means no rate limit.
+    /// Starts `per_workload` producers for each workload. `capacity_rates` is the requests per second that 32 producers
+    /// reached on each workload; each new producer sends at 1/32 of that. `None` means no rate limit.
     pub(crate) fn start(
         bootstrap: &str,
         per_workload: u32,
@@ -83,7 +83,7 @@ impl Producers {
                 .and_then(|rates| rates.get(workload).copied())
                 .map(|rate| Duration::from_secs_f64(32.0 / rate.max(1.0)));
             for index in 0..per_workload {
-                // The id is unique within a run.
+                // Including `per_workload` keeps the ids of the capacity and overload phases distinct.
                 let id = u64::from(std::process::id()) << 32
                     | u64::from(per_workload) << 16
                     | u64::try_from(workload)? << 12

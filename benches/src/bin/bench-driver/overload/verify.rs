@@ -27,7 +27,7 @@ pub(crate) fn verify_records(
             expired += scan.start;
             ensure!(
                 scan.start == 0 || topic == "large",
-                "{topic}-{partition} has a non-zero log start offset"
+                "{topic}-{partition} has a non-zero log start offset, but only topic large has size retention"
             );
         }
         for producer in producers().filter(|producer| producer.workload == workload) {
@@ -97,7 +97,7 @@ fn scan_partition(
                 );
                 let id = u64::from_be_bytes(*id);
                 let tracked = next_sequence.entry(id).or_default();
-                // After retention, a producer's first remaining record may have any sequence number.
+                // If retention has deleted records, a producer's first remaining record may have any sequence number.
                 let expected = tracked.unwrap_or(if start == 0 { 0 } else { sequence });
                 ensure!(
                     sequence == expected,
