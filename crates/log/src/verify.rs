@@ -21,6 +21,7 @@ use crate::format::{
     SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
 use crate::index::{Entry, OffsetEntry, TimeEntry};
+use crate::journal::to_kafka_format;
 use crate::producer::decode;
 use crate::storage::{DirEntry, Storage};
 use crate::txn_index::AbortedTransaction;
@@ -165,7 +166,7 @@ pub fn unclean_recovery_points<S: Storage>(
         return Ok(None);
     }
     let text = storage.read_small(&log_dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
-    Ok(Some(parse_offsets(&String::from_utf8_lossy(&text)).unwrap_or_default()))
+    Ok(Some(parse_offsets(&to_kafka_format(&String::from_utf8_lossy(&text))).unwrap_or_default()))
 }
 
 /// Like [`verify`], for a log that may not have been closed. Leader epochs that start at or after `recovery_point` need

@@ -15,7 +15,7 @@ use ottla_log::{
 };
 use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits};
 use ottla_types::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicPartition, WallTime,
+    LeaderEpoch, Offset, ProducerEpoch, Sequence, Timestamp, TopicPartition, WallTime,
 };
 
 const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/kafka-4.3.1");
@@ -148,7 +148,6 @@ fn producer_sequences_continue_from_kafka_state() {
         let prepared = config().prepare(builder.build().unwrap(), AppendOrigin::Client, now);
         log.append(&prepared.unwrap(), LeaderEpoch(1), now)
     };
-    assert!(matches!(last.producer_id, ProducerId(_)));
     assert!(send(99).is_err());
     assert_eq!(send(last.last_sequence.unwrap().plus(1).0).unwrap().base_offset, Offset(35));
 }

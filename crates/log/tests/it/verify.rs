@@ -54,6 +54,17 @@ fn missing_epochs_are_corruption_only_below_the_recovery_point() {
 }
 
 #[test]
+fn recovery_points_are_read_with_and_without_a_journal() {
+    let (storage, _log) = closed_log();
+    for version in [0, 1] {
+        let path = Path::new(DIR).join("recovery-point-offset-checkpoint");
+        storage.replace_small(&path, format!("{version}\n1\nt 0 7\n").as_bytes()).expect("writes");
+        let points = ottla_log::unclean_recovery_points(&*storage, Path::new(DIR)).expect("reads");
+        assert_eq!(Vec::from_iter(points.expect("unclean").into_values()), [Offset(7)]);
+    }
+}
+
+#[test]
 fn quarantining_from_any_offset_keeps_every_byte() {
     let total = |storage: &SimStorage| -> u64 {
         let paths = [files(storage, ".log"), files(storage, ".quarantine")].concat();

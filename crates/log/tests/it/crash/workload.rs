@@ -463,7 +463,6 @@ impl WorkloadRunner {
     fn assert_matches_model(&self, log: &mut Log) {
         let model = &self.model;
         assert_eq!(log.end_offset().0, model.end());
-        assert!(model.durable <= log.flushed_to().0.max(model.durable));
         let start = log.log_start_offset().0;
         let last = model.batches.last().filter(|batch| start < batch.next);
         let last_epoch = last.map(|batch| batch.epoch);
