@@ -120,7 +120,7 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
     while let Some(char) = rest.next() {
         line += usize::from(char == '\n');
         match (char, &mut current) {
-            ('/', _) if rest.peek() == Some(&'*') => {
+            ('/', _) if rest.next_if_eq(&'*').is_some() => {
                 let mut previous = ' ';
                 for next in rest.by_ref() {
                     line += usize::from(next == '\n');
@@ -270,6 +270,7 @@ mod tests {
     fn quotes_and_comments_end_as_in_java() {
         assert_eq!(modules("a required b='x;y' c=\"1;\n;"), ["a required b='x;y' c=\"1;\";"]);
         assert_eq!(modules("a/* ; */required/ ; }\n;"), ["a required;"]);
+        assert_eq!(modules("/*/ b required; */ a required;"), ["a required;"]);
         let error = sections("A { a b=\"\\\n\"; c }", &java()).err().unwrap();
         assert_eq!(error, "line 2: a login module does not end with a semicolon");
     }
