@@ -1,8 +1,8 @@
 //! Layers dynamic broker configs over the static settings (KIP-226).
 //!
 //! Precedence, highest first: per-broker, cluster-wide default, static, built-in default. A dynamic value hides the
-//! static values of its synonyms in other units, so a dynamic `log.retention.hours` overrides a static
-//! `log.retention.ms`.
+//! static values of its synonyms in other units, so a dynamic `log.retention.ms` overrides a static
+//! `log.retention.hours`.
 
 use std::sync::Arc;
 

@@ -25,10 +25,8 @@ pub(crate) fn check(
                 for sent in sent {
                     let Some(offset) = sent.offset else { continue };
                     let previous = last_sent.insert((client, sent.partition), (offset, at));
-                    if let Some((last, last_operation)) =
-                        previous.filter(|(last, _)| offset <= *last)
+                    if let Some((_, last_operation)) = previous.filter(|(last, _)| offset <= *last)
                     {
-                        let _ = last;
                         let anomaly = if last_operation == at {
                             Anomaly::IntNonmonotonicSend
                         } else {

@@ -120,6 +120,7 @@ struct ActiveState {
     next_token_check: Option<MonoTime>,
 }
 
+/// The controller state machine: turns requests and timeouts into metadata records.
 pub struct Controller {
     config: ControllerConfig,
     rules: Box<dyn ConfigRules>,

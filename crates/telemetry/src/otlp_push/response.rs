@@ -65,7 +65,7 @@ fn http_date(text: &str) -> Option<u64> {
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let parts: Vec<&str> = text.split([' ', ':']).collect();
     let [_, day, month, year, hour, minute, second, "GMT"] = parts.as_slice() else { return None };
-    let number = |text: &str| text.parse::<u64>().ok();
+    let number = |text: &str| text.parse::<u16>().ok().map(u64::from);
     let month = MONTHS.find(month).filter(|at| at.is_multiple_of(3) && month.len() == 3)? / 3;
     let year = number(year).filter(|year| (1970..10_000).contains(year))?;
     // Start the year in March, so that the leap day is its last day.
@@ -122,6 +122,7 @@ mod tests {
         ] {
             assert_eq!(http_date(text), Some(seconds), "{text}");
         }
+        assert_eq!(http_date("Thu, 18446744073709551615 Jan 1970 00:00:00 GMT"), None);
         assert_eq!(http_date("Thu, 01 anF 1970 00:00:00 GMT"), None);
     }
 }

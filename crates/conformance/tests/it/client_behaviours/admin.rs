@@ -84,7 +84,7 @@ fn topics_use_the_broker_defaults() -> Result<()> {
     ensure!(metadata["topics"][0]["partitions"].as_array().map(Vec::len) == Some(4), "{metadata}");
     let again = fixture.send(&request("t", false))?;
     let message = again["topics"][0]["errorMessage"].as_str().unwrap_or_default();
-    ensure!(again["topics"][0]["errorCode"] == 36 && message.contains('t'), "{again}");
+    ensure!(again["topics"][0]["errorCode"] == 36 && message.contains("'t'"), "{again}");
     let many = fixture.send(r#"CreateTopics 7 {"topics": [{"name": "many", "numPartitions": 1, "replicationFactor": 5}, {"name": "fine", "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000}"#)?;
     let code = |name: &str| {
         let topics = many["topics"].as_array().into_iter().flatten();

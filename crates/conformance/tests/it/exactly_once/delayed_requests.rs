@@ -127,7 +127,9 @@ fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
         let held = [(); 2].map(|()| fixture.proxy.hold(ApiKey::Produce));
         ensure!(fixture.send("lost").is_err(), "the send should fail while its requests are held");
         fixture.step("abort", json!({}))?;
-        for request in held.iter().filter_map(|held| held.try_recv().ok()) {
+        let held = Vec::from_iter(held.iter().filter_map(|held| held.try_recv().ok()));
+        ensure!(!held.is_empty(), "version {version}: no Produce request was held");
+        for request in held {
             let response: ProduceResponse = request.release()?;
             let code = response.responses[0].partition_responses[0].error_code;
             let code = ErrorCode::from_code(code);
