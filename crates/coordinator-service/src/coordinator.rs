@@ -166,11 +166,11 @@ impl<K: CoordinatorKind> Coordinator<K> {
         partition: PartitionIndex,
         request: Request<K>,
     ) -> CoordinatorResponse<Response<K>> {
-        self.submit_admitted(partition, request, Admission::default())
+        self.submit_transactional(partition, request, Admission::default())
     }
 
     /// Like [`Self::submit`], with the transaction verification result that lets the append begin a transaction.
-    pub(crate) fn submit_admitted(
+    pub(crate) fn submit_transactional(
         &self,
         partition: PartitionIndex,
         request: Request<K>,

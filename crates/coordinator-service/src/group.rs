@@ -223,13 +223,13 @@ impl GroupHandle {
 
     /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the verification result
     /// that the transaction's first write to this partition needs.
-    pub fn submit_admitted(
+    pub fn submit_transactional(
         &self,
         partition: PartitionIndex,
         request: Request,
         admission: Admission,
     ) -> CoordinatorResponse<Response> {
-        self.shards.submit_admitted(partition, request, admission)
+        self.shards.submit_transactional(partition, request, admission)
     }
 
     /// Submits a request to every shard on this broker.

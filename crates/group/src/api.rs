@@ -11,11 +11,11 @@ pub use ottla_types::AppendFailure;
 use ottla_types::{Generation, LeaderEpoch, PartitionIndex, Timestamp, TopicId, Uuid};
 
 pub use crate::consumer_api::*;
-use crate::names::{
-    AppendId, Epoch, GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Token, Topic,
-};
 pub use crate::share_api::*;
 pub use crate::streams_api::*;
+use crate::types::{
+    AppendId, Epoch, GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Token, Topic,
+};
 
 /// The reason a request, or part of one, was rejected. Each variant is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -21,9 +21,9 @@ pub(crate) use replace::StaticReplacement;
 
 use crate::api::{GroupError, JoinGroupResponse, JoinedMember, Response, SyncGroupResponse};
 use crate::effects::Effects;
-use crate::names::{GroupId, InstanceId, MemberId, Now, ProtocolName, ProtocolType, Token, Topic};
 use crate::state::State;
 use crate::subscription;
+use crate::types::{GroupId, InstanceId, MemberId, Now, ProtocolName, ProtocolType, Token, Topic};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Member {

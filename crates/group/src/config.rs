@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::consumer::assignor::Assignor;
-use crate::names::GroupId;
+use crate::types::GroupId;
 
 /// The configuration of a broker's group coordinators. Each field documents its Kafka config key.
 #[derive(Clone, Debug, PartialEq, Eq)]

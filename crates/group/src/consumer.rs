@@ -24,8 +24,8 @@ use crate::api::{GroupKind, Record, TopicView};
 use crate::editor::EditableGroup;
 use crate::effects::Effects;
 use crate::journal::Op;
-use crate::names::{Epoch, GroupId, InstanceId, MemberId, Now, Topic};
 use crate::registry::Group;
+use crate::types::{Epoch, GroupId, InstanceId, MemberId, Now, Topic};
 use member::{CurrentAssignment, Member, Partitions, Subscription};
 use partitions::PartitionMap;
 

@@ -8,7 +8,7 @@ use ottla_types::{PartitionIndex, TopicId};
 
 pub use crate::consumer::Refused;
 pub use crate::consumer::assignor::Assignor;
-use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
+use crate::types::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
 /// The purpose of a heartbeat. On the wire it is encoded in the member epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@
 use crate::api::{GroupKind, Record, Response};
 use crate::effects::Effects;
 use crate::journal::{Completion, Op};
-use crate::names::{GroupId, Now, Token};
 use crate::registry::Group;
 use crate::topics::TopicMetadata;
+use crate::types::{GroupId, Now, Token};
 
 /// A group that is changed one record at a time: a consumer, share or streams group.
 pub(crate) trait EditableGroup: Sized + 'static {

@@ -9,9 +9,9 @@ use crate::api::{GroupError, JoinGroupResponse, Record, Response, SyncGroupRespo
 use crate::config::GroupConfig;
 use crate::history::History;
 use crate::journal::{Completion, Journal, Op};
-use crate::names::{GroupId, MemberId, Now, Token};
 use crate::stats::Counters;
 use crate::timers::{Timer, TimerKey, Timers};
+use crate::types::{GroupId, MemberId, Now, Token};
 
 /// The shard-wide state that groups use: configuration, timers, outputs and metrics.
 #[derive(Debug)]

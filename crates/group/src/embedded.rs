@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::{DecodeError, Reader};
 use ottla_types::PartitionIndex;
 
-use crate::names::Topic;
+use crate::types::Topic;
 
 /// The newest version with fields that the coordinator uses; later versions only append fields.
 const VERSION_MAX: i16 = 3;

@@ -4,7 +4,7 @@ use crate::api::{
     DescribedGroup, GroupError, JoinGroupResponse, LeaveGroupResponse, OffsetCommitTopicResult,
     Request, Response, SyncGroupResponse,
 };
-use crate::names::{GroupId, ProtocolName, ProtocolType};
+use crate::types::{GroupId, ProtocolName, ProtocolType};
 
 impl Request {
     /// Builds the error response for the entire request, for a caller that has no shard to pass the request to.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_types::{MonoTime, WallTime};
 
-use crate::names::{GroupId, MemberId, Now};
+use crate::types::{GroupId, MemberId, Now};
 
 /// A group event.
 #[derive(Clone, Debug, PartialEq)]

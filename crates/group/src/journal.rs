@@ -11,8 +11,8 @@ use ottla_types::{Generation, Offset, PartitionIndex, ProducerId};
 use crate::api::Response;
 use crate::classic::StaticReplacement;
 use crate::consumer::Undo;
-use crate::names::{GroupId, MemberId, Token, Topic};
 use crate::offsets::{OffsetEntry, OffsetKey};
+use crate::types::{GroupId, MemberId, Token, Topic};
 
 /// All uncommitted appends.
 pub(crate) type Journal = ottla_coordinator::Journal<Op, Completion>;

@@ -40,7 +40,6 @@ mod error_response;
 pub mod generated;
 mod history;
 mod journal;
-mod names;
 mod offsets;
 mod records;
 mod registry;
@@ -54,17 +53,18 @@ mod streams_api;
 mod subscription;
 mod timers;
 mod topics;
+mod types;
 
 pub use api::*;
 pub use config::{ConsumerTimes, GroupConfig, MigrationPolicy, StreamsSettings};
 pub use consumer::regex::{check as check_regex, compile as compile_regex};
 pub use history::{GroupChange, GroupEvent};
-pub use names::{
-    AppendId, Epoch, GroupId, InstanceId, MemberId, Now, ProtocolName, ProtocolType, Token, Topic,
-};
 pub use shard::{DeletedTopic, GroupShard, LoggedRecord};
 pub use stats::{Counters, Stats};
 pub use topics::{NoTopics, TopicInfo, Topics};
+pub use types::{
+    AppendId, Epoch, GroupId, InstanceId, MemberId, Now, ProtocolName, ProtocolType, Token, Topic,
+};
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/group-coordinator.schema");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use ottla_types::{Offset, PartitionIndex, ProducerId};
 
 use crate::api::{CommittedOffset, OffsetValue};
-use crate::names::{GroupId, Topic};
+use crate::types::{GroupId, Topic};
 
 /// A stored offset and the position of its record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use crate::generated::{
     OffsetCommitKey, OffsetCommitValue, ShareGroupMemberMetadataKey, ShareGroupMetadataKey,
     group_metadata_value::MemberMetadata,
 };
-use crate::names::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
+use crate::types::{GroupId, InstanceId, MemberId, ProtocolName, ProtocolType, Topic};
 use crate::{share, streams};
 
 /// Record type ids, stored in the first two bytes of a key. Ids 0 and 1 are both offset commits, because this field was

@@ -7,9 +7,9 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
-use crate::names::GroupId;
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
+use crate::types::GroupId;
 
 /// A group of any type.
 #[derive(Debug)]

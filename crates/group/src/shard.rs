@@ -30,13 +30,13 @@ use crate::config::GroupConfig;
 use crate::effects::Effects;
 use crate::error_response;
 use crate::history::{GroupChange, GroupEvent};
-use crate::names::{GroupId, Now, Token, Topic};
 use crate::offsets::Offsets;
 use crate::registry::{Group, GroupRegistry};
 use crate::state::State;
 use crate::stats::Stats;
 use crate::timers::Timer;
 use crate::topics::TopicMetadata;
+use crate::types::{GroupId, Now, Token, Topic};
 
 pub use load::LoggedRecord;
 pub use offsets::DeletedTopic;

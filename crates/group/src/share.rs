@@ -25,10 +25,10 @@ use crate::generated::{
     ShareGroupTargetAssignmentMetadataValue as TargetEpoch,
 };
 use crate::journal::Op;
-use crate::names::{Epoch, GroupId, MemberId, Now, Topic};
 use crate::records::replace_member_value;
 use crate::registry::Group;
 use crate::topics::Topics;
+use crate::types::{Epoch, GroupId, MemberId, Now, Topic};
 
 pub(crate) use heartbeat::check_heartbeat;
 

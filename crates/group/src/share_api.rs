@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{PartitionIndex, TopicId};
 
 use crate::consumer_api::{ConsumerGroupHeartbeatResponse, DescribedConsumerGroup};
-use crate::names::{Epoch, MemberId, Topic};
+use crate::types::{Epoch, MemberId, Topic};
 
 /// Partitions by topic.
 pub type PartitionSet = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;

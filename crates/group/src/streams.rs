@@ -27,9 +27,9 @@ use crate::generated::{
     StreamsGroupTopologyValue as Topology,
 };
 use crate::journal::Op;
-use crate::names::{Epoch, GroupId, MemberId, Now};
 use crate::records::replace_member_value;
 use crate::registry::Group;
+use crate::types::{Epoch, GroupId, MemberId, Now};
 pub(crate) use heartbeat::{Rejection, check_heartbeat};
 use reconcile::CurrentAssignment;
 use topology::ResolvedTopology;

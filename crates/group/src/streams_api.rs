@@ -9,7 +9,7 @@ use ottla_codec::Str;
 use crate::generated::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use crate::generated::streams_group_topology_value::TopicInfo;
 use crate::generated::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
-use crate::names::{Epoch, MemberId};
+use crate::types::{Epoch, MemberId};
 
 /// A task: one partition of all input topics of a subtopology.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
 
-use crate::names::Topic;
+use crate::types::Topic;
 
 pub(crate) const CONSUMER: &str = "consumer";
 

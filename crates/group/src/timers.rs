@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_types::{Generation, MonoTime};
 
-use crate::names::{Epoch, GroupId, MemberId};
+use crate::types::{Epoch, GroupId, MemberId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TimerKey {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_types::{PartitionIndex, TopicId};
 use twox_hash::XxHash3_64;
 
-use crate::names::Topic;
+use crate::types::Topic;
 
 /// A snapshot of the cluster's topics. The caller implements this for its metadata image.
 pub trait Topics: fmt::Debug + Send + Sync {

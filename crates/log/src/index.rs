@@ -216,7 +216,7 @@ impl<E: Entry> SparseIndex<E> {
     }
 
     /// Removes the first entry for which `keep` is false, and all later entries.
-    pub(crate) fn truncate_where(&mut self, keep: impl Fn(&E) -> bool) {
+    pub(crate) fn keep_while(&mut self, keep: impl Fn(&E) -> bool) {
         let State::Memory { entries, file } = &mut self.state else {
             unreachable!("the index must be loaded before truncating");
         };

@@ -473,9 +473,9 @@ impl<F: StorageFile> Segment<F> {
         self.size = position;
         self.preallocated_to = 0;
         self.bytes_since_index_entry = 0;
-        self.index.truncate_where(|entry| entry.offset < offset);
-        self.time_index.truncate_where(|entry| entry.offset < offset);
-        self.aborted.truncate_where(|entry| entry.last_offset < offset);
+        self.index.keep_while(|entry| entry.offset < offset);
+        self.time_index.keep_while(|entry| entry.offset < offset);
+        self.aborted.keep_while(|entry| entry.last_offset < offset);
         // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
         unless_shortage(self.persist_indexes(location))?;
         self.refresh_max_timestamp(location)?;

@@ -207,7 +207,7 @@ impl World {
             }
             // With only one node, a Kafka takeover replaces the faults that need several nodes.
             6 | 10 | 11 if nodes == 1 => self.run_kafka_takeover(node_index)?,
-            6 if node_index != other => self.network.cut_links(node_index, other),
+            6 if node_index != other => self.network.cut_link(node_index, other),
             7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(node_index),
             7 => self.slow_disk = Some(node_index),
             8 | 9 => self.take_snapshot(node_index)?,

@@ -27,13 +27,13 @@ impl NetworkConditions {
 #[derive(Debug)]
 pub struct Network {
     conditions: NetworkConditions,
-    cut_links: BTreeSet<(usize, usize)>,
+    cut_link: BTreeSet<(usize, usize)>,
 }
 
 impl Network {
     /// Creates a network with all links up.
     pub fn new(conditions: NetworkConditions) -> Self {
-        Self { conditions, cut_links: BTreeSet::new() }
+        Self { conditions, cut_link: BTreeSet::new() }
     }
 
     /// Changes the network conditions.
@@ -42,26 +42,26 @@ impl Network {
     }
 
     /// Cuts the link from one node to another; the reverse direction is unaffected.
-    pub fn cut_links(&mut self, from: usize, to: usize) {
-        self.cut_links.insert((from, to));
+    pub fn cut_link(&mut self, from: usize, to: usize) {
+        self.cut_link.insert((from, to));
     }
 
     /// Cuts a node off from all others.
     pub fn isolate(&mut self, node: usize, nodes: usize) {
         for other in (0..nodes).filter(|other| *other != node) {
-            self.cut_links(node, other);
-            self.cut_links(other, node);
+            self.cut_link(node, other);
+            self.cut_link(other, node);
         }
     }
 
     /// Restores all links.
     pub fn heal(&mut self) {
-        self.cut_links.clear();
+        self.cut_link.clear();
     }
 
     /// Whether the link from `from` to `to` is up.
     pub fn is_reachable(&self, from: usize, to: usize) -> bool {
-        !self.cut_links.contains(&(from, to))
+        !self.cut_link.contains(&(from, to))
     }
 
     /// The delay in nanoseconds of each delivered copy of a message; there are zero, one or two copies.

@@ -284,7 +284,7 @@ impl Node {
     }
 
     /// Gives a stopped node's controller listener a new port. The configs of other nodes keep the old port.
-    pub fn move_controller(&mut self) -> Result<()> {
+    pub fn change_controller_port(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "the node is still running");
         let to = format!("127.0.0.1:{}", free_port()?);
         let file = self.properties_file();

@@ -10,7 +10,7 @@ pub use ottla_coordinator::Record;
 pub use ottla_types::AppendFailure;
 use ottla_types::{ProducerEpoch, ProducerId, TopicPartition, WallTime};
 
-use crate::names::{AppendId, Outcome, Status, Token, TransactionVersion, TransactionalId};
+use crate::types::{AppendId, Outcome, Status, Token, TransactionVersion, TransactionalId};
 
 /// Why a request was rejected. Each variant is the Kafka error of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

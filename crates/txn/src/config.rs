@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::names::TransactionVersion;
+use crate::types::TransactionVersion;
 
 /// Configuration of a broker's transaction coordinators. Each field's doc names its Kafka key, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]

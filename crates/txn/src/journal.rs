@@ -4,8 +4,8 @@
 //! changes remain. [`crate::shard`] applies the changes.
 
 use crate::api::Response;
-use crate::names::{Token, TransactionalId};
 use crate::transaction::Stage;
+use crate::types::{Token, TransactionalId};
 
 /// All pending changes, and the responses that are waiting for them.
 pub(crate) type Journal = ottla_coordinator::Journal<Change, (Token, Response)>;

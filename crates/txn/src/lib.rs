@@ -29,20 +29,20 @@ mod config;
 #[allow(unused_variables, reason = "generated code has the same shape for every message")]
 pub mod generated;
 mod journal;
-mod names;
 mod producer;
 mod records;
 mod shard;
 mod stats;
 mod transaction;
+mod types;
 
 pub use api::*;
 pub use config::TxnConfig;
-pub use names::{AppendId, Now, Outcome, Status, Token, TransactionVersion, TransactionalId};
 pub use producer::Producer;
 pub use shard::TxnShard;
 pub use stats::Stats;
 pub use transaction::{Ending, Idle, NEVER, Open, Stage, Transaction};
+pub use types::{AppendId, Now, Outcome, Status, Token, TransactionVersion, TransactionalId};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/transaction-coordinator.schema");

@@ -10,9 +10,9 @@ use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPar
 use crate::api::Record;
 use crate::generated::transaction_log_value::PartitionsSchema;
 use crate::generated::{TransactionLogKey, TransactionLogValue};
-use crate::names::{Outcome, Status, TransactionVersion, TransactionalId};
 use crate::producer::Producer;
 use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
+use crate::types::{Outcome, Status, TransactionVersion, TransactionalId};
 
 /// The only record type that a key can have.
 const TRANSACTION_LOG: i16 = 0;

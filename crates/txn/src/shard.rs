@@ -21,10 +21,10 @@ use ottla_types::{MonoTime, Offset, ProducerId};
 use crate::api::{Markers, Output, ProducerIdAndEpoch, Request, Response, TxnError};
 use crate::config::TxnConfig;
 use crate::journal::Journal;
-use crate::names::{Now, Token, TransactionalId};
 use crate::records;
 use crate::stats::Stats;
 use crate::transaction::Stage;
+use crate::types::{Now, Token, TransactionalId};
 use waiting::WaitingRequests;
 
 #[derive(Debug, Default)]

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use ottla_types::{ProducerEpoch, ProducerId, TopicPartition, WallTime};
 
-use crate::names::{Outcome, Status, TransactionVersion};
 use crate::producer::Producer;
+use crate::types::{Outcome, Status, TransactionVersion};
 
 /// A transactional id in the state `S`.
 #[derive(Clone, Debug, PartialEq, Eq)]

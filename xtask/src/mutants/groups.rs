@@ -132,8 +132,8 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "a new coordinator forgets pending revocations",
         file: "group/src/streams/records.rs",
-        find: "write_held(&current.revoking)",
-        replace: "write_held(&AssignedTasks::new())",
+        find: "encode_tasks(&current.revoking)",
+        replace: "encode_tasks(&AssignedTasks::new())",
         test: "it",
     },
     Mutant {

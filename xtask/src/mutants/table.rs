@@ -87,7 +87,7 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "truncation skips the offset index",
         file: "segment.rs",
-        find: "        self.index.truncate_where(|entry| entry.offset < offset);\n",
+        find: "        self.index.keep_while(|entry| entry.offset < offset);\n",
         replace: "",
         test: "verify",
     },
@@ -185,7 +185,7 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "a truncation keeps the incarnation of its segment",
         file: "partition/truncate.rs",
-        find: "        self.end_incarnations(self.end.next())?;\n",
+        find: "        self.sync_and_remove_markers(self.end.next())?;\n",
         replace: "",
         test: "crash",
     },

@@ -49,7 +49,7 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
         name: "an aborted transaction gets commit markers",
         file: "txn/src/shard/commit.rs",
         find: "outcome: ending.state.outcome,",
-        replace: "outcome: crate::names::Outcome::Commit,",
+        replace: "outcome: crate::types::Outcome::Commit,",
         test: "it",
     },
     Mutant {

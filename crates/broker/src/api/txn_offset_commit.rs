@@ -95,8 +95,10 @@ pub(crate) fn handle(
         let commit_copy = commit.clone();
         let request = Request::TxnOffsetCommit(TxnOffsetCommit { commit, producer });
         let groups = &coordinators.groups;
-        let response =
-            groups.submit_admitted(groups.partition_for(&group), request, admission).wait().await;
+        let response = groups
+            .submit_transactional(groups.partition_for(&group), request, admission)
+            .wait()
+            .await;
         let Some(response) = response else {
             reject_all(&commit_copy, ErrorCode::NotCoordinator, &mut builder);
             return to_txn_response(builder.build(), version);

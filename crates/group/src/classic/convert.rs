@@ -10,10 +10,10 @@ use super::{ClassicGroup, Member};
 use crate::consumer::ConsumerGroup;
 use crate::effects::Effects;
 use crate::embedded;
-use crate::names::{MemberId, Now, ProtocolName, ProtocolType};
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::topics::Topics;
+use crate::types::{MemberId, Now, ProtocolName, ProtocolType};
 
 impl ClassicGroup {
     /// Builds a stable classic group from a consumer group's classic members, excluding those in `leaving`. Returns

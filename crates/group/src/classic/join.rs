@@ -7,8 +7,8 @@ use super::{ClassicGroup, Member};
 use crate::api::{GroupError, JoinGroup, JoinGroupResponse, Response};
 use crate::effects::Effects;
 use crate::history::GroupChange;
-use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
 use crate::state::{JoinPhase, State};
+use crate::types::{InstanceId, MemberId, Now, ProtocolName, Token};
 
 impl ClassicGroup {
     /// Handles a JoinGroup request. The response is sent immediately, or when the join phase of the rebalance

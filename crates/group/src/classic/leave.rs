@@ -4,8 +4,8 @@ use super::ClassicGroup;
 use crate::api::{GroupError, LeavingMember, LeftMember};
 use crate::effects::Effects;
 use crate::history::GroupChange;
-use crate::names::Now;
 use crate::state::State;
+use crate::types::Now;
 
 impl ClassicGroup {
     /// Removes the members, then rebalances once for all of them.

@@ -9,10 +9,10 @@ use super::ClassicGroup;
 use crate::api::GroupError;
 use crate::effects::Effects;
 use crate::history::GroupChange;
-use crate::names::{MemberId, Now};
 use crate::records;
 use crate::state::{JoinPhase, State};
 use crate::timers::{Timer, TimerKey};
+use crate::types::{MemberId, Now};
 
 impl ClassicGroup {
     /// Reacts to a join: starts a rebalance, or completes the current join phase if all members have now joined.

@@ -10,9 +10,9 @@ use crate::api::{GroupError, JoinGroup, JoinGroupResponse, SyncGroupResponse};
 use crate::effects::Effects;
 use crate::history::GroupChange;
 use crate::journal::Completion;
-use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
 use crate::records;
 use crate::state::State;
+use crate::types::{InstanceId, MemberId, Now, ProtocolName, Token};
 
 /// A static member replacement whose record is being written, with the state needed to revert it.
 #[derive(Debug)]

@@ -9,10 +9,10 @@ use super::ClassicGroup;
 use crate::api::{GroupError, Heartbeat, Response, SyncGroup, SyncGroupResponse};
 use crate::effects::Effects;
 use crate::journal::Completion;
-use crate::names::{InstanceId, MemberId, Now, Token};
 use crate::records;
 use crate::state::State;
 use crate::timers::TimerKey;
+use crate::types::{InstanceId, MemberId, Now, Token};
 
 impl ClassicGroup {
     /// Handles a SyncGroup request. The response is sent once the leader's assignment is stored.

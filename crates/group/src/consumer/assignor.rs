@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::TopicId;
 
 use super::member::Partitions;
-use crate::names::{InstanceId, MemberId};
+use crate::types::{InstanceId, MemberId};
 
 /// A server-side assignor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -20,11 +20,11 @@ use crate::config::GroupConfig;
 use crate::editor::{EditableGroup, GroupEditor};
 use crate::effects::Effects;
 use crate::embedded::{self, ConsumerSubscription, TopicPartitions};
-use crate::names::{Epoch, GroupId, InstanceId, MemberId, Now};
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::timers::{Timer, TimerKey};
 use crate::topics::Topics;
+use crate::types::{Epoch, GroupId, InstanceId, MemberId, Now};
 
 /// A validated JoinGroup request from a classic member.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use super::member::{Member, Partitions};
 use crate::api::{
     ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupError, OffsetCommit,
 };
-use crate::names::{Epoch, MemberId};
 use crate::topics::Topics;
+use crate::types::{Epoch, MemberId};
 
 impl ConsumerGroup {
     pub(crate) fn describe(

@@ -18,8 +18,8 @@ use crate::api::{
 use crate::config::GroupConfig;
 use crate::editor::GroupEditor;
 use crate::effects::Effects;
-use crate::names::{Epoch, InstanceId, MemberId, Now};
 use crate::timers::{Timer, TimerKey};
+use crate::types::{Epoch, InstanceId, MemberId, Now};
 
 /// The time between topic metadata refreshes if no topic changes: `i32::MAX` milliseconds, as in Kafka.
 const METADATA_REFRESH_INTERVAL: Duration = Duration::from_millis(2_147_483_647);

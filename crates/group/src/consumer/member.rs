@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_types::{PartitionIndex, TopicId};
 
 use super::partitions::{PartitionMap, PartitionSet};
-use crate::names::{Epoch, InstanceId, Topic};
+use crate::types::{Epoch, InstanceId, Topic};
 
 /// Partitions by topic. No topic has an empty set.
 pub(crate) type Partitions = BTreeMap<TopicId, PartitionSet>;

@@ -9,7 +9,7 @@ use ottla_types::{PartitionIndex, TopicId};
 
 use super::member::{AssignedPartitions, CurrentAssignment, MemberState, Partitions};
 use super::partitions::{PartitionCursor, PartitionMap, PartitionSet};
-use crate::names::Epoch;
+use crate::types::Epoch;
 
 /// The input to one reconciliation step.
 pub(super) struct Reconciliation<'a> {

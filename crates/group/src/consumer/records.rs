@@ -26,8 +26,8 @@ use crate::generated::{
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
 };
-use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
 use crate::records::{encode_versioned, read_versioned, text};
+use crate::types::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
 const METADATA: i16 = 3;
 const PARTITION_METADATA: i16 = 4;

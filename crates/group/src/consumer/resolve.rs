@@ -7,9 +7,9 @@ use std::sync::Arc;
 use super::{Change, ConsumerGroup, ResolvedRegex, regex};
 use crate::api::TopicView;
 use crate::editor::GroupEditor;
-use crate::names::Topic;
 use crate::timers::Timer;
 use crate::topics::TopicMetadata;
+use crate::types::Topic;
 
 /// The minimum time between two regex resolutions for one group, in milliseconds.
 const RESOLVE_INTERVAL_MIN_MS: i64 = 10_000;

@@ -9,8 +9,8 @@ use super::member::{Partitions, Subscription};
 use super::partitions::PartitionSet;
 use super::{Change, ConsumerGroup};
 use crate::editor::GroupEditor;
-use crate::names::MemberId;
 use crate::topics::TopicMetadata;
+use crate::types::MemberId;
 
 impl ConsumerGroup {
     /// The ids of the subscribed topics that exist.

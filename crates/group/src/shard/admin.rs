@@ -8,9 +8,9 @@ use crate::api::{
 };
 use crate::classic::{ClassicGroup, Member};
 use crate::journal::{Completion, Op};
-use crate::names::{GroupId, ProtocolName, ProtocolType, Token};
 use crate::registry::Group;
 use crate::state::State;
+use crate::types::{GroupId, ProtocolName, ProtocolType, Token};
 
 impl GroupShard {
     /// Describes a classic group directly, without going through [`crate::Request::DescribeGroups`].

@@ -15,9 +15,9 @@ use crate::consumer::ConsumerGroup;
 use crate::editor::GroupEditor;
 use crate::history::GroupChange;
 use crate::journal::{Completion, Op};
-use crate::names::{GroupId, MemberId, Now, Token};
 use crate::records;
 use crate::registry::Group;
+use crate::types::{GroupId, MemberId, Now, Token};
 
 impl GroupShard {
     /// Handles a classic member's JoinGroup request to a non-empty consumer group.

@@ -8,11 +8,11 @@ use crate::api::{AppendFailure, GroupError};
 use crate::consumer::ConsumerGroup;
 use crate::error_response;
 use crate::journal::{Completion, Op};
-use crate::names::{AppendId, Now};
 use crate::registry::Group;
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
 use crate::timers::{Timer, TimerKey};
+use crate::types::{AppendId, Now};
 
 impl GroupShard {
     /// Reports that the last append is in the log; `end` is the offset after its last record. Its responses wait until

@@ -11,9 +11,9 @@ use crate::api::{
 use crate::consumer::{ConsumerGroup, ConvertedGroup, check_heartbeat, convert_classic_group};
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
-use crate::names::{Epoch, GroupId, MemberId, Now, Token, Topic};
 use crate::registry::Group;
 use crate::topics::Topics;
+use crate::types::{Epoch, GroupId, MemberId, Now, Token, Topic};
 
 impl GroupShard {
     pub(super) fn handle_consumer_heartbeat(

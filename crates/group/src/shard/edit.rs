@@ -4,8 +4,8 @@ use super::GroupShard;
 use crate::api::GroupKind;
 use crate::editor::{EditableGroup, GroupEditor};
 use crate::journal::Op;
-use crate::names::{GroupId, Now};
 use crate::registry::Group;
+use crate::types::{GroupId, Now};
 
 impl GroupShard {
     /// Starts editing a group, if it exists and has type `G`.

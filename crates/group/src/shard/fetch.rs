@@ -5,10 +5,10 @@ use super::GroupShard;
 use crate::api::{
     GroupError, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult, OffsetValue, Response,
 };
-use crate::names::{GroupId, Token, Topic};
 use crate::offsets::View;
 use crate::registry::Group;
 use crate::state::State;
+use crate::types::{GroupId, Token, Topic};
 use ottla_types::{PartitionIndex, TopicId, Uuid};
 
 impl GroupShard {

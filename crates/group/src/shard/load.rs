@@ -6,11 +6,11 @@ use ottla_types::{Offset, ProducerId};
 use super::{GroupShard, Phase};
 use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
-use crate::names::{GroupId, Now};
 use crate::records::{self, ReplayedRecord};
 use crate::registry::Group;
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
+use crate::types::{GroupId, Now};
 
 /// A record read from the partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]

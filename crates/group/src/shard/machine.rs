@@ -8,7 +8,7 @@ use ottla_types::{MonoTime, Offset};
 
 use super::{GroupShard, LoggedRecord};
 use crate::api::{AppendFailure, Output, Request, Response};
-use crate::names::{AppendId, Now, Token};
+use crate::types::{AppendId, Now, Token};
 
 impl Machine for GroupShard {
     type Request = Request;

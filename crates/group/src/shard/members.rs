@@ -8,10 +8,10 @@ use crate::api::{
 use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
 use crate::journal::{Completion, Op};
-use crate::names::{GroupId, MemberId, Now, Token};
 use crate::records;
 use crate::registry::Group;
 use crate::timers::TimerKey;
+use crate::types::{GroupId, MemberId, Now, Token};
 
 impl GroupShard {
     pub(super) fn join_group(&mut self, now: Now, request: JoinGroup, token: Token) {

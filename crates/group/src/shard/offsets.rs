@@ -13,11 +13,11 @@ use crate::api::{
 };
 use crate::classic::ClassicGroup;
 use crate::journal::{Completion, Op};
-use crate::names::{GroupId, Now, Token, Topic};
 use crate::offsets::{OffsetKey, View};
 use crate::records;
 use crate::registry::Group;
 use crate::state::State;
+use crate::types::{GroupId, Now, Token, Topic};
 
 /// A deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

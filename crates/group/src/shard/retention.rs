@@ -5,10 +5,10 @@ use ottla_types::{Timestamp, WallTime};
 use super::GroupShard;
 use crate::api::OffsetValue;
 use crate::classic::ClassicGroup;
-use crate::names::{GroupId, Now};
 use crate::registry::Group;
 use crate::state::State;
 use crate::timers::Timer;
+use crate::types::{GroupId, Now};
 
 /// When the retention time of an offset starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use super::GroupShard;
 use crate::api::{GroupError, Refused, Response, ShareRequest, ShareResponse, StateWork};
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
-use crate::names::{Epoch, GroupId, MemberId, Now, Token};
 use crate::registry::Group;
 use crate::share::{ShareGroup, check_heartbeat};
+use crate::types::{Epoch, GroupId, MemberId, Now, Token};
 
 impl GroupShard {
     /// Whether `id` is a share group, whose share-partition state must be deleted before the group itself.

@@ -6,9 +6,9 @@ use crate::api::{
 };
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
-use crate::names::{Epoch, GroupId, MemberId, Now, Token};
 use crate::registry::Group;
 use crate::streams::{Rejection, StreamsGroup, check_heartbeat};
+use crate::types::{Epoch, GroupId, MemberId, Now, Token};
 
 impl GroupShard {
     pub(super) fn handle_streams_request(

@@ -19,9 +19,9 @@ use crate::generated::{
     share_group_current_member_assignment_value as current,
     share_group_target_assignment_member_value as target,
 };
-use crate::names::{Epoch, MemberId, Topic};
 use crate::records::text;
 use crate::topics::TopicMetadata;
+use crate::types::{Epoch, MemberId, Topic};
 
 pub(crate) fn check_heartbeat(
     group: &ShareGroup,

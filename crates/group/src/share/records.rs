@@ -5,8 +5,8 @@ use ottla_codec::{DecodeError, Reader};
 
 use super::Change;
 use crate::api::Record;
-use crate::names::{GroupId, MemberId};
 use crate::records::{encode_key, encode_value, read_owned};
+use crate::types::{GroupId, MemberId};
 
 pub(crate) const MEMBER: i16 = 10;
 const METADATA: i16 = 11;

@@ -17,9 +17,9 @@ use crate::editor::GroupEditor;
 use crate::generated::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
 };
-use crate::names::{Epoch, Topic};
 use crate::records::text;
 use crate::topics::Topics;
+use crate::types::{Epoch, Topic};
 
 #[derive(Clone, Default, PartialEq)]
 struct StatePartitions {

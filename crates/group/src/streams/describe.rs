@@ -13,8 +13,8 @@ use crate::api::{
     Task, TaskRole,
 };
 use crate::generated::streams_group_topology_value::Subtopology;
-use crate::names::{Epoch, MemberId};
 use crate::topics::Topics;
+use crate::types::{Epoch, MemberId};
 
 impl StreamsGroup {
     pub(crate) fn describe(&self, topics: &dyn Topics) -> DescribedStreamsGroup {

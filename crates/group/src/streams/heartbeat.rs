@@ -18,10 +18,10 @@ use crate::config::{GroupConfig, StreamsSettings};
 use crate::editor::GroupEditor;
 use crate::effects::Effects;
 use crate::generated::streams_group_metadata_value::LastAssignmentConfig;
-use crate::names::{Epoch, MemberId, Now};
 use crate::records::text;
 use crate::timers::{Timer, TimerKey};
 use crate::topics::TopicMetadata;
+use crate::types::{Epoch, MemberId, Now};
 
 /// The heartbeat interval while the member is waiting for tasks.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

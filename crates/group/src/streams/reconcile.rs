@@ -10,7 +10,7 @@ use ottla_codec::Str;
 
 use super::StreamsGroup;
 use crate::api::{Task, TaskRole, Tasks};
-use crate::names::{Epoch, MemberId};
+use crate::types::{Epoch, MemberId};
 
 /// Tasks, each with the epoch in which it was assigned to the member. Only the epochs of active tasks are persisted.
 pub(super) type AssignedTasks = BTreeMap<(TaskRole, Task), Epoch>;

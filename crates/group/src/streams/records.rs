@@ -12,8 +12,8 @@ use crate::generated::{
     streams_group_current_member_assignment_value as current,
     streams_group_target_assignment_member_value as target,
 };
-use crate::names::{Epoch, GroupId, MemberId};
 use crate::records::{encode_key, encode_value, read_owned};
+use crate::types::{Epoch, GroupId, MemberId};
 
 pub(crate) const METADATA: i16 = 17;
 pub(crate) const MEMBER: i16 = 19;
@@ -42,8 +42,8 @@ fn write_target(tasks: &Tasks) -> Bytes {
 }
 
 fn write_current(current: &CurrentAssignment) -> Bytes {
-    let [active_tasks, standby_tasks, warmup_tasks] = write_held(&current.assigned);
-    let [active, standby, warmup] = write_held(&current.revoking);
+    let [active_tasks, standby_tasks, warmup_tasks] = encode_tasks(&current.assigned);
+    let [active, standby, warmup] = encode_tasks(&current.revoking);
     encode_value(&CurrentValue {
         member_epoch: current.epoch.0,
         previous_member_epoch: current.previous_epoch.0,
@@ -57,7 +57,7 @@ fn write_current(current: &CurrentAssignment) -> Bytes {
     })
 }
 
-fn write_held(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
+fn encode_tasks(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
     TaskRole::ALL.map(|role| {
         let all = role.among(held.keys()).into_iter().map(|(subtopology_id, partitions)| {
             let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);

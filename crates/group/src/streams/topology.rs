@@ -10,8 +10,8 @@ use ottla_codec::Str;
 use super::Topology;
 use crate::api::StreamsStatus;
 use crate::generated::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicInfo};
-use crate::names::Topic;
 use crate::topics::{TopicMetadata, Topics};
+use crate::types::Topic;
 
 /// Per-group limits that bound the cost of a heartbeat. Kafka has no such limits.
 const SUBTOPOLOGIES_MAX: usize = 2_000;

@@ -9,7 +9,7 @@ use super::StreamsGroup;
 use super::topology::ResolvedTopology;
 use crate::api::{Task, TaskOffsets, TaskRole, Tasks};
 use crate::config::StreamsSettings;
-use crate::names::MemberId;
+use crate::types::MemberId;
 
 impl StreamsGroup {
     /// Merges the offsets that a member reported, ignoring tasks that are not in the topology.

@@ -194,7 +194,7 @@ impl<S: Storage> PartitionLog<S> {
             let _ = cleaned.discard();
             return Err(CompactionError::Aborted);
         };
-        if let Err(error) = self.end_incarnations(self.segments[first + old.len()].base()) {
+        if let Err(error) = self.sync_and_remove_markers(self.segments[first + old.len()].base()) {
             let _ = cleaned.discard();
             return Err(LogError::Disk(error).into());
         }

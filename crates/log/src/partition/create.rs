@@ -48,7 +48,7 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
     ) -> Result<Self, OpenError> {
         let location = LogLocation { storage, dir };
-        check_vacant(&location, topic_id, start)?;
+        check_no_existing_log(&location, topic_id, start)?;
         let create_files = || -> io::Result<_> {
             location.storage.create_dir(&location.dir)?;
             if let Some(id) = topic_id {
@@ -84,7 +84,7 @@ impl<S: Storage> PartitionLog<S> {
 }
 
 /// Checks that the directory contains nothing but the leftovers of an earlier attempt to create the same log.
-fn check_vacant<S: Storage>(
+fn check_no_existing_log<S: Storage>(
     location: &LogLocation<S>,
     topic_id: Option<TopicId>,
     start: Offset,

@@ -170,7 +170,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Syncs the segments before `base` that have used the journal, and removes their journal markers. Once the
     /// directory is synced, no existing journal entry can be replayed into them.
-    pub(super) fn end_incarnations(&mut self, base: Offset) -> io::Result<()> {
+    pub(super) fn sync_and_remove_markers(&mut self, base: Offset) -> io::Result<()> {
         while let Some(old) =
             self.journal_state.incarnations.first().filter(|old| old.segment < base)
         {

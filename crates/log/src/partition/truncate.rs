@@ -100,7 +100,7 @@ impl<S: Storage> PartitionLog<S> {
     fn begin_truncation(&mut self) -> io::Result<()> {
         self.abort_compaction();
         self.revoke_flushes()?;
-        self.end_incarnations(self.end.next())?;
+        self.sync_and_remove_markers(self.end.next())?;
         self.health.begin_truncation();
         Ok(())
     }

@@ -257,7 +257,7 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
         let leader_id = quorum_leader(&observer).context("no leader")? - 1;
         let moved = if is_leader { leader_id } else { (leader_id + 1) % 3 };
         cluster.nodes[moved].stop()?;
-        cluster.nodes[moved].move_controller()?;
+        cluster.nodes[moved].change_controller_port()?;
         cluster.nodes[moved].restart()?;
         let address = cluster.nodes[moved].controller().to_owned();
         let mut described = Value::Null;

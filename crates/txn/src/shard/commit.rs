@@ -6,9 +6,9 @@ use ottla_types::{Offset, TopicPartition};
 use super::TxnShard;
 use crate::api::{AppendFailure, Markers, ProducerIdAndEpoch, Response, TxnError};
 use crate::journal::Change;
-use crate::names::{AppendId, Now, Token, TransactionalId};
 use crate::records;
 use crate::transaction::Stage;
+use crate::types::{AppendId, Now, Token, TransactionalId};
 
 impl TxnShard {
     /// Writes the next state of a transactional id; no other change to that id is allowed until the record is

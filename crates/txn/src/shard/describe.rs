@@ -2,9 +2,9 @@
 
 use super::{RequestOutcome, TxnShard};
 use crate::api::{Described, ListFilter, Listed, Response, TxnError};
-use crate::names::{Now, TransactionalId};
 use crate::shard::init::producer_id_and_epoch;
 use crate::transaction::Stage;
+use crate::types::{Now, TransactionalId};
 
 impl TxnShard {
     pub(super) fn describe(&self, id: &TransactionalId) -> Result<RequestOutcome, TxnError> {

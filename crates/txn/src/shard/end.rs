@@ -7,8 +7,8 @@
 use super::init::producer_id_and_epoch;
 use super::{RequestOutcome, SpareProducerId, TxnShard, check_producer};
 use crate::api::{EndTxn, Response, TxnError};
-use crate::names::{Now, Outcome, Status};
 use crate::transaction::{Ending, Idle, Stage, Transaction};
+use crate::types::{Now, Outcome, Status};
 
 impl TxnShard {
     pub(super) fn end_txn(

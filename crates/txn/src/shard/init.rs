@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{RequestOutcome, TxnShard};
 use crate::api::{InitProducerId, ProducerIdAndEpoch, Response, TxnError};
-use crate::names::Now;
 use crate::transaction::{NEVER, Stage, Transaction};
+use crate::types::Now;
 
 impl TxnShard {
     pub(super) fn init_producer_id(

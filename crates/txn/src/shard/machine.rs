@@ -6,7 +6,7 @@ use ottla_types::{MonoTime, Offset};
 
 use super::TxnShard;
 use crate::api::{AppendFailure, Effect, Output, Request, Response};
-use crate::names::{AppendId, Now, Token};
+use crate::types::{AppendId, Now, Token};
 
 impl Machine for TxnShard {
     type Request = Request;

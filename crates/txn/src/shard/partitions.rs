@@ -2,8 +2,8 @@
 
 use super::{RequestOutcome, TxnShard, check_producer};
 use crate::api::{Partitions, Response, TxnError};
-use crate::names::Now;
 use crate::transaction::Stage;
+use crate::types::Now;
 
 impl TxnShard {
     pub(super) fn add_partitions(

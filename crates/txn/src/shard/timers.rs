@@ -5,8 +5,8 @@ use ottla_types::MonoTime;
 
 use super::{TxnEntry, TxnShard};
 use crate::api::TxnError;
-use crate::names::{Now, TransactionalId};
 use crate::transaction::Stage;
+use crate::types::{Now, TransactionalId};
 
 impl TxnShard {
     /// Handles all timers that are due.

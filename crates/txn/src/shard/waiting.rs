@@ -8,7 +8,7 @@ use ottla_types::MonoTime;
 
 use super::TxnShard;
 use crate::api::{Partitions, ProducerIdAndEpoch, Request};
-use crate::names::{Now, Token, TransactionalId};
+use crate::types::{Now, Token, TransactionalId};
 
 /// The waiting requests of each transactional id, with their deadlines, in order of arrival.
 #[derive(Debug, Default)]

@@ -27,7 +27,7 @@ const REPLAY_WITHOUT_VERIFYING: Switch = Switch {
 
 const CREATE_WITHOUT_CHECKING: Switch = Switch {
     file: "log/src/partition/create.rs",
-    find: "check_vacant(&location, topic_id, start)?;",
+    find: "check_no_existing_log(&location, topic_id, start)?;",
     replace: "if !$on { $found }",
 };
 
@@ -50,7 +50,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             REPLAY_WITHOUT_VERIFYING,
             Switch {
                 file: "log/src/partition/truncate.rs",
-                find: "self.end_incarnations(self.end.next())?;",
+                find: "self.sync_and_remove_markers(self.end.next())?;",
                 replace: "if !$on { $found }",
             },
         ],

@@ -99,7 +99,7 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
 /// Clients push metrics to brokers that advertise the telemetry APIs, keys 71 and 72 (KIP-714). Ottla always advertises
 /// them, Kafka only with a receiver plugin.
 #[test]
-fn telemetry_is_listed_with_a_receiver() -> Result<()> {
+fn telemetry_is_advertised_only_with_a_receiver() -> Result<()> {
     let mut fixture = Fixture::start()?;
     let keys = supported_apis(&mut fixture)?;
     let has_receiver = NodeKind::target() != NodeKind::Kafka;

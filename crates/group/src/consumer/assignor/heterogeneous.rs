@@ -9,7 +9,7 @@ use ottla_types::{PartitionIndex, TopicId};
 
 use super::GroupSpec;
 use crate::consumer::member::Partitions;
-use crate::names::MemberId;
+use crate::types::MemberId;
 
 /// The maximum number of balancing passes over all topics.
 const ROUNDS_MAX: usize = 16;

@@ -7,7 +7,7 @@ use ottla_types::{PartitionIndex, TopicId};
 
 use super::{GroupSpec, MemberSpec};
 use crate::consumer::member::Partitions;
-use crate::names::MemberId;
+use crate::types::MemberId;
 
 struct TopicRanges {
     partitions: u32,

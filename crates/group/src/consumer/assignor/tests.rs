@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::{Assignor, GroupSpec, MemberSpec};
 use crate::consumer::member::Partitions;
 use crate::consumer::partitions::PartitionSet;
-use crate::names::MemberId;
+use crate::types::MemberId;
 
 fn topic(number: u64) -> TopicId {
     TopicId(Uuid::from_parts(0, number))

@@ -8,7 +8,7 @@ use ottla_types::{PartitionIndex, TopicId};
 use super::GroupSpec;
 use crate::consumer::member::Partitions;
 use crate::consumer::partitions::PartitionSet;
-use crate::names::MemberId;
+use crate::types::MemberId;
 
 pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let Some(first) = group.members.values().next() else { return BTreeMap::new() };
