@@ -164,8 +164,8 @@ pub(super) const KEYS: &[Key] = &[
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").or("10000").low()
         .doc("The maximum backoff before retrying a failed JWKS request; at least the initial backoff."),
     string("sasl.oauthbearer.jwks.endpoint.url").null()
-        .doc("The https:, http: or file: URL of the key set (JWKS) that verifies tokens. Without it, OAUTHBEARER \
-             by default accepts unsigned tokens."),
+        .doc("The https:, http: or file: URL of the JWKS that verifies tokens. Without it, OAUTHBEARER by default \
+             accepts unsigned tokens."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that retrieves tokens. Kafka's public JwtRetriever classes are built in."),

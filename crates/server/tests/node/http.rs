@@ -224,7 +224,7 @@ fn reports_client_connections_and_group_history() {
         "an unknown group",
         &ottla(&["group", "history", "none", "--http", &address]).unwrap(),
         6,
-        &["no history for none", "ottla group describe"],
+        &["no history for none", "try the other brokers"],
     )
     .unwrap();
 }
