@@ -209,6 +209,21 @@ mod tests {
     }
 
     #[test]
+    fn published_pages_match_the_only_saved_run() {
+        let root = crate::workspace::root();
+        let files = std::fs::read_dir(root.join("benches/runs")).unwrap().map(|it| it.unwrap());
+        let runs: Vec<_> =
+            files.filter(|it| it.file_name().to_string_lossy().starts_with("compare-")).collect();
+        let [run] = &runs[..] else { panic!("delete the superseded runs: {runs:?}") };
+        for (page, text) in render(&root, &run.path()).unwrap() {
+            assert!(
+                std::fs::read_to_string(root.join(page)).unwrap() == text,
+                "{page} is stale; run `cargo xtask bench compare --page-of FILE`"
+            );
+        }
+    }
+
+    #[test]
     fn table_shows_ranges_and_highlights_losses() {
         let mut results = Results::default();
         for (contestant, value) in [(KAFKA, 1.0), (OTTLA, 3.0), (OTTLA, 5.0)] {
