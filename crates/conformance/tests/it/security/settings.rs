@@ -53,7 +53,7 @@ fn ottla_applies_dynamic_sasl_configs_immediately() -> Result<()> {
             ("listener.name.USERS.plain.sasl.jaas.config", "a.PlainLoginModule required;"),
             "lower case",
         ),
-        (("listener.name.users.sasl.jaas.config", "a.PlainLoginModule required;"), "precedence"),
+        (("listener.name.users.sasl.jaas.config", "a.PlainLoginModule required;"), "overrides it"),
     ] {
         let error = alter_broker_configs(&mut admin, 1, &[config])?.unwrap_or_default();
         ensure!(error.contains(expected), "{config:?}: {error}");
