@@ -75,7 +75,7 @@ such as `kafka_consumergroup_lag` and `kafka_broker_info`. Each of these series 
 start the server with `--metrics-rules FILE`; `/metrics` then uses the names from those rules.
 
 Clients can push their own metrics (KIP-714). Subscribe to them with `kafka-client-metrics --alter --name all --metrics '*'`. Producer
-and consumer metrics, such as `org_apache_kafka_producer_record_send_total`, are listed after the broker's series and labeled with
+and consumer metrics, such as `org_apache_kafka_producer_record_send_total`, are listed before the broker's series and labeled with
 `client_instance_id`, `client_id`, `client_software_name`, `client_software_version` and the client's address. When a
 client stops pushing, its metrics are removed after three push intervals or one minute, whichever is longer.
 

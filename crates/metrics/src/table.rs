@@ -518,7 +518,7 @@ areas! {
         CLIENT_UNKNOWN_SUBSCRIPTIONS = gauge("kafka.server", "client-metrics", "unknown-subscription-request-count").attribute().rate("unknown-subscription-request-rate").shape(MetricType::Counter),
             "Number of client metrics pushes rejected because the subscription had changed.";
         CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(MetricType::Counter),
-            "Number of client metrics pushes accepted; their metrics are listed after the broker's own.";
+            "Number of client metrics pushes accepted; their metrics are listed before the broker's own.";
         CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes with undecodable OTLP data; excludes pushes over telemetry.max.bytes.";
     }
