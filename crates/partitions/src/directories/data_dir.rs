@@ -245,7 +245,7 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
-    /// Whether an operator has removed a partition directory's segments, in which case the log is treated as missing. The
+    /// Whether an operator removed a partition directory's segments, in which case the log is treated as missing. The
     /// checkpoints alone cannot reveal this: they may predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
         let has_start = Offset::ZERO < found.info.log_start;
