@@ -49,11 +49,11 @@ areas! {
         FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "TotalFetchRequestsPerSec").tags(label::Topic::NAMES),
             "Number of Fetch requests, counted once per partition; excludes successful fetches by followers.";
         FAILED_PRODUCE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedProduceRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of failed Produce requests, counted once per partition; excludes unknown-partition, not-leader, \
-             too-large, corrupt-batch and storage errors.";
+            "Number of failed Produce requests, counted once per partition. Errors for an unknown partition, a wrong \
+             leader, an oversized or corrupt batch, or a storage failure are not counted.";
         FAILED_FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedFetchRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of failed Fetch requests, counted once per partition; excludes unknown-partition, leadership, \
-             out-of-range and storage errors. Not reported per topic.";
+            "Number of failed Fetch requests, counted once per partition and not reported per topic. Errors for an \
+             unknown partition, a leader change, an out-of-range offset or a storage failure are not counted.";
         NO_KEY_COMPACTED = meter("kafka.server", "BrokerTopicMetrics", "NoKeyCompactedTopicRecordsPerSec").tags(label::Topic::NAMES),
             "Number of records rejected because they have no key and the topic is compacted. Not reported per topic.";
         INVALID_CRC = meter("kafka.server", "BrokerTopicMetrics", "InvalidMessageCrcRecordsPerSec").tags(label::Topic::NAMES),
@@ -114,7 +114,7 @@ areas! {
         WORKER_IDLE = gauge("kafka.network", "Processor", "IdlePercent").tags(label::Processor::NAMES),
             "Fraction of time the worker thread was recently idle, from 0 to 1.";
         REQUEST_QUEUE = gauge("kafka.network", "RequestChannel", "RequestQueueSize"),
-            "Number of tasks waiting for a worker thread; Ottla has no request queue.";
+            "Number of async tasks waiting for a worker thread, reported because Ottla has no request queue.";
         NETWORK_IDLE = gauge("kafka.network", "SocketServer", "NetworkProcessorAvgIdlePercent"),
             "Average fraction of time the worker threads were recently idle, from 0 to 1.";
         MEMORY_POOL_AVAILABLE = gauge("kafka.network", "SocketServer", "MemoryPoolAvailable"),
@@ -174,8 +174,8 @@ areas! {
         PARTITION_REPLICAS = gauge("kafka.cluster", "Partition", "ReplicasCount").tags(label::Partition::NAMES),
             "Number of replicas of the partition; 0 on followers.";
         PARTITION_STABLE_LAG = gauge("kafka.cluster", "Partition", "LastStableOffsetLag").tags(label::Partition::NAMES),
-            "Number of records between the last stable offset and the high watermark, which open transactions \
-             hide from read_committed consumers; 0 on followers.";
+            "Number of records between the last stable offset and the high watermark; 0 on followers. Consumers with \
+             read_committed cannot read these records yet.";
         REPLICA_LAG_SECONDS = Definition::new("ottla_replica_lag_seconds", MetricType::Gauge).tags(label::Partition::NAMES),
             "Seconds since the partition's slowest follower was last caught up, reported by the leader; \
              followers that have never caught up are excluded.";
@@ -200,15 +200,15 @@ areas! {
         QUOTA_MUTATION_RATE = gauge("kafka.server", "ControllerMutation", "mutation-rate").tags(label::Quota::NAMES).attribute(),
             "Partitions created or deleted per second by clients that have a controller mutation quota.";
         QUOTA_MUTATION_TOKENS = gauge("kafka.server", "ControllerMutation", "tokens").tags(label::Quota::NAMES).attribute(),
-            "Remaining tokens of the controller mutation quota, in partitions; below 0, requests are throttled \
-             or rejected.";
+            "Number of partitions that the client may still create or delete under its controller mutation quota. \
+             While the value is negative, its requests are throttled or rejected.";
         QUOTA_MUTATION_THROTTLE = gauge("kafka.server", "ControllerMutation", "throttle-time").tags(label::Quota::NAMES).attribute(),
             "Average throttle time caused by the controller mutation quota, in milliseconds.";
         REQUEST_TIME_EXEMPT = gauge("kafka.server", "Request", "exempt-request-time").attribute(),
             "Processing time of requests that are exempt from quotas, as a percentage of one thread; measured \
              only if quotas are configured.";
         QUOTA_LIMIT = Definition::new("ottla_quota_limit", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
-            "Quota limit per second, in the unit of the limited resource.";
+            "Configured value of the client quota, such as bytes per second for a produce or fetch quota.";
         QUOTA_USED = Definition::new("ottla_quota_used_ratio", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
             "Fraction of the quota in use; clients are throttled when it reaches 1.";
         REASSIGNING = gauge("kafka.server", "ReplicaManager", "ReassigningPartitions"),
@@ -279,8 +279,8 @@ areas! {
         CLEANER_TIME = gauge("kafka.log", "LogCleaner", "max-clean-time-secs"),
             "Longest duration of any cleaner thread's last pass, in seconds.";
         CLEANER_DELAY = gauge("kafka.log", "LogCleaner", "max-compaction-delay-secs"),
-            "Longest time by which compaction exceeded max.compaction.lag.ms in any cleaner thread's last pass, \
-             in seconds.";
+            "Longest time that a log waited for compaction beyond max.compaction.lag.ms, in seconds, measured in each \
+             cleaner thread's last pass.";
         CLEANER_DEAD_THREADS = gauge("kafka.log", "LogCleaner", "DeadThreadCount"),
             "Number of cleaner threads that have crashed.";
         UNCLEANABLE_PARTITIONS = gauge("kafka.log", "LogCleanerManager", "uncleanable-partitions-count").tags(label::Directory::NAMES),
@@ -341,8 +341,8 @@ areas! {
         CONTROLLER_IDLE = gauge("kafka.controller", "ControllerEventManager", "AvgIdleRatio"),
             "Fraction of time the controller was recently idle, from 0 to 1.";
         UNCLEAN_ELECTIONS = meter("kafka.controller", "ControllerStats", "UncleanLeaderElectionsPerSec"),
-            "Number of elections whose new leader was neither in the ISR nor an eligible leader replica; \
-             includes re-elected former leaders that lost no records.";
+            "Number of elections whose new leader was neither in the ISR nor an eligible leader replica. Re-electing a \
+             former leader this way is counted even if no records were lost.";
         ELIGIBLE_ELECTIONS = meter("kafka.controller", "ControllerStats", "ElectionFromEligibleLeaderReplicasPerSec"),
             "Number of elections whose new leader was an eligible leader replica (ELR) outside the ISR.";
     }
@@ -440,8 +440,8 @@ areas! {
         SHARE_LOCKS_EXPIRED = meter("kafka.server", "SharePartitionMetrics", "AcquisitionLockTimeoutPerSec").tags(label::SharePartition::NAMES),
             "Number of records whose acquisition lock expired before they were acknowledged.";
         SHARE_IN_FLIGHT = gauge("kafka.server", "SharePartitionMetrics", "InFlightMessageCount").tags(label::SharePartition::NAMES),
-            "Number of in-flight records of the share-partition, from the oldest unfinished record to the last \
-             delivered one.";
+            "Number of in-flight records of the share-partition: the offsets from its start offset through the last \
+             delivered record.";
         SHARE_LAG = Definition::new("ottla_share_group_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Number of records that the share group has not finished processing; reported by the partition \
              leader while the group has members.";
@@ -451,7 +451,7 @@ areas! {
             "Number of records archived without a dead-letter record, because the dead-letter topic is missing \
              or rejected the write.";
         SHARE_COORDINATOR_PARTITIONS = gauge("kafka.server", "share-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
-            "Number of `__share_group_state` partitions, by coordinator state.";
+            "Number of `__share_group_state` partitions that this broker coordinates, by state.";
     }
     "Groups" {
         GROUP_COUNT = gauge("kafka.server", "group-coordinator-metrics", "group-count").tags(label::Protocol::NAMES).attribute(),
@@ -477,7 +477,7 @@ areas! {
         OFFSET_COUNT = gauge("kafka.server", "group-coordinator-metrics", "offset-count").attribute(),
             "Number of committed offsets currently stored.";
         COORDINATOR_PARTITIONS = gauge("kafka.server", "group-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
-            "Number of offsets topic partitions, by coordinator state.";
+            "Number of `__consumer_offsets` partitions that this broker coordinates, by state, such as loading.";
         OFFSET_COMMITS = gauge("kafka.server", "group-coordinator-metrics", "offset-commit-count").attribute().rate("offset-commit-rate").shape(MetricType::Counter),
             "Total number of offsets committed.";
         OFFSET_EXPIRATIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-expiration-count").attribute().rate("offset-expiration-rate").shape(MetricType::Counter),
@@ -513,19 +513,18 @@ areas! {
         CLIENT_INSTANCES = gauge("kafka.server", "client-metrics", "instance-count").attribute(),
             "Number of client instances that have requested a metrics subscription (KIP-714).";
         CLIENT_THROTTLES = gauge("kafka.server", "client-metrics", "throttle-count").attribute().shape(MetricType::Counter),
-            "Number of client telemetry requests throttled because they arrived before the push interval had \
-             elapsed.";
+            "Number of client telemetry requests throttled for arriving before the push interval had elapsed.";
         CLIENT_UNKNOWN_SUBSCRIPTIONS = gauge("kafka.server", "client-metrics", "unknown-subscription-request-count").attribute().rate("unknown-subscription-request-rate").shape(MetricType::Counter),
             "Number of client metrics pushes rejected because the subscription had changed.";
         CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(MetricType::Counter),
-            "Number of client metrics pushes accepted; their metrics are listed before the broker's own.";
+            "Number of client metrics pushes accepted. The pushed metrics are exposed at /metrics.";
         CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes with undecodable OTLP data; excludes pushes over telemetry.max.bytes.";
     }
     "Transactions" {
         OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
-            "Seconds since a partition's oldest open transaction last wrote a record; the maximum over the partitions \
-             led by this broker, or 0 if none is open.";
+            "Seconds since the oldest open transaction of a partition last wrote a record. The value is the maximum \
+             over the partitions led by this broker, or 0 if no transaction is open.";
         LATE_TRANSACTIONS = gauge("kafka.server", "ReplicaManager", "PartitionsWithLateTransactionsCount"),
             "Number of partitions led by this broker whose oldest open transaction is hanging: it has written nothing \
              for transaction.max.timeout.ms plus five minutes.";
@@ -544,7 +543,7 @@ areas! {
     }
     "Node and process" {
         BROKERS = Definition::new("kafka_brokers", MetricType::Gauge),
-            "Number of brokers serving clients; reported by the one with the lowest ID.";
+            "Number of brokers serving clients; reported only by the broker with the lowest ID.";
         BROKER_INFO = Definition::new("kafka_broker_info", MetricType::Gauge).tags(label::BrokerAddress::NAMES),
             "Always 1; the labels contain this broker's ID and first advertised address. Reported only while the \
              broker is active.";
@@ -559,7 +558,7 @@ areas! {
             "1 while files in the log directory cannot be opened because file descriptors are exhausted, \
              otherwise 0.";
         DIRECTORY_RESERVED = Definition::new("ottla_log_directory_reserved_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
-            "Remaining space reserved for metadata and checkpoints, in bytes; it decreases while the disk is full.";
+            "Bytes left of the space reserved for writing metadata and checkpoints when the disk is full.";
         DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", MetricType::Counter).tags(label::Directory::NAMES),
             "Number of appends rejected for lack of disk space or file descriptors.";
         BROKER_STATE = gauge("kafka.server", "KafkaServer", "BrokerState"),
@@ -589,13 +588,13 @@ areas! {
         PROCESS_START_TIME = Definition::new("process_start_time_seconds", MetricType::Gauge),
             "Start time of this process, in seconds since the Unix epoch.";
         METADATA_HASH = Definition::new("ottla_metadata_hash", MetricType::Gauge),
-            "Hash of the published metadata; equal on nodes that have applied the same records.";
+            "Hash of this node's cluster metadata. Nodes that have applied the same records report the same hash.";
         SCRUB_BYTES = Definition::new("ottla_scrub_bytes_total", MetricType::Counter),
             "Total bytes of closed segments verified by the background scrubber.";
         SCRUB_PASSES = Definition::new("ottla_scrub_passes_total", MetricType::Counter),
             "Number of completed scrub passes over all logs.";
         SCRUB_DAMAGED = Definition::new("ottla_scrub_damaged_partitions", MetricType::Gauge),
-            "Number of partitions in which the last scrub found corruption; the broker log has the locations.";
+            "Number of partitions in which the last scrub found corruption. The broker logs where it was found.";
         DROPPED_SERIES = Definition::new("ottla_metrics_dropped_series_total", MetricType::Counter),
             "Number of series not exported because their metric reached the series limit.";
     }

@@ -17,8 +17,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The number of threads for the group coordinator's background work."),
     int("group.coordinator.append.linger.ms").or("-1").at_least(-1)
         .no_effect("records are appended without a linger timer")
-        .doc("The time the group coordinator waits to batch records before writing them; -1 uses an adaptive \
-             linger time."),
+        .doc("How long the group coordinator waits to batch records before a write; -1 means an adaptive delay."),
     int("group.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
         .no_effect("write buffers are not cached")
         .doc("The maximum size of a write buffer that the group coordinator caches for reuse."),
@@ -37,8 +36,8 @@ pub(super) const KEYS: &[Key] = &[
     int("offsets.load.buffer.size").or("5242880").at_least(1).high()
         .doc("The read buffer size, in bytes, for loading group state from the offsets topic."),
     int("offsets.retention.minutes").or("10080").at_least(1).high()
-        .doc("How long an offset is kept after its commit, or after its classic group became empty. Offsets of \
-             subscribed topics never expire."),
+        .doc("How long an offset is kept after its commit (or after its classic group empties) if no member subscribes \
+             to its topic."),
     long("offsets.retention.check.interval.ms").or("600000").at_least(1).high()
         .doc("The interval between checks for expired offsets."),
     int("offsets.topic.num.partitions").or("50").at_least(1).high()
@@ -53,21 +52,21 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The default session timeout of a consumer group: a member that sends no heartbeat for this long is \
              removed."),
     int("group.consumer.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a consumer group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.consumer.session.timeout.ms and of its per-group override."),
     int("group.consumer.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a consumer group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.consumer.session.timeout.ms and of its per-group override."),
     int("group.consumer.heartbeat.interval.ms").or("5000").at_least(1)
         .doc("The default heartbeat interval of a consumer group. It must be below the default session timeout."),
     int("group.consumer.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a consumer group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.consumer.heartbeat.interval.ms and of its per-group override."),
     int("group.consumer.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a consumer group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.consumer.heartbeat.interval.ms and of its per-group override."),
     int("group.consumer.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a consumer group."),
     int("group.consumer.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a consumer group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.consumer.assignment.interval.ms and of its per-group override."),
     int("group.consumer.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a consumer group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.consumer.assignment.interval.ms and of its per-group override."),
     int("group.consumer.max.size").or("2147483647").at_least(1)
         .doc("The maximum number of members in a consumer group."),
     list("group.consumer.assignors").or("uniform,range").list(&[], false)
@@ -79,21 +78,21 @@ pub(super) const KEYS: &[Key] = &[
     int("group.share.session.timeout.ms").or("45000").at_least(1)
         .doc("The default session timeout of a share group: a member that sends no heartbeat for this long is removed."),
     int("group.share.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.session.timeout.ms and of its per-group override."),
     int("group.share.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.session.timeout.ms and of its per-group override."),
     int("group.share.heartbeat.interval.ms").or("5000").at_least(1)
         .doc("The default heartbeat interval of a share group. It must be below the default session timeout."),
     int("group.share.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.heartbeat.interval.ms and of its per-group override."),
     int("group.share.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.heartbeat.interval.ms and of its per-group override."),
     int("group.share.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a share group."),
     int("group.share.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.assignment.interval.ms and of its per-group override."),
     int("group.share.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.assignment.interval.ms and of its per-group override."),
     int("group.share.max.size").or("200").between(1, 1000)
         .doc("The maximum number of members in a share group."),
     int("group.share.max.share.sessions").or("2000").at_least(1)
@@ -103,21 +102,21 @@ pub(super) const KEYS: &[Key] = &[
     int("group.share.delivery.count.limit").or("5").between(2, 10)
         .doc("The maximum number of delivery attempts for a record before it is archived."),
     int("group.share.min.delivery.count.limit").or("2").between(2, 5)
-        .doc("The lowest delivery count limit that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.delivery.count.limit and of its per-group override."),
     int("group.share.max.delivery.count.limit").or("10").between(5, 25)
-        .doc("The highest delivery count limit that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.delivery.count.limit and of its per-group override."),
     int("group.share.record.lock.duration.ms").or("30000").between(1000, 3_600_000)
         .doc("The duration of the acquisition lock on a record delivered to a share consumer."),
     int("group.share.min.record.lock.duration.ms").or("15000").between(1000, 30_000)
-        .doc("The shortest record lock duration that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.record.lock.duration.ms and of its per-group override."),
     int("group.share.max.record.lock.duration.ms").or("60000").between(30_000, 3_600_000)
-        .doc("The longest record lock duration that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.record.lock.duration.ms and of its per-group override."),
     int("group.share.partition.max.record.locks").or("2000").between(100, 10_000)
-        .doc("The maximum number of record locks per share-partition."),
+        .doc("The default maximum number of record locks (in-flight records) per share-partition."),
     int("group.share.min.partition.max.record.locks").or("100").between(100, 2000)
-        .doc("The lowest record lock limit that a share group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.share.partition.max.record.locks and of its per-group override."),
     int("group.share.max.partition.max.record.locks").or("4000").between(2000, 10_000)
-        .doc("The highest record lock limit that a share group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.share.partition.max.record.locks and of its per-group override."),
     int("group.share.initialize.retry.interval.ms").or("30000").at_least(1).low().internal()
         .doc("The time to wait before retrying a failed initialization of share group state."),
     string("group.share.persister.class.name").or("org.apache.kafka.server.share.persister.DefaultStatePersister").internal()
@@ -127,8 +126,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The number of share coordinator threads."),
     int("share.coordinator.append.linger.ms").or("-1").at_least(-1)
         .no_effect("records are appended without a linger timer")
-        .doc("The time the share coordinator waits to batch records before writing them; -1 uses an adaptive \
-             linger time."),
+        .doc("How long the share coordinator waits to batch records before a write; -1 means an adaptive delay."),
     int("share.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
         .no_effect("write buffers are not cached")
         .doc("The maximum size of a write buffer that the share coordinator caches for reuse."),
@@ -159,32 +157,33 @@ pub(super) const KEYS: &[Key] = &[
     int("group.streams.session.timeout.ms").or("45000").at_least(1)
         .doc("The default session timeout of a streams group: a member that sends no heartbeat for this long is removed."),
     int("group.streams.min.session.timeout.ms").or("45000").at_least(1)
-        .doc("The minimum session timeout that a streams group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.streams.session.timeout.ms and of its per-group override."),
     int("group.streams.max.session.timeout.ms").or("60000").at_least(1)
-        .doc("The maximum session timeout that a streams group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.streams.session.timeout.ms and of its per-group override."),
     int("group.streams.heartbeat.interval.ms").or("5000").at_least(1)
         .doc("The default heartbeat interval of a streams group. It must be below the default session timeout."),
     int("group.streams.min.heartbeat.interval.ms").or("5000").at_least(1)
-        .doc("The minimum heartbeat interval that a streams group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.streams.heartbeat.interval.ms and of its per-group override."),
     int("group.streams.max.heartbeat.interval.ms").or("15000").at_least(1)
-        .doc("The maximum heartbeat interval that a streams group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.streams.heartbeat.interval.ms and of its per-group override."),
     int("group.streams.assignment.interval.ms").or("1000").at_least(0).cluster_wide()
         .doc("The default minimum time between target assignment computations for a streams group."),
     int("group.streams.min.assignment.interval.ms").or("0").at_least(0)
-        .doc("The minimum assignment interval that a streams group may configure. It also bounds the default."),
+        .doc("The minimum allowed value of group.streams.assignment.interval.ms and of its per-group override."),
     int("group.streams.max.assignment.interval.ms").or("15000").at_least(0)
-        .doc("The maximum assignment interval that a streams group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.streams.assignment.interval.ms and of its per-group override."),
     int("group.streams.max.size").or("2147483647").at_least(1)
         .doc("The maximum number of members in a streams group."),
     int("group.streams.num.standby.replicas").or("0").at_least(0)
         .doc("The default number of standby replicas for each stateful task."),
     int("group.streams.max.standby.replicas").or("2").at_least(0)
-        .doc("The maximum number of standby replicas that a streams group may configure. It also bounds the default."),
+        .doc("The maximum allowed value of group.streams.num.standby.replicas and of its per-group override."),
     int("group.streams.num.warmup.replicas").or("2").at_least(0)
-        .doc("The default limit on a group's concurrent warm-up tasks, which restore state before a task moves; \
-             0 moves tasks at once."),
+        .doc("The default maximum number of warm-up tasks per group. With 0, tasks are reassigned without first \
+             restoring their state."),
     int("group.streams.max.warmup.replicas").or("20").at_least(0)
-        .doc("The highest limit on warm-up tasks that a streams group may configure. It also bounds the default."),
+        .doc("The maximum that a group may set for streams.num.warmup.replicas. It also caps \
+             group.streams.num.warmup.replicas."),
     long("group.streams.acceptable.recovery.lag").or("10000").at_least(0)
         .doc("The maximum lag, in records, at which a warm-up task is considered caught up and can become active."),
     int("group.streams.task.offset.interval.ms").or("60000").at_least(1)

@@ -15,8 +15,8 @@ pub(super) const KEYS: &[Key] = &[
     long("log.dir.failure.timeout.ms").or("30000").at_least(1).low()
         .doc("The time a broker keeps trying to report a failed log directory to the controller before it shuts down."),
     int("num.recovery.threads.per.data.dir").or("2").at_least(1).high().cluster_wide()
-        .doc("The number of threads per log directory that recover logs at startup. A dynamic update may at most \
-             halve or double it."),
+        .doc("The number of threads per log directory that recover logs at startup. A dynamic update may at most halve \
+             or double the number."),
     int("num.replica.alter.log.dirs.threads").null().high()
         .no_effect("a single thread moves replicas one at a time, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
         .doc("The number of threads that move replicas between log directories. If not set, one per directory."),
@@ -46,12 +46,12 @@ pub(super) const KEYS: &[Key] = &[
     int("log.segment.bytes").or("1073741824").at_least(1_048_576).high().cluster_wide()
         .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     long("log.roll.ms").null().high().cluster_wide()
-        .doc("The age of the active segment after which the next append rolls a new one; at least 1. If not set, \
+        .doc("The age of the active segment after which the next append rolls a new one (minimum 1). If not set, \
              log.roll.hours is used."),
     int("log.roll.hours").or("168").at_least(1).high()
-        .doc("Like log.roll.ms, but in hours."),
+        .doc("The age of the active segment, in hours, after which a new one is rolled, if log.roll.ms is not set."),
     long("log.roll.jitter.ms").null().high().cluster_wide()
-        .doc("The maximum random jitter subtracted from the segment roll time; at least 0. If not set, \
+        .doc("The maximum random jitter subtracted from log.roll.ms. It must not be negative. If not set, \
              log.roll.jitter.hours is used."),
     int("log.roll.jitter.hours").or("0").at_least(0).high()
         .doc("The maximum random jitter, in hours, subtracted from the segment roll time."),
@@ -59,11 +59,11 @@ pub(super) const KEYS: &[Key] = &[
         .doc("How long the delete policy keeps a segment; -1 means no limit, and 0 is invalid. If not set, \
              log.retention.minutes is used."),
     int("log.retention.minutes").null().high()
-        .doc("Like log.retention.ms, but in minutes. If not set, log.retention.hours is used."),
+        .doc("The log retention time in minutes, used if log.retention.ms is not set."),
     int("log.retention.hours").or("168").high()
-        .doc("Like log.retention.ms, but in hours."),
+        .doc("The log retention time in hours, used if neither log.retention.ms nor log.retention.minutes is set."),
     long("log.retention.bytes").or("-1").high().cluster_wide()
-        .doc("The size to which the delete policy trims a partition, rounded up to whole segments; -1 means no limit."),
+        .doc("The size a partition may reach before the delete policy removes whole old segments; -1 means no limit."),
     long("log.retention.check.interval.ms").or("300000").at_least(1)
         .doc("The interval between checks for segments that are eligible for deletion."),
     list("log.cleanup.policy").or("delete").list(&["compact", "delete"], true).cluster_wide()
@@ -75,9 +75,9 @@ pub(super) const KEYS: &[Key] = &[
     long("log.flush.interval.messages").or("9223372036854775807").at_least(1).high().cluster_wide()
         .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
     long("log.flush.interval.ms").null().high().cluster_wide()
-        .doc("With ottla.durability=os, the age at which unflushed records are fsynced, checked every second."),
+        .doc("With ottla.durability=os, how long records may stay unflushed. The limit is checked every second."),
     long("log.flush.scheduler.interval.ms").or("9223372036854775807").high()
-        .doc("The value used if log.flush.interval.ms is not set. It does not change how often the broker checks."),
+        .doc("The fallback for log.flush.interval.ms. The broker always checks for logs to flush once per second."),
     int("log.flush.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
         .doc("The interval at which each log directory's recovery points are checkpointed."),
     int("log.flush.start.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
@@ -97,14 +97,13 @@ pub(super) const KEYS: &[Key] = &[
     long("log.message.timestamp.after.max.ms").or("3600000").at_least(0).cluster_wide()
         .doc("The maximum amount by which a CreateTime timestamp may be later than the broker's clock."),
     int("min.insync.replicas").or("1").at_least(1).high().cluster_wide()
-        .doc("The number of in-sync replicas that a write with acks=all requires, capped at the replication factor."),
+        .doc("The minimum ISR size for a write with acks=all to succeed. It is capped at the replication factor."),
     boolean("unclean.leader.election.enable").or("false").high().cluster_wide()
-        .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \
-             can lose records."),
+        .doc("Whether an out-of-sync replica may become leader when no in-sync replica is left, risking data loss."),
     boolean("log.cleaner.enable").or("true")
         .doc("Whether the log cleaner runs. If false, topics with cleanup.policy=compact grow without bound."),
     int("log.cleaner.threads").or("1").at_least(0).cluster_wide()
-        .doc("The maximum number of log cleaner threads. A dynamic update may at most halve or double it."),
+        .doc("The maximum number of log cleaner threads. A dynamic update may at most halve or double the number."),
     long("log.cleaner.dedupe.buffer.size").or("134217728").cluster_wide()
         .doc("The total memory for key deduplication across all log cleaner threads. It must exceed 1 MiB per thread."),
     int("log.cleaner.io.buffer.size").or("524288").at_least(0).cluster_wide()
@@ -120,7 +119,7 @@ pub(super) const KEYS: &[Key] = &[
     double("log.cleaner.min.cleanable.ratio").or("0.5").between_f(0.0, 1.0).cluster_wide()
         .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
     long("log.cleaner.min.compaction.lag.ms").or("0").at_least(0).cluster_wide()
-        .doc("The minimum age a record must reach before compaction may remove it; at most \
+        .doc("The minimum age of a record before compaction may remove it. The value must not exceed \
              log.cleaner.max.compaction.lag.ms."),
     long("log.cleaner.max.compaction.lag.ms").or("9223372036854775807").at_least(1).cluster_wide()
         .doc("The age of an uncompacted record at which its log becomes eligible for compaction, regardless of the \

@@ -18,8 +18,8 @@ pub(super) const KEYS: &[Key] = &[
     string("security.inter.broker.protocol").or("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .doc("The security protocol between brokers. Set either this or inter.broker.listener.name, not both."),
     list("early.start.listeners").null().list(&[], true).high()
-        .doc("The controller listeners that accept super users before ACLs are loaded; all by default. Broker \
-             listeners always wait."),
+        .doc("The controller listeners that accept super users before ACLs are loaded (default: all). Broker listeners \
+             always wait for ACLs."),
     int("num.network.threads").or("3").at_least(1).high().cluster_wide()
         .no_effect("each connection is a task on the async runtime")
         .doc("The number of threads per listener that read requests and write responses."),
@@ -27,8 +27,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("queued requests are limited by their total size across all connections, not by their number")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
     long("queued.max.request.bytes").or("-1")
-        .doc("The maximum total size of queued requests; at least socket.request.max.bytes. -1 uses 512 MiB, capped \
-             at a quarter of memory."),
+        .doc("The memory limit for queued requests, no less than socket.request.max.bytes. -1 means 512 MiB or a \
+             quarter of memory, if less."),
     int("socket.send.buffer.bytes").or("102400").high()
         .doc("The SO_SNDBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
     int("socket.receive.buffer.bytes").or("102400").high()
@@ -46,7 +46,8 @@ pub(super) const KEYS: &[Key] = &[
     int("max.connections").or("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),
     int("max.connections.per.ip").or("2147483647").at_least(0).cluster_wide()
-        .doc("The maximum number of connections from one IP address; 0 requires max.connections.per.ip.overrides."),
+        .doc("The maximum number of connections from one IP address. It may be 0 only if \
+             max.connections.per.ip.overrides is set."),
     string("max.connections.per.ip.overrides").or("").cluster_wide()
         .doc("Per-host overrides of max.connections.per.ip, as host:count pairs."),
     int("max.connection.creation.rate").or("2147483647").at_least(0).cluster_wide()
@@ -55,7 +56,7 @@ pub(super) const KEYS: &[Key] = &[
     long("connections.max.idle.ms").or("600000")
         .doc("The time after which an idle connection is closed; -1 means never."),
     int("connection.failed.authentication.delay.ms").or("100").at_least(0).low()
-        .doc("The delay before responding to a failed authentication; less than connections.max.idle.ms."),
+        .doc("The delay before responding to a failed authentication. It must be below connections.max.idle.ms."),
     long("connections.max.reauth.ms").or("0")
         .doc("The maximum lifetime of a SASL session before the client must re-authenticate; 0 sets no maximum."),
     int("fetch.max.bytes").or("57671680").at_least(1024)

@@ -25,8 +25,7 @@ pub(super) const KEYS: &[Key] = &[
     list("controller.listener.names").required().list(&[], false).high()
         .doc("The names of the controller listeners. Brokers connect to the first one."),
     list("controller.quorum.bootstrap.servers").or("").check(Check::HostPorts).high()
-        .doc("The host:port addresses of controllers, used to discover a dynamic KRaft quorum, whose voters are \
-             stored in the log."),
+        .doc("The host:port addresses of the controllers that a node contacts to discover a dynamic KRaft quorum."),
     list("controller.quorum.voters").or("").check(Check::Voters).high()
         .doc("The voters of a static KRaft quorum, as id@host:port entries. Leave it empty for a dynamic quorum."),
     boolean("controller.quorum.auto.join.enable").or("false").low()
@@ -38,10 +37,10 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("elections use the raft crate, which retries after a randomized election timeout")
         .doc("The maximum backoff before a candidate starts a new election after losing one."),
     int("controller.quorum.election.timeout.ms").or("1000").at_least(0).high()
-        .doc("The time a candidate waits for votes before it starts a new election. Each failed election doubles it, \
-             up to 8 times this value."),
+        .doc("How long a candidate waits for votes before starting a new election. The wait doubles after each \
+             failure, up to 8x this value."),
     int("controller.quorum.fetch.timeout.ms").or("2000").at_least(0).high()
-        .doc("The time without contact after which a voter starts an election, or a leader that cannot reach a \
+        .doc("A voter with no leader contact for this long starts an election; a leader with no contact from a \
              majority resigns."),
     int("controller.quorum.fetch.max.bytes").or("1048576").at_least(1).low()
         .doc("The maximum size of the records in a metadata log Fetch response, unless its first batch is larger."),
@@ -72,11 +71,10 @@ pub(super) const KEYS: &[Key] = &[
     long("metadata.log.max.snapshot.interval.ms").or("3600000").at_least(0).high()
         .doc("The maximum time between metadata snapshots if there are new records; 0 disables time-based snapshots."),
     int("metadata.max.idle.interval.ms").or("500").at_least(0).low()
-        .doc("The interval at which an idle active controller writes a no-op record to advance the metadata log; \
-             0 disables this."),
+        .doc("The interval at which an idle active controller appends a no-op metadata record; 0 disables no-ops."),
     long("metadata.max.retention.bytes").or("104857600").high()
-        .doc("The size of the metadata log plus snapshots above which the oldest are deleted, up to the latest \
-             snapshot; -1 means no limit."),
+        .doc("The total size of the metadata log and snapshots above which data older than the latest snapshot is \
+             deleted; -1 means no limit."),
     long("metadata.max.retention.ms").or("604800000").high()
         .doc("The age at which metadata snapshots and log segments older than the latest snapshot are deleted; -1 \
              means no limit."),
@@ -84,7 +82,7 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
         .doc("The delay before an obsolete metadata log file is removed."),
     int("internal.metadata.log.segment.bytes").null().low().internal()
-        .doc("For testing only: overrides metadata.log.segment.bytes without its lower bound."),
+        .doc("For testing only. If set, it is used instead of metadata.log.segment.bytes and may be below 8 MiB."),
     int("internal.metadata.max.batch.size.in.bytes").or("8388608").low().internal()
         .no_effect("a batch is always limited to 8 MiB and 10,000 records")
         .doc("The maximum size of a batch in the metadata log."),
@@ -113,6 +111,6 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("requests are processed on the async runtime's worker threads, one per core")
         .doc("The number of threads that process requests."),
     list("config.providers").or("").list(&[], true).low().cluster_wide()
-        .doc("The names of the config providers that references in values may use. The env and file providers \
-             are built in."),
+        .doc("The config providers that values may refer to, as in ${env:NAME}. The env and file providers work \
+             without being listed."),
 ];

@@ -7,16 +7,16 @@ use crate::key::{Check, Key, boolean, long, password, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"]).high().cluster_wide()
-        .doc("When an acks=all write is acknowledged: with fsync, once it is on disk; with os, as in Kafka, once \
-             it is in the page cache."),
+        .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
+             in Kafka (os)."),
     string("ottla.http.listener").or("127.0.0.1:9404").check(Check::HttpListener)
-        .doc("The address for /metrics, /jolokia/ and health checks, or none. If not set and the port is in use, the \
-             node starts without it."),
+        .doc("The HTTP address for metrics and health checks; none disables HTTP. If the default port is in use, the \
+             node starts without HTTP."),
     string("ottla.http.user").or("ottla")
         .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
     password("ottla.http.password").null()
-        .doc("The HTTP Basic password. If set, only /livez, /readyz, /readyz/in-sync, /healthz and /startupz need no \
-             authentication."),
+        .doc("The password for HTTP Basic authentication. /livez, /readyz, /readyz/in-sync, /healthz and /startupz \
+             never require it."),
     string("ottla.http.password.file").null()
         .doc("The path of a file that contains only the HTTP Basic password; an alternative to ottla.http.password."),
     password("ottla.http.token").null()
@@ -37,8 +37,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
              current CRL is rejected."),
     boolean("ottla.ssl.crl.fetch.enable").or("false")
-        .doc("Whether to check certificates against CRLs from their distribution points. `checkRevocation` in \
-             `KAFKA_OPTS` enables it."),
+        .doc("Whether to check certificates against CRLs from their distribution points. Also enabled by Java's \
+             checkRevocation in KAFKA_OPTS."),
     string("ottla.metrics.rules").or("")
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),
@@ -51,11 +51,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
     string("ottla.produce.validation").or("header").one_of(&["header", "records"])
-        .doc("header checks batch headers and checksums; records checks every record, like Kafka. Compaction and \
-             recompression imply records."),
+        .doc("Whether to validate only batch headers and CRCs (header) or every record (records, implied by compaction \
+             and recompression)."),
     long("ottla.scrub.bytes.per.second").or("4194304").at_least(0).cluster_wide()
-        .doc("The rate, in bytes per second, at which closed segments are verified in the background; 0 disables \
-             scrubbing."),
+        .doc("The rate, in bytes per second, of background verification of closed segments; 0 disables scrubbing."),
     long("ottla.scrub.interval.ms").or("604800000").at_least(1).cluster_wide()
         .doc("The time between the starts of consecutive background verification passes over all logs."),
 ];

@@ -7,7 +7,7 @@ use crate::key::{Key, boolean, int, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("num.replica.fetchers").or("1").at_least(1).high().cluster_wide()
-        .doc("The number of fetchers per source broker. A dynamic update may at most halve or double it."),
+        .doc("The number of fetchers per source broker. A dynamic update may at most halve or double the number."),
     long("replica.lag.time.max.ms").or("30000").high()
         .doc("The time a follower may go without catching up to the leader before it is removed from the ISR."),
     int("replica.fetch.max.bytes").or("1048576").at_least(0)
@@ -15,7 +15,7 @@ pub(super) const KEYS: &[Key] = &[
     int("replica.fetch.response.max.bytes").or("10485760").at_least(0)
         .doc("The maximum number of bytes that a follower requests for an entire Fetch response."),
     int("replica.fetch.wait.max.ms").or("500").high()
-        .doc("How long a follower's Fetch request waits for new records; at most replica.lag.time.max.ms and \
+        .doc("How long a follower's Fetch waits for new records. It must not exceed replica.lag.time.max.ms or \
              replica.socket.timeout.ms."),
     int("replica.fetch.min.bytes").or("1").high()
         .doc("The minimum number of bytes that a leader waits for before responding to a follower's Fetch request."),
@@ -29,8 +29,8 @@ pub(super) const KEYS: &[Key] = &[
     long("replica.high.watermark.checkpoint.interval.ms").or("5000").high()
         .doc("The interval at which each log directory's high watermarks are checkpointed."),
     string("replica.selector.class").null()
-        .doc("Only org.apache.kafka.common.replica.RackAwareReplicaSelector has an effect: consumers fetch from a \
-             replica in their rack."),
+        .doc("Set to org.apache.kafka.common.replica.RackAwareReplicaSelector to let consumers fetch in their rack. \
+             Other values are ignored."),
     boolean("follower.fetch.last.tiered.offset.enable").or("false").cluster_wide()
         .not_yet("tiered storage")
         .doc("Whether a new follower starts replicating at the last tiered offset."),

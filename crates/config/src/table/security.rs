@@ -13,15 +13,15 @@ const JAVA_CLASS_LOADING: &str = "loading Java classes";
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("authorizer.class.name").or("").low()
-        .doc("Kafka's StandardAuthorizer class enables ACLs; custom classes are rejected. If empty, all operations \
-             are allowed."),
+        .doc("The authorizer: Kafka's StandardAuthorizer enables ACLs, and custom classes are rejected. If empty, all \
+             operations are allowed."),
     class("principal.builder.class").or("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
         .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that builds a principal from a connection's authenticated identity."),
     string("security.providers").null().low().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java classes that supply security providers."),
     password("delegation.token.secret.key").null()
-        .doc("The secret key used to generate and verify delegation tokens. If not set, they are disabled."),
+        .doc("The secret key used to generate and verify delegation tokens. If not set, tokens are disabled."),
     long("delegation.token.max.lifetime.ms").or("604800000").at_least(1)
         .doc("The maximum lifetime of a delegation token."),
     long("delegation.token.expiry.time.ms").or("86400000").at_least(1)
@@ -35,8 +35,8 @@ pub(super) const KEYS: &[Key] = &[
     list("ssl.cipher.suites").or("").list(&[], true).per_broker()
         .doc("The enabled TLS cipher suites; unsupported ones are ignored. If empty, all supported ones are enabled."),
     string("ssl.client.auth").or("none").one_of(&["required", "requested", "none"]).per_broker()
-        .doc("Whether TLS client authentication is required, requested or off. On SASL_SSL listeners it needs \
-             the listener.name prefix."),
+        .doc("Whether clients must present a TLS certificate. For a SASL_SSL listener, set \
+             listener.name.NAME.ssl.client.auth instead."),
     list("ssl.enabled.protocols").or("TLSv1.2,TLSv1.3").list(&[], true).per_broker()
         .doc("The enabled TLS versions: TLSv1.2, TLSv1.3 or both. Other entries are ignored."),
     string("ssl.protocol").or("TLSv1.3").per_broker().no_effect("it configures Java's TLS implementation")
@@ -44,7 +44,7 @@ pub(super) const KEYS: &[Key] = &[
     string("ssl.provider").null().per_broker().no_effect("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
         .doc("The Java security provider used for TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
-        .doc("Any non-empty value makes this node verify a server's hostname against its certificate."),
+        .doc("If not empty, this node verifies that a server's hostname matches the server's certificate."),
     class("ssl.engine.factory.class").null().low().per_broker().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that creates TLS engines. DefaultSslEngineFactory is built in."),
     password("ssl.key.password").null().per_broker()
@@ -99,10 +99,10 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.login.read.timeout.ms").null().low()
         .doc("The timeout for a response from the identity provider's token endpoint; 10 seconds if not set."),
     short("sasl.login.refresh.buffer.seconds").or("300").per_broker()
-        .doc("The minimum time between an OAuth token's refresh and its expiry. Ignored for short-lived tokens."),
+        .doc("How long before its expiry an OAuth token is refreshed at the latest. Ignored for short-lived tokens."),
     short("sasl.login.refresh.min.period.seconds").or("60").per_broker()
-        .doc("The minimum time before an OAuth token is refreshed. Ignored if it expires within this time plus the \
-             refresh buffer."),
+        .doc("The minimum wait before an OAuth token is refreshed. Ignored if the token would then be within the \
+             refresh buffer of expiry."),
     double("sasl.login.refresh.window.factor").or("0.8").per_broker()
         .doc("The fraction of an OAuth token's lifetime after which it is refreshed."),
     double("sasl.login.refresh.window.jitter").or("0.05").per_broker()
@@ -110,7 +110,7 @@ pub(super) const KEYS: &[Key] = &[
     long("sasl.login.retry.backoff.ms").or("100").low()
         .doc("The initial backoff between login attempts to the identity provider. It doubles after each failure."),
     long("sasl.login.retry.backoff.max.ms").or("10000").low()
-        .doc("The total time allowed for login attempts to the identity provider, which also caps the backoff."),
+        .doc("The maximum total time spent retrying a token request to the identity provider."),
     string("sasl.kerberos.kinit.cmd").or("/usr/bin/kinit").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The path of the Kerberos kinit command."),
     long("sasl.kerberos.min.time.before.relogin").or("60000").per_broker().no_effect(NO_TICKET_RENEWAL)
@@ -152,20 +152,19 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.oauthbearer.clock.skew.seconds").or("30").low()
         .doc("The tolerated clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").or("").list(&[], true).high()
-        .doc("A token's aud claim must contain one of these audiences. If empty, tokens with an aud claim are \
-             rejected."),
+        .doc("The accepted values of a token's aud claim. If empty, tokens that have an aud claim are rejected."),
     string("sasl.oauthbearer.expected.issuer").null().high()
         .doc("The issuer that a token's iss claim must match. If not set, any issuer is accepted."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").or("3600000").low()
-        .doc("The interval between refreshes of the key set (JWKS); at least 1. A file: URL is reread at least every \
-             10 seconds."),
+        .doc("The interval between JWKS refreshes, which must be positive. A JWKS at a file: URL is reread at least \
+             every 10 seconds."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").or("100").low()
         .doc("The initial backoff before retrying a failed JWKS request."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").or("10000").low()
-        .doc("The maximum backoff before retrying a failed JWKS request; at least the initial backoff."),
+        .doc("The maximum backoff before retrying a failed JWKS request. It must not be below the initial backoff."),
     string("sasl.oauthbearer.jwks.endpoint.url").null()
-        .doc("The https:, http: or file: URL of the JWKS that verifies tokens. Without it, OAUTHBEARER by default \
-             accepts unsigned tokens."),
+        .doc("The URL (https, http or file) of the JWKS used to verify tokens. If not set, OAUTHBEARER accepts \
+             unsigned tokens by default."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that retrieves tokens. Kafka's public JwtRetriever classes are built in."),
@@ -179,5 +178,5 @@ pub(super) const KEYS: &[Key] = &[
     string("sasl.oauthbearer.sub.claim.name").or("sub").low()
         .doc("The name of the claim that contains the subject."),
     string("sasl.oauthbearer.token.endpoint.url").null()
-        .doc("The https:, http: or file: URL from which this node obtains its own tokens."),
+        .doc("The URL (https, http or file) from which this node obtains its own OAuth tokens."),
 ];

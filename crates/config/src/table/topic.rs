@@ -34,13 +34,13 @@ pub(super) const KEYS: &[Key] = &[
         .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
     long("flush.ms").or("9223372036854775807").at_least(0)
         .from(&[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")])
-        .doc("With ottla.durability=os, the age at which unflushed records are fsynced, checked every second."),
+        .doc("With ottla.durability=os, how long records may stay unflushed. The limit is checked every second."),
     list("follower.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
         .doc("The replicas that follower.replication.throttled.rate limits while they are out of sync."),
     int("index.interval.bytes").or("4096").at_least(0).from(&[same("log.index.interval.bytes")])
         .doc("The number of bytes of records appended between index entries."),
     int("internal.segment.bytes").null().internal()
-        .doc("For testing only: overrides segment.bytes without its lower bound."),
+        .doc("For testing only. If set, it is used instead of segment.bytes and may be smaller than 1 MiB."),
     list("leader.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
         .doc("The leader replicas that leader.replication.throttled.rate limits when they serve out-of-sync \
              followers."),
@@ -71,13 +71,13 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
     long("min.compaction.lag.ms").or("0").at_least(0)
         .from(&[same("log.cleaner.min.compaction.lag.ms")])
-        .doc("The minimum age a record must reach before compaction may remove it; at most max.compaction.lag.ms."),
+        .doc("The minimum age of a record before compaction may remove it. Must not exceed max.compaction.lag.ms."),
     int("min.insync.replicas").or("1").at_least(1).from(&[same("min.insync.replicas")])
-        .doc("The number of in-sync replicas that a write with acks=all requires, capped at the replication factor."),
+        .doc("The minimum ISR size for a write with acks=all to succeed. It is capped at the replication factor."),
     string("ottla.durability").or("fsync").one_of(&["fsync", "os"])
         .from(&[same("ottla.durability")])
-        .doc("When an acks=all write is acknowledged: fsync waits until it is on disk; os, like Kafka, only until \
-             it is in the page cache."),
+        .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
+             in Kafka (os)."),
     boolean("preallocate").or("false").from(&[same("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
              doubles the bytes written."),
@@ -91,7 +91,7 @@ pub(super) const KEYS: &[Key] = &[
         .not_yet("tiered storage")
         .doc("Whether old segments are kept in remote storage. Only false is accepted."),
     long("retention.bytes").or("-1").from(&[same("log.retention.bytes")])
-        .doc("The size to which the delete policy trims a partition, rounded up to whole segments; -1 means no limit."),
+        .doc("The size a partition may reach before the delete policy removes whole old segments; -1 means no limit."),
     long("retention.ms").or("604800000").at_least(-1)
         .from(&[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
         .doc("If cleanup.policy includes delete, how long a segment is kept after its newest record; -1 is no limit."),
@@ -108,6 +108,5 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The age of the active segment, by record timestamps, after which the next append rolls a new one."),
     boolean("unclean.leader.election.enable").or("false")
         .from(&[same("unclean.leader.election.enable")])
-        .doc("Whether an out-of-sync replica may be elected leader when no in-sync replica is available. This \
-             can lose records."),
+        .doc("Whether an out-of-sync replica may become leader when no in-sync replica is left, risking data loss."),
 ];

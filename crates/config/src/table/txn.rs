@@ -13,8 +13,8 @@ pub(super) const KEYS: &[Key] = &[
     boolean("transaction.partition.verification.enable").or("true").low().cluster_wide()
         .doc("Whether to verify that a write belongs to an open transaction. Transaction version 2 always verifies."),
     boolean("transaction.two.phase.commit.enable").or("false").low()
-        .doc("Whether to allow two-phase commit (KIP-939). Producers cannot request it, because InitProducerId \
-             version 6 is not supported."),
+        .doc("Whether to allow two-phase commit (KIP-939). It has no effect, because Ottla does not support \
+             InitProducerId version 6."),
     int("transaction.abort.timed.out.transaction.cleanup.interval.ms").or("10000").at_least(1).low()
         .doc("The interval between checks for timed-out transactions to abort."),
     int("transaction.remove.expired.transaction.cleanup.interval.ms").or("3600000").at_least(1).low()
