@@ -97,7 +97,7 @@ pub(crate) fn by_group(
     let mut duplicates = Vec::new();
     for row in rows {
         let Some(group) = row.group.as_deref().or(only) else {
-            let message = "the line has no group; a file without groups needs exactly one --group";
+            let message = "no group column; add one, or specify exactly one --group";
             return Err(LineError::new(row.line, message));
         };
         let offsets = groups.entry(group.to_owned()).or_default();
@@ -105,7 +105,7 @@ pub(crate) fn by_group(
         let previous = offsets.insert((row.topic, row.partition), (row.offset, row.line));
         if let Some((offset, line)) = previous.filter(|(offset, _)| *offset != row.offset) {
             let message =
-                format!("{name} had offset {offset} in line {line}; using {}", row.offset);
+                format!("{name}: offset {} overrides {offset} from line {line}", row.offset);
             duplicates.push(LineError::new(row.line, message));
         }
     }
@@ -388,7 +388,7 @@ mod tests {
         let (plans, duplicates) =
             by_group(rows("t,0,1\nt,0,2\nt,0,2").unwrap(), Some("g")).unwrap();
         assert_eq!(plans["g"][&("t".to_owned(), PartitionIndex(0))], (Offset(2), 3));
-        assert_eq!(duplicates[0].to_string(), "line 2: t-0 had offset 1 in line 1; using 2");
+        assert_eq!(duplicates[0].to_string(), "line 2: t-0: offset 2 overrides 1 from line 1");
         assert_eq!(duplicates.len(), 1);
         assert_eq!(by_group(rows("\nt,0,1").unwrap(), None).unwrap_err().line, 2);
     }

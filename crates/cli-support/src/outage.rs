@@ -44,7 +44,7 @@ impl Outage {
         self.timeout.is_none_or(|timeout| elapsed < timeout).then_some(self.last_backoff)
     }
 
-    /// Whether `since` is at least the timeout ago; always false if there is no timeout.
+    /// Returns whether the timeout has expired for a wait that began at `since`. Always false if no timeout is set.
     pub fn has_timed_out(&self, since: Instant) -> bool {
         self.timeout.is_some_and(|timeout| timeout <= since.elapsed())
     }

@@ -76,12 +76,12 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
             None => break,
             // Zeros are preallocated space.
             Some(Err(_)) if batches.rest().iter().all(|byte| *byte == 0) => return corruption,
-            Some(Err(error)) => return Some(format!("at {position}: {error}")),
+            Some(Err(error)) => return Some(format!("at byte {position}: {error}")),
             Some(Ok(batch)) => {
                 let crc_result = ottla_record::check_crc(batch.bytes());
                 visit(position, &batch, crc_result.is_ok());
                 if let Err(error) = crc_result {
-                    corruption.get_or_insert_with(|| format!("at {position}: {error}"));
+                    corruption.get_or_insert_with(|| format!("at byte {position}: {error}"));
                 }
             }
         }
@@ -90,7 +90,7 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
     let rest = batches.rest();
     if corruption.is_none() && rest.iter().any(|byte| *byte != 0) {
         let position = len - rest.len();
-        corruption = Some(format!("at {position}: incomplete batch of {} bytes", rest.len()));
+        corruption = Some(format!("at byte {position}: incomplete batch of {} bytes", rest.len()));
     }
     corruption
 }

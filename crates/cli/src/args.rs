@@ -77,7 +77,7 @@ pub struct ConnectionArgs {
     #[arg(skip)]
     pub(crate) quiet: bool,
 
-    /// Timeout for each operation on the brokers, in seconds; `ottla doctor` uses at most 5
+    /// Timeout for each operation on the brokers, in seconds; `ottla doctor` limits the timeout to 5 seconds
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
     pub timeout: u64,
 
@@ -123,7 +123,7 @@ pub(crate) enum Command {
     /// Manage topics: list, describe, create, alter, delete, trim
     #[command(subcommand)]
     Topic(TopicCommand),
-    /// Manage partitions: list, move, throttle, elect
+    /// List and reassign partitions, throttle reassignments, and elect leaders
     #[command(subcommand)]
     Partition(PartitionCommand),
     /// Produce records from stdin or a file, one per line
@@ -157,7 +157,7 @@ pub(crate) enum Command {
     /// Inspect the metadata log and its snapshots offline
     #[command(subcommand)]
     Metadata(MetadataCommand),
-    /// Inspect the clients connected to a node: list, show
+    /// List and inspect the clients connected to a node
     #[command(subcommand)]
     Client(ClientCommand),
     /// Manage client quotas and show their usage: list, alter, top
@@ -205,7 +205,7 @@ pub(crate) enum Command {
 /// Arguments of `ottla server`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
-    /// Path to server.properties; if omitted, run a combined broker and controller on loopback with data in ./data
+    /// Path to server.properties; without it, the node is both broker and controller on localhost, with data in ./data
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
 
@@ -213,7 +213,7 @@ pub struct ServerArgs {
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 
-    /// Prometheus JMX exporter rules for naming metrics; same as `ottla.metrics.rules`
+    /// Prometheus JMX exporter rules file that determines the metric names; same as the `ottla.metrics.rules` config
     #[arg(long, value_name = "FILE")]
     pub metrics_rules: Option<String>,
 
@@ -251,7 +251,7 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 0, value_name = "N", hide_default_value = true, value_parser = clap::value_parser!(u32).range(0..=9))]
     pub controllers: u32,
 
-    /// Port of the first broker, incremented for each further broker; defaults to any free port
+    /// Port of the first broker; the other brokers use the following ports. By default, free ports are chosen
     #[arg(long, default_value_t = 0, value_name = "PORT", hide_default_value = true)]
     pub port: u16,
 
@@ -259,7 +259,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 
-    /// Format of the ready message
+    /// Format of the message that is printed when the brokers are ready
     #[arg(long, value_enum, default_value_t, value_name = "FORM")]
     pub format: DevFormat,
 
@@ -302,7 +302,7 @@ pub enum StorageCommand {
     },
     /// Show the dependencies of a feature level
     FeatureDependencies {
-        /// Feature and level to look up (repeatable)
+        /// Feature level whose dependencies to show (repeatable)
         #[arg(short, long = "feature", value_name = "NAME=LEVEL", required = true)]
         features: Vec<String>,
     },
@@ -331,7 +331,7 @@ pub struct StorageFormatArgs {
     #[arg(short, long = "feature", value_name = "NAME=LEVEL")]
     pub features: Vec<String>,
 
-    /// Initial SCRAM credential, as SCRAM-SHA-512=[name=ada,password=...], or @FILE with one per line (repeatable)
+    /// SCRAM credential to add, as SCRAM-SHA-512=[name=ada,password=...], or @FILE to read one per line (repeatable)
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     pub add_scram: Vec<String>,
 

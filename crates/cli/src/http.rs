@@ -21,16 +21,16 @@ use crate::exit::{Exit, Failure, with_causes};
 /// The address of a node's HTTP listener and the credentials for it.
 #[derive(Debug, Args)]
 pub(crate) struct HttpArgs {
-    /// The node's `ottla.http.listener`; prefix with https:// if it uses TLS
+    /// Address of the node's HTTP listener (`ottla.http.listener`); prefix it with https:// if the listener uses TLS
     #[arg(long, value_name = "HOST:PORT", env = "OTTLA_HTTP", default_value = "127.0.0.1:9404")]
     http: String,
-    /// File containing the node's `ottla.http.token`
+    /// File containing the bearer token for the HTTP listener (the node's `ottla.http.token`)
     #[arg(long, value_name = "FILE", env = "OTTLA_HTTP_TOKEN_FILE")]
     http_token_file: Option<PathBuf>,
-    /// File containing the node's `ottla.http.password`
+    /// File containing the password for HTTP basic authentication (the node's `ottla.http.password`)
     #[arg(long, value_name = "FILE", env = "OTTLA_HTTP_PASSWORD_FILE")]
     http_password_file: Option<PathBuf>,
-    /// The node's `ottla.http.user`, for password authentication
+    /// User name for HTTP basic authentication (the node's `ottla.http.user`)
     #[arg(long, value_name = "USER", env = "OTTLA_HTTP_USER", default_value = "ottla")]
     http_user: String,
     /// PEM file with the CA of the node's certificate; defaults to the system trust store

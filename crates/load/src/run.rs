@@ -90,7 +90,7 @@ pub async fn run(
 ) -> Result<Summary, LoadError> {
     if !plan.faults.is_empty() && options.faults.is_none() && options.segment.is_first() {
         return Err(LoadError::Invalid(
-            "faults need --faults with the address that `ottla dev --nodes 3` prints".to_owned(),
+            "fault scenarios need --faults ADDRESS; `ottla dev --nodes 3` prints it".to_owned(),
         ));
     }
     let setup_timeout = plan.setup_timeout;
@@ -342,7 +342,7 @@ impl Run<'_> {
         }
         if !self.options.segment.is_full() {
             return self.summary.warnings.push(
-                "not deleting the topics because other segments may still be using them".to_owned(),
+                "not deleting the topics: other execution segments may still use them".to_owned(),
             );
         }
         if !self.summary.examples.is_empty() {

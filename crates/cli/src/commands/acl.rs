@@ -28,13 +28,13 @@ pub(crate) enum AclCommand {
     },
     /// Add ACLs that allow or deny operations for a user
     Grant(AclArgs),
-    /// Remove the ACLs that `grant` adds with the same arguments
+    /// Remove ACLs; takes the same arguments as the `ottla acl grant` command that added them
     Revoke(AclArgs),
-    /// Show whether a user is authorized for an operation, which rule applies, and how to allow it
+    /// Show whether a user is authorized for an operation, which ACL or config decides that, and how to grant access
     ///
-    /// Makes no changes, and authenticates as you, not as that user. You need describe on the cluster to read the ACLs.
-    /// Without describe-configs on the cluster, super.users and allow.everyone.if.no.acl.found are ignored, and a
-    /// denial says so.
+    /// Makes no changes and connects with your own credentials. Reading the ACLs requires describe on the cluster.
+    /// Without describe-configs on the cluster, the command cannot read super.users or allow.everyone.if.no.acl.found;
+    /// it then ignores those configs and prints a note if the result is a denial.
     Explain(explain::ExplainArgs),
 }
 
@@ -91,10 +91,10 @@ pub(crate) struct AclArgs {
     /// Treat the resource name as a prefix
     #[arg(long, conflicts_with = "cluster")]
     prefixed: bool,
-    /// Apply only to connections from this IP address
+    /// Client IP address that the ACLs apply to
     #[arg(long, value_name = "ADDRESS", default_value = WILDCARD, hide_default_value = true)]
     host: String,
-    /// Deny instead of allow; takes precedence over ACLs that allow
+    /// Use the permission type DENY instead of ALLOW; a DENY ACL takes precedence over any ALLOW ACL
     #[arg(long)]
     deny: bool,
 }

@@ -53,7 +53,7 @@ pub(crate) struct DrainArgs {
     /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
-    /// Do not wait for the reassignments; a throttle then remains until `ottla partition throttle none`
+    /// Do not wait for the reassignments to complete; remove any throttle later with `ottla partition throttle none`
     #[arg(long)]
     no_wait: bool,
     /// Show the planned reassignments without starting them
@@ -231,7 +231,7 @@ async fn unregister(
         return Ok(Exit::Ok);
     }
     if !node.fenced {
-        let message = format!("cannot unregister broker {id}: it is live");
+        let message = format!("cannot unregister broker {id}: the broker is live");
         return Err(Failure::new(Exit::Conflict, message).with_hint(format!(
             "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));

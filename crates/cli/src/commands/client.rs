@@ -18,7 +18,7 @@ pub(crate) enum ClientCommand {
     List(ListArgs),
     /// Show a client's connections, API versions and reported metrics
     Show {
-        /// The `client.id`, or a substring of it
+        /// Client ID (`client.id`) to show; a substring also matches
         #[arg(value_name = "CLIENT")]
         client: String,
 

@@ -26,8 +26,7 @@ pub(crate) enum ClusterCommand {
     Info,
     /// Report partition, broker and controller problems, and how to fix them
     ///
-    /// Exits with code 10 if there is a problem. Use `ottla doctor` to check what clients need: addresses, disks and
-    /// clocks.
+    /// Exits with code 10 if there is a problem. To check advertised listeners, disks and clocks, use `ottla doctor`.
     Health,
     /// Print the cluster ID
     Id,
@@ -46,7 +45,7 @@ pub(crate) enum ClusterCommand {
     /// Manage release upgrades and the features that they enable: status, finalize, downgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
-    /// Perform a rolling restart, waiting for all replicas to be in sync before each node
+    /// Perform a rolling restart, waiting for all replicas to be in sync before restarting each node
     ///
     /// Restarts brokers first and the active controller last, then elects the preferred leaders. Without --command,
     /// prints the restart order, and exits with code 10 if a broker is fenced or a replica or controller is lagging.

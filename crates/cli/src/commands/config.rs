@@ -25,7 +25,7 @@ pub(crate) enum ConfigCommand {
     Describe(DescribeArgs),
     /// Set or delete configs of a topic, broker or group
     Alter(AlterArgs),
-    /// List config resources: all topics and brokers, and the groups and client metrics subscriptions with configs
+    /// List all topics and brokers, plus any group or client metrics subscription that has configs
     List {
         /// Only list this resource type
         #[arg(value_enum)]
@@ -35,7 +35,7 @@ pub(crate) enum ConfigCommand {
     Explain {
         /// Config key
         key: String,
-        /// Also show its value and line number in this server.properties
+        /// Also show the key's value and line number in this server.properties file
         #[arg(short = 'c', long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
@@ -54,7 +54,7 @@ pub(crate) enum ConfigCommand {
         /// Treat unknown keys as errors, like `ottla server --strict`
         #[arg(long)]
         strict: bool,
-        /// Has no effect: without `--strict`, unknown keys are only warnings
+        /// This option has no effect: unknown keys are only warnings unless `--strict` is set
         #[arg(long, hide = true, conflicts_with = "strict")]
         lenient: bool,
     },

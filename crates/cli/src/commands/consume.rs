@@ -27,10 +27,10 @@ pub(crate) struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Start at the earliest offset instead of the end; with --group, only for partitions without a committed offset
+    /// Start at the earliest offset instead of the latest; with --group, committed offsets take precedence
     #[arg(long)]
     from_beginning: bool,
-    /// Start of each partition: beginning, end, an offset, +N after the beginning, -N before the end, or @EPOCH_MILLIS
+    /// Where to start in each partition: beginning, end, an offset, +N (beginning + N), -N (end - N) or @EPOCH_MILLIS
     #[arg(
         long,
         value_name = "WHERE",
@@ -44,7 +44,7 @@ pub(crate) struct ConsumeArgs {
     /// Join this consumer group and commit offsets; cannot be combined with --offset or --partition
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
-    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n \t
+    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n newline, \t tab
     #[arg(short, long, default_value = "%v\\n", value_name = "FORMAT")]
     format: String,
     /// Exit after this many records

@@ -27,7 +27,7 @@ pub use endpoint::describe_port_owner;
 /// Arguments of `ottla doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Also check the local node with this server.properties; its listener becomes the default for --brokers
+    /// server.properties of a node on this machine to check as well; --brokers then defaults to that node's listener
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Set a config, overriding the --config file and the environment (repeatable)

@@ -36,7 +36,7 @@ pub(crate) enum GroupCommand {
     },
     /// Show membership changes and the reasons for rebalances
     History(HistoryArgs),
-    /// Delete empty groups and their offsets
+    /// Delete groups that have no members, including their committed offsets
     Delete {
         /// Group IDs
         #[arg(required = true)]
@@ -44,11 +44,11 @@ pub(crate) enum GroupCommand {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Print the group IDs without checking or deleting the groups
+        /// Print the groups that would be deleted; does not check that they exist or have no members
         #[arg(long)]
         dry_run: bool,
     },
-    /// Reset the offsets of an empty group; an offset outside the log becomes the earliest or latest offset
+    /// Reset the offsets of a group that has no members; out-of-range offsets are set to the earliest or latest offset
     ResetOffsets(ResetArgs),
     /// Delete a group's offsets for a topic
     DeleteOffsets {
@@ -84,7 +84,7 @@ pub(crate) struct ResetArgs {
     /// Reset to this offset
     #[arg(long, group = "target", value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// Reset to the first record at or after this time, in epoch milliseconds; if there is none, to the latest offset
+    /// Reset to the first record at or after this timestamp (epoch ms), or to the latest offset if there is none
     #[arg(long, group = "target", value_name = "MILLISECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     to_timestamp: Option<i64>,
     /// Shift the offsets by N records; negative values move back

@@ -20,7 +20,7 @@ use crate::terminal::Terminal;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LoadCommand {
-    /// Run the scenarios in a file, verify the log, and print a k6-style report
+    /// Run the load scenarios in a file, check for lost or duplicated records, and print a k6-style report
     #[command(after_help = RUN_HELP)]
     Run(Box<RunArgs>),
     /// Run Ottla's version of kafka-producer-perf-test
@@ -43,7 +43,7 @@ Exit codes, as in k6: 99 threshold crossed, 100 setup timed out, 101 teardown ti
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Scenario file, in YAML or, if its name ends in .toml, TOML
+    /// Scenario file in YAML format, or in TOML format if the file name ends in .toml
     #[arg(
         value_name = "FILE",
         required_unless_present = "omb_workload",
@@ -60,10 +60,10 @@ pub(crate) struct RunArgs {
     /// Add a tag to all samples (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_tag)]
     tag: Vec<(String, String)>,
-    /// Portion of the load that this machine generates, such as 0:1/3
+    /// Portion of the total load that this machine generates; for example, 0:1/3 is the first third
     #[arg(long, value_name = "FROM:TO")]
     execution_segment: Option<Segment>,
-    /// Fault injection address, as printed by `ottla dev --nodes N`
+    /// Address of the fault injection endpoint, which `ottla dev --nodes N` prints at startup
     #[arg(long, value_name = "HOST:PORT")]
     faults: Option<String>,
     /// OpenMessaging Benchmark workload to run instead of FILE; requires --omb-driver
@@ -82,7 +82,7 @@ pub(crate) struct RunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ToolArgs {
-    /// The Kafka tool's flags; use --help to list them
+    /// Options of the corresponding Kafka tool; use --help to list them
     #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }

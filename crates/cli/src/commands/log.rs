@@ -25,27 +25,26 @@ use crate::terminal::Terminal;
 /// Commands of `ottla log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Print and check the batches in .log files; print the entries in .index, .timeindex and .txnindex files
+    /// Dump .log, .index, .timeindex and .txnindex files, and check the CRC of each record batch
     Dump(DumpArgs),
-    /// Verify all batches of partitions, and check indexes and snapshots against them; makes no repairs
+    /// Check the record batches, indexes and producer snapshots of partitions for corruption, without repairing them
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///
-    /// An incomplete batch at the end is truncated and saved in a .quarantine file; indexes and producer snapshots are
-    /// rebuilt. Other corruption, or a loss of flushed records, requires --accept-damage, because another replica may
-    /// still have the records.
+    /// Moves an incomplete last batch to a .quarantine file, and rebuilds indexes and producer snapshots. Other
+    /// corruption or lost flushed records require --accept-damage, because another replica may still have the records.
     Repair(repair::RepairArgs),
     /// Manage a partition's indexes
     #[command(subcommand)]
     Index(IndexCommand),
-    /// Compact a stopped node's partition, except its active segment, regardless of the topic's cleanup.policy
+    /// Compact a partition of a stopped node, regardless of the topic's cleanup.policy; the active segment is skipped
     Compact(repair::CompactArgs),
 }
 
 /// Commands of `ottla log index`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum IndexCommand {
-    /// Rebuild all indexes of a stopped node's partition from its batches
+    /// Rebuild all indexes of a partition from its record batches; the node must be stopped
     Rebuild(repair::RebuildArgs),
 }
 
@@ -152,15 +151,15 @@ impl Render for DumpedFile {
         for entry in &self.entries {
             text.line(match entry {
                 IndexEntry::Offset { relative_offset, position } => {
-                    format!("  +{relative_offset} at {position}")
+                    format!("  offset +{relative_offset} at byte {position}")
                 }
                 IndexEntry::Time { timestamp_ms, relative_offset } => {
-                    format!("  {timestamp_ms} ms is +{relative_offset}")
+                    format!("  timestamp {timestamp_ms} at offset +{relative_offset}")
                 }
                 IndexEntry::Aborted { producer_id, first_offset, last_offset, last_stable_offset } => {
                     format!(
-                        "  {first_offset}-{last_offset} aborted by producer {producer_id}, stable up \
-                         to {last_stable_offset}"
+                        "  {first_offset}-{last_offset} aborted by producer {producer_id}, last stable \
+                         offset {last_stable_offset}"
                     )
                 }
             });
@@ -390,11 +389,17 @@ mod tests {
         let entry =
             |offset: i32, position: i32| [offset.to_be_bytes(), position.to_be_bytes()].concat();
         let index = [entry(5, 4_096), entry(9, 8_192), vec![0; 80]].concat();
-        assert_eq!(dump_to_string("0.index", &index), "DIR/0.index:\n  +5 at 4096\n  +9 at 8192\n");
+        assert_eq!(
+            dump_to_string("0.index", &index),
+            "DIR/0.index:\n  offset +5 at byte 4096\n  offset +9 at byte 8192\n"
+        );
         let time = [&1_000_i64.to_be_bytes()[..], &3_i32.to_be_bytes()].concat();
-        assert_eq!(dump_to_string("0.timeindex", &time), "DIR/0.timeindex:\n  1000 ms is +3\n");
+        assert_eq!(
+            dump_to_string("0.timeindex", &time),
+            "DIR/0.timeindex:\n  timestamp 1000 at offset +3\n"
+        );
         let numbers = [9_i64, 5, 12, 13].map(i64::to_be_bytes).concat();
-        let text = "DIR/0.txnindex:\n  5-12 aborted by producer 9, stable up to 13\n";
+        let text = "DIR/0.txnindex:\n  5-12 aborted by producer 9, last stable offset 13\n";
         assert_eq!(dump_to_string("0.txnindex", &[vec![0, 0], numbers].concat()), text);
     }
 }

@@ -23,14 +23,14 @@ use crate::terminal::Terminal;
 pub(crate) enum MetadataCommand {
     /// Print the metadata records in .log and .checkpoint files
     Dump(DumpArgs),
-    /// Print a hash of the metadata, for comparing nodes
+    /// Print a hash of a node's cluster metadata, to check whether two nodes have the same metadata
     Hash(HashArgs),
 }
 
 /// Arguments of `ottla metadata dump`.
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
-    /// Files, the __cluster_metadata-0 directory, or the log directory that contains it
+    /// Metadata .log or .checkpoint files, the __cluster_metadata-0 directory, or its parent log directory
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Only print records whose type contains this text (case-insensitive)

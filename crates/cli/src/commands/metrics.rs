@@ -15,9 +15,9 @@ use crate::terminal::Terminal;
 /// Commands of `ottla metrics`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// List metrics with their type and description; PART matches only names, not labels
+    /// List metrics with their type and description; PART arguments filter by metric name only, not by label
     List(MetricSelector),
-    /// Show current values
+    /// Show the current values of metrics
     Get(MetricSelector),
     /// Show values and per-second rates repeatedly, until Ctrl-C
     Watch {
@@ -28,7 +28,7 @@ pub(crate) enum MetricsCommand {
         #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
         interval: u64,
 
-        /// Number of samples; unlimited by default
+        /// Exit after this many samples; by default, run until interrupted
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
@@ -37,7 +37,7 @@ pub(crate) enum MetricsCommand {
 /// Selects a node and a subset of its metrics.
 #[derive(Debug, Args)]
 pub(crate) struct MetricSelector {
-    /// Substrings of names or labels, such as consumergroup_lag or topic="orders"; a series must contain all of them
+    /// Only show series whose name and labels contain all of these strings, such as consumergroup_lag or topic="orders"
     #[arg(value_name = "PART")]
     parts: Vec<String>,
 

@@ -32,7 +32,7 @@ pub(crate) enum PartitionCommand {
     Move(MoveArgs),
     /// Throttle ongoing reassignments, or remove all replication throttles
     Throttle(ThrottleArgs),
-    /// Elect the preferred leaders or, with --unclean, the live replica with the longest log
+    /// Run a preferred leader election or, with --unclean, an unclean leader election
     Elect(ElectArgs),
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct MoveArgs {
     /// Only reassign this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N")]
     partitions: Vec<u32>,
-    /// New replicas of each partition; with several partitions, the preferred leader rotates among them
+    /// Broker IDs of the new replicas; the list is rotated for each partition, to spread the preferred leaders
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]
     to: Vec<u32>,
     /// New replication factor; brokers are chosen by rack and replica count
@@ -70,7 +70,7 @@ pub(crate) struct MoveArgs {
     /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES", conflicts_with = "cancel")]
     throttle: Option<u64>,
-    /// Do not wait for the reassignments; a throttle then remains until `ottla partition throttle none`
+    /// Do not wait for the reassignments to complete; remove any throttle later with `ottla partition throttle none`
     #[arg(long)]
     no_wait: bool,
     /// Show the planned reassignments without starting them
@@ -109,7 +109,7 @@ pub(crate) struct ElectArgs {
     /// Do not ask for confirmation before an unclean election
     #[arg(short, long)]
     yes: bool,
-    /// Show which partitions need an election without running it
+    /// Show which partitions need a leader election, without electing any leaders
     #[arg(long)]
     dry_run: bool,
 }

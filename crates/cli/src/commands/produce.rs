@@ -39,7 +39,7 @@ pub(crate) struct ProduceArgs {
     /// Send the entire input as one record instead of one record per line
     #[arg(long, conflicts_with = "key_separator")]
     whole: bool,
-    /// Split each line into key and value at the first occurrence of this text; a line without it is an error
+    /// Separator between key and value; each line must contain it, and is split at its first occurrence
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
     /// Key for all records

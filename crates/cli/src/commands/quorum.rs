@@ -29,11 +29,11 @@ pub(crate) enum QuorumCommand {
 /// Arguments of `ottla quorum add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// Local path to the controller's server.properties, which provides its node ID, directory and listeners
+    /// The new voter's server.properties on this machine, used to find its node ID, directory ID and listeners
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Show the voter without adding it
+    /// Show the voter that would be added, without changing the quorum
     #[arg(long)]
     dry_run: bool,
 }
@@ -45,11 +45,11 @@ pub(crate) struct RemoveArgs {
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u32).range(0..=0x7fff_ffff))]
     id: u32,
 
-    /// Metadata directory ID; defaults to that of the voter with this node ID
+    /// Directory ID of the voter to remove; by default, it is looked up in the quorum by node ID
     #[arg(long, value_name = "ID")]
     directory: Option<Uuid>,
 
-    /// Show the voter without removing it
+    /// Show the voter that would be removed, without changing the quorum
     #[arg(long)]
     dry_run: bool,
 }

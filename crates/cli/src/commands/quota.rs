@@ -41,19 +41,19 @@ pub(crate) struct AlterArgs {
     /// User name
     #[arg(long, value_name = "NAME", conflicts_with = "user_defaults")]
     user: Option<String>,
-    /// Default for users without their own quota
+    /// Alter the default quota, which applies to users without their own quota
     #[arg(long)]
     user_defaults: bool,
     /// Client ID
     #[arg(long, value_name = "NAME", conflicts_with = "client_defaults")]
     client: Option<String>,
-    /// Default for client IDs without their own quota
+    /// Alter the default quota, which applies to client IDs without their own quota
     #[arg(long)]
     client_defaults: bool,
     /// IP address
     #[arg(long, value_name = "ADDRESS", conflicts_with = "ip_defaults")]
     ip: Option<String>,
-    /// Default for IP addresses without their own quota
+    /// Alter the default quota, which applies to IP addresses without their own quota
     #[arg(long)]
     ip_defaults: bool,
     /// Set a quota: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or, for IP

@@ -46,7 +46,7 @@ pub(crate) struct InitArgs {
     /// Number of nodes, at most 100; defaults to one per host
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: Option<u16>,
-    /// Advertised host of each node, as HOST,HOST,..., or one host for all nodes; defaults to localhost
+    /// Comma-separated advertised host names: one per node, or a single one for all nodes; defaults to localhost
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Create this user in addition to admin (repeatable)

@@ -54,10 +54,10 @@ pub(crate) struct CreateArgs {
     /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Number of partitions; defaults to the broker's default
+    /// Number of partitions; defaults to the cluster's num.partitions
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// Replication factor; defaults to the broker's default
+    /// Replication factor; defaults to the cluster's default.replication.factor
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Set a topic config (repeatable)

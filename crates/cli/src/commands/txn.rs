@@ -33,13 +33,13 @@ pub(crate) enum TxnCommand {
     },
     /// Show open transactions, which block read_committed consumers, and how to end them
     ///
-    /// A transaction is hanging if it is open in a partition but no coordinator tracks it there. It stays open until an
-    /// operator aborts it. Exits with code 10 if there is a hanging transaction.
+    /// A transaction is hanging if it is open in a partition but its coordinator does not track that partition. It
+    /// stays open until an operator aborts it. Exits with code 10 if there is a hanging transaction.
     Open {
         /// Only check these topics
         topics: Vec<String>,
     },
-    /// Abort a hanging transaction in a partition; does not check that it is hanging
+    /// Abort a hanging transaction in a partition; this command does not verify that the transaction is hanging
     Abort {
         /// Topic name
         topic: String,

@@ -18,9 +18,9 @@ use crate::terminal::Terminal;
 pub(crate) enum UserCommand {
     /// List users and their SCRAM mechanisms
     List,
-    /// Add a user, reading the password from the first line of stdin, which must be a pipe or a file
+    /// Add a SCRAM user; the password is read from the first line of stdin, which must be piped or redirected
     Add(AddArgs),
-    /// Change a user's password, reading the new one from the first line of stdin, which must be a pipe or a file
+    /// Change a user's password; the new one is read from the first line of stdin, which must be piped or redirected
     Password {
         /// User name
         #[arg(value_name = "USER")]

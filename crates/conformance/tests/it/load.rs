@@ -117,7 +117,7 @@ fn injected_broker_bugs_are_detected() -> Result<()> {
 fn faults_hit_the_chosen_nodes_and_no_record_is_lost() -> Result<()> {
     let cluster = Cluster::start(3, &[])?;
     let load = LoadFixture::new(cluster.bootstrap(), include_str!("load/faults.yaml"))?;
-    ensure!(load.run_expecting(104, "run plan.yaml")?.stderr.contains("faults need --faults"));
+    ensure!(load.run_expecting(104, "run plan.yaml")?.stderr.contains("need --faults ADDRESS"));
     let (faults, other) = (format!("--faults {}", cluster.faults_address()), node()?);
     ensure!(
         load.run_expecting(104, &format!("run plan.yaml {faults} -b {}", other.bootstrap()))?

@@ -174,7 +174,7 @@ impl Journal {
         verdict.count(writer.scenario, Check::Offsets, read_back, 0);
         for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
             verdict.count(writer.scenario, Check::Offsets, 0, 1);
-            let problem = "was acknowledged at another offset, or was read after a higher one";
+            let problem = "was acknowledged with another offset, or read after a higher offset";
             verdict.add_example(Check::Offsets, || {
                 self.describe_failure((entry.log, entry.offset()), problem)
             });

@@ -44,7 +44,7 @@ pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<
         if read.source_topic().is_some()
             && scenarios.iter().any(|other| other.source_topic() == read.source_topic())
         {
-            return Err(node.error("another scenario already copies from this topic"));
+            return Err(node.error("another scenario already has the same `from` topic"));
         }
         scenarios.push(read);
     }

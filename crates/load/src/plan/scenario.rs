@@ -73,7 +73,7 @@ pub(super) fn read(
     if kind.ends_with("rate")
         && matches!(action, Action::Consume | Action::Transaction { from: Some(_), .. })
     {
-        return Err(node.error("group members must keep reading, so a rate is not supported; set `vus` and `duration` instead"));
+        return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
     let executor = executor(kind, node, shares_clients)?;
     if executor.duration().is_zero() {
@@ -159,8 +159,8 @@ fn action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
             };
             if 0 < readers.backlog && node.child("group").is_set() {
                 return Err(node.error(
-                    "`backlog` cannot be combined with `group`: members would be removed from the group while \
-                     they wait",
+                    "`backlog` cannot be combined with `group`: consumers would be removed from the group while \
+                     they wait for the backlog to build up",
                 ));
             }
             Action::Produce {

@@ -254,7 +254,7 @@ fn hidden_configs_note(keys: &[(bool, &str)]) -> Option<String> {
     let hidden: Vec<_> = keys.iter().filter(|(hidden, _)| *hidden).map(|(_, key)| *key).collect();
     (!hidden.is_empty()).then(|| {
         format!(
-            "Access may still be allowed by {}, which the brokers do not expose to you: check their \
+            "Access may still be allowed by {}, which you cannot read from the brokers; check their \
              server.properties. On Ottla, reading these configs requires describe-configs on the cluster.",
             hidden.join(" or ")
         )
@@ -388,7 +388,7 @@ To allow it:
   ottla acl revoke '*' all --topic ord --prefixed --deny
   ottla acl grant ada read --topic orders
 
-Access may still be allowed by super.users or allow.everyone.if.no.acl.found, which the brokers do not expose to you: check their server.properties. On Ottla, reading these configs requires describe-configs on the cluster.
+Access may still be allowed by super.users or allow.everyone.if.no.acl.found, which you cannot read from the brokers; check their server.properties. On Ottla, reading these configs requires describe-configs on the cluster.
 Host-specific ACLs were ignored; use --host ADDRESS to include them.
 "
         );

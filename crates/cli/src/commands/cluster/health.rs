@@ -358,13 +358,10 @@ fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) ->
     let tolerated_failures = (quorum.voters.len() - 1) / 2;
     let remaining = tolerated_failures.saturating_sub(voters.len());
     let advice = match voters.len() {
-        0 => {
-            "These brokers see new topics and leader changes late; check their logs for the cause."
-                .to_owned()
-        }
+        0 => "These brokers are serving stale metadata; check their logs for the cause.".to_owned(),
         _ => format!(
             "Start the controllers that are down. If one was reformatted, run `ottla quorum remove ID`, then \
-             `ottla quorum add FILE`. {} more may fail before the quorum loses its majority.",
+             `ottla quorum add FILE`. {} more can fail without the quorum losing its majority.",
             if remaining == 0 { "No".to_owned() } else { remaining.to_string() }
         ),
     };
@@ -492,7 +489,7 @@ mod tests {
         quorum.observers = vec![replica(4, 20_000)];
         let mut cluster = cluster_state(&[1, 2, 3], &[]);
         cluster.quorum = Some(Ok(quorum.clone()));
-        check(&cluster, &[("lagging_metadata", "3", "No more may fail")]);
+        check(&cluster, &[("lagging_metadata", "3", "No more can fail")]);
         quorum.leader = None;
         cluster.quorum = Some(Ok(quorum));
         assert_eq!(findings(&cluster)[0].problem, "no_controller");

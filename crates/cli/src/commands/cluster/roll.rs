@@ -167,7 +167,7 @@ impl RollingRestart {
         let old_connection = node.connect(&self.admin).await;
         if let Err(reason) = &old_connection {
             self.terminal.warn(format!(
-                "cannot monitor node {id}, so the command must not exit until the node has restarted: {reason}"
+                "cannot monitor node {id} ({reason}); the --command script must itself wait for the node to restart"
             ));
         }
         run_restart_command(node, command).await?;
@@ -205,7 +205,7 @@ impl RollingRestart {
             }
             if Duration::from_secs(5) <= last_report.elapsed() {
                 self.terminal
-                    .info(format!("      waiting for {} s: {reason}", started.elapsed().as_secs()));
+                    .info(format!("      waited {} s: {reason}", started.elapsed().as_secs()));
                 last_report = Instant::now();
             }
             // Each check fetches the metadata of all partitions, so back off during long waits.

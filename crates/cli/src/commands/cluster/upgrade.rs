@@ -20,9 +20,9 @@ use crate::terminal::Terminal;
 /// Commands of `ottla cluster upgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Show each node's release, the features that finalizing would enable, and the nodes that block them
+    /// Show each node's release, the features that `finalize` would enable, and any nodes that do not support them yet
     Status,
-    /// Enable the features of a release, except kraft.version; fails unless every node supports them
+    /// Upgrade all features except kraft.version to the levels of a release; every node must support those levels
     Finalize {
         /// Kafka release whose feature levels to use, such as 4.1; defaults to the latest
         #[arg(long, value_name = "VERSION", value_parser = parse_release)]
@@ -30,7 +30,7 @@ pub(crate) enum UpgradeCommand {
         #[command(flatten)]
         how: ConfirmArgs,
     },
-    /// Downgrade to the feature levels of an older release, or report what prevents it
+    /// Downgrade the features to the levels of an older release; if that is not possible, report why
     Downgrade {
         /// Kafka release whose feature levels to use, such as 4.1
         #[arg(long, value_name = "VERSION", value_parser = parse_release)]
@@ -306,7 +306,7 @@ impl LevelChange {
                 .find(|older| !older.formats_differ(current))
                 .unwrap_or(current);
             let text = format!(
-                "cannot downgrade {feature} to {to}: since {lowest} the metadata log uses a newer record format"
+                "cannot downgrade {feature} to {to}: the metadata record format changed in {lowest}"
             );
             return Err(Failure::new(Exit::Conflict, text).with_hint(format!(
                 "The lowest possible level is {lowest}. Use `ottla cluster features --downgrade` to disable \
@@ -332,10 +332,9 @@ async fn check_consumer_protocol_unused(admin: &Admin) -> Result<(), Failure> {
     if active_groups.is_empty() {
         return Ok(());
     }
-    let text =
-        format!("group.version 0 disables the protocol of these groups: {}", list(&active_groups));
+    let text = format!("group.version 0 would break these groups: {}", list(&active_groups));
     Err(Failure::new(Exit::Conflict, text)
-        .with_hint("Restart them with group.protocol=classic first."))
+        .with_hint("Switch their consumers from group.protocol=consumer to classic first."))
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ impl TlsListener<'_> {
                 CHECK,
                 Verdict::Failed,
                 detail,
-                format!("Clients reject it. {RENEW_ADVICE}"),
+                format!("Clients reject expired certificates. {RENEW_ADVICE}"),
             );
         } else if now < certificate.begins {
             let advice = "Check this machine's clock, or keep the old certificate until the new one is valid.";

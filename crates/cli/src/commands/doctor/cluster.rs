@@ -216,7 +216,7 @@ async fn check_quorum(admin: &Admin, report: &mut Report) {
     };
     let (voters, observers) = (quorum.voters.len(), quorum.observers.len());
     let detail = format!(
-        "node {leader} leads {}, {}",
+        "leader is node {leader}; {}, {}",
         pluralize(voters, "voter"),
         pluralize(observers, "observer")
     );
@@ -234,7 +234,7 @@ fn check_clock(
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let Some((id, remote_time)) = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)))
     else {
-        return report.add("clock", Verdict::Skipped, "the leader does not report its time");
+        return report.add("clock", Verdict::Skipped, "the leader does not report its clock");
     };
     let Timestamp(remote_time) = remote_time;
     let (verdict, ahead_ms) = clock_skew_verdict(millis(sent_at), remote_time, millis(received_at));
@@ -249,7 +249,7 @@ fn check_clock(
         "clock",
         verdict,
         detail,
-        "Synchronize both with NTP (chrony, systemd-timesyncd): retention and timestamp lookups depend on the \
+        "Synchronize both clocks with NTP (chrony, systemd-timesyncd): retention and timestamp lookups depend on the \
          clock, and records from a client whose clock is an hour ahead are rejected.",
     );
 }

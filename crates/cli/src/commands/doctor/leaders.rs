@@ -52,7 +52,7 @@ pub(super) async fn check(
         CHECK,
         Verdict::Failed,
         format!("broker {} has a storage error in {count} that it leads, such as {first}", node.id),
-        "Check the broker's log for the cause. It recovers automatically from a full disk or from running out \
-         of file descriptors.",
+        "Check the broker's log for the cause. If it ran out of disk space or file descriptors, the broker \
+         recovers automatically once they are available.",
     );
 }

@@ -138,7 +138,7 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
 
 fn unformatted_dir_advice(file: &str) -> String {
     format!(
-        "If it should contain data, fix log.dirs or mount the disk. To create a new single-node cluster, run \
+        "If the directory should contain data, fix log.dirs or mount the disk. For a new single-node cluster, run \
          `ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --config {file}`."
     )
 }
@@ -231,7 +231,7 @@ impl LocalNode {
                 Ok(Some(_)) => {
                     let detail = format!("{port} for {purpose} is in use");
                     let advice = format!(
-                        "{} If that is not this node, stop it or set another port.",
+                        "{} Unless that process is this node, stop it or configure another port.",
                         describe_port_owner(port)
                     );
                     let optional = purpose == HTTP_LISTENER_KEY && !self.is_http_port_explicit;

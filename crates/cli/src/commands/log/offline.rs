@@ -95,7 +95,7 @@ impl OfflinePartition {
             return Ok(());
         }
         let message = format!(
-            "{} has lost flushed records: it is smaller than at the last clean shutdown",
+            "{} has lost flushed records: the log is smaller than it was at the last clean shutdown",
             self.partition
         );
         Err(Failure::new(Exit::Unhealthy, message).with_hint(
@@ -144,7 +144,7 @@ impl From<DirectoryError> for Failure {
                 format!("{} is locked by a running node", path.display()),
             )
             .with_hint(
-                "Stop the node first. `ottla log verify` and `dump` also work while it is running.",
+                "Stop the node first. `ottla log verify` and `ottla log dump` also work on a running node.",
             ),
             error => Self::new(Exit::Failed, with_causes(&error)),
         }

@@ -21,7 +21,7 @@ pub(crate) struct RenewArgs {
     /// Directory created by `ottla security init`
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// CA private key, if it was moved; defaults to ca-key.pem in the directory
+    /// Path to the CA private key; defaults to ca-key.pem in the directory created by `ottla security init`
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
     /// Validity of the new certificates, in days, at most 3650
@@ -111,7 +111,7 @@ impl Render for RenewReport {
         }
         text.blank_line();
         text.line(format!(
-            "Valid for {}. Copy each file to the same path on its node's machine; the node reloads it \
+            "Certificates are valid for {}. Copy each file to the same path on its node's machine; the node reloads it \
              within a minute.",
             pluralize(self.days, "day")
         ));

@@ -30,7 +30,7 @@ pub(super) async fn expected_downtime(
         }),
         (!at_risk_topics.is_empty()).then(|| {
             format!(
-                "these topics have no more replicas than min.insync.replicas: {}",
+                "the replication factor of these topics does not exceed min.insync.replicas: {}",
                 abbreviate_list(&at_risk_topics)
             )
         }),
