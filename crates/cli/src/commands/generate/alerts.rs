@@ -57,8 +57,8 @@ static CLUSTER: &[Alert] = &[
         pending_for: "1m",
         expression: promql("sum by (job) (%) != 1", &[&ACTIVE_CONTROLLERS]),
         summary: "{{ $labels.job }} has {{ $value }} active controllers instead of 1",
-        description: "Without an active controller, topics cannot be created, partitions cannot be reassigned, and \
-             leaders cannot be elected.",
+        description: "The cluster does not have exactly one active controller. Without an active controller, topics \
+             cannot be created, partitions cannot be reassigned, and leaders cannot be elected.",
     },
     Alert {
         name: "OttlaQuorumWithoutLeader",
@@ -66,7 +66,8 @@ static CLUSTER: &[Alert] = &[
         pending_for: "1m",
         expression: promql("% < 0", &[&RAFT_LEADER]),
         summary: "{{ $labels.instance }} has no known metadata quorum leader",
-        description: "A majority of the controllers is down, or this node cannot reach them.",
+        description: "A node knows of no metadata quorum leader: a majority of the controllers is down, or the node \
+             cannot reach them.",
     },
     Alert {
         name: "OttlaMetadataBehind",
@@ -77,8 +78,8 @@ static CLUSTER: &[Alert] = &[
             &[&RAFT_LOG_END_OFFSET, &RAFT_LOG_END_OFFSET],
         ),
         summary: "{{ $labels.instance }} is {{ $value }} metadata records behind",
-        description: "The node is lagging behind the quorum: it serves stale metadata to clients, and a lagging voter \
-             cannot take over as leader.",
+        description: "A node's metadata log is over 500 records behind the quorum. The node serves stale metadata to \
+             clients and, if it is a voter, cannot take over as leader.",
     },
     Alert {
         name: "OttlaBrokerFenced",
@@ -86,7 +87,8 @@ static CLUSTER: &[Alert] = &[
         pending_for: "5m",
         expression: promql("max by (job, broker) (%) == 10", &[&BROKER_REGISTRATION_STATE]),
         summary: "Broker {{ $labels.broker }} of {{ $labels.job }} is fenced",
-        description: "The controller receives no heartbeats from the broker, so it leads no partitions.",
+        description: "A broker is fenced because the controller receives no heartbeats from it. A fenced broker leads \
+             no partitions.",
     },
     Alert {
         name: "OttlaOpenFiles",
@@ -107,7 +109,8 @@ static CLUSTER: &[Alert] = &[
         expression: promql("% - time() < 14 * 86400", &[&CERTIFICATE_EXPIRES]),
         summary: "The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in \
              {{ $value | humanizeDuration }}",
-        description: "Clients and other nodes reject an expired certificate.",
+        description: "A listener's TLS certificate expires within 14 days or has expired. Clients and other nodes \
+             reject an expired certificate.",
     },
     Alert {
         name: "OttlaAuthenticationFailures",
@@ -116,15 +119,17 @@ static CLUSTER: &[Alert] = &[
         expression: promql("60 * rate(%[5m]) > 1", &[&FAILED_AUTHENTICATIONS]),
         summary: "{{ $labels.listener }} on {{ $labels.instance }} has {{ $value | humanize }} failed \
              authentications per minute",
-        description: "A client has outdated credentials, or someone is guessing passwords.",
+        description: "A listener has more than one failed SASL authentication or TLS handshake per minute. A client \
+             has outdated credentials, or someone is guessing passwords.",
     },
     Alert {
         name: "OttlaSeriesDropped",
         severity: Severity::Warning,
         pending_for: "15m",
         expression: promql("% > 0", &[&DROPPED_SERIES]),
-        summary: "{{ $labels.instance }} is dropping {{ $value }} series",
-        description: "A metric exceeds the node's series limit, so dashboards and alerts are incomplete.",
+        summary: "{{ $labels.instance }} has dropped {{ $value }} time series from its metrics",
+        description: "A node is not exporting some time series because a metric has reached the series limit, so \
+             dashboards and alerts are incomplete.",
     },
 ];
 
@@ -135,7 +140,7 @@ static PARTITIONS: &[Alert] = &[
         pending_for: "1m",
         expression: promql("max by (job) (%) > 0", &[&OFFLINE_PARTITIONS]),
         summary: "{{ $value }} partitions of {{ $labels.job }} have no leader",
-        description: "Clients cannot produce to or consume from these partitions.",
+        description: "Some partitions have no leader, so clients cannot produce to or consume from them.",
     },
     Alert {
         name: "OttlaPartitionsUnderMinIsr",
@@ -143,7 +148,8 @@ static PARTITIONS: &[Alert] = &[
         pending_for: "1m",
         expression: promql("% > 0", &[&UNDER_MIN_ISR]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} are under min ISR",
-        description: "These partitions have fewer in-sync replicas than min.insync.replicas, so writes with acks=all fail.",
+        description: "Some partitions have fewer in-sync replicas than min.insync.replicas, so writes with acks=all \
+             fail.",
     },
     Alert {
         name: "OttlaPartitionsUnderReplicated",
@@ -151,7 +157,8 @@ static PARTITIONS: &[Alert] = &[
         pending_for: "10m",
         expression: promql("% > 0", &[&UNDER_REPLICATED_PARTITIONS]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} are under-replicated",
-        description: "Some followers are down or lagging; another failure may cause an outage.",
+        description: "Some partitions have out-of-sync replicas because followers are down or lagging. Another failure \
+             may cause an outage.",
     },
     Alert {
         name: "OttlaUncleanElection",
@@ -164,7 +171,8 @@ static PARTITIONS: &[Alert] = &[
             &[&LEADERS_WITH_LOSSES, &LEADERS_WITH_LOSSES, &PROCESS_START_TIME],
         ),
         summary: "{{ $labels.instance }} leads partitions that may be missing committed records",
-        description: "Acknowledged records may have been lost.",
+        description: "A broker became the leader of a partition while possibly missing committed records. Acknowledged \
+             records may have been lost.",
     },
     Alert {
         name: "OttlaFollowerStopped",
@@ -172,7 +180,8 @@ static PARTITIONS: &[Alert] = &[
         pending_for: "5m",
         expression: promql("% > 0 or % > 0", &[&FETCHER_FAILED, &FETCHER_DEAD]),
         summary: "{{ $labels.instance }} has stopped replicating some partitions",
-        description: "A follower's log failed, or a replica fetcher crashed.",
+        description: "A broker has stopped replicating some partitions because a follower's log failed or a replica \
+             fetcher crashed.",
     },
 ];
 
@@ -191,8 +200,9 @@ static DISKS: &[Alert] = &[
         severity: Severity::Critical,
         pending_for: "5m",
         expression: promql("% / % < 0.05", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL]),
-        summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on {{ $labels.instance }} is free",
-        description: "Writes fail when the disk is full.",
+        summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on \
+             {{ $labels.instance }} is free",
+        description: "A log directory has less than 5% free space. Writes fail when the disk is full.",
     },
     Alert {
         name: "OttlaDiskFilling",
@@ -211,7 +221,8 @@ static DISKS: &[Alert] = &[
         pending_for: "0m",
         expression: promql("% > 0", &[&SCRUB_DAMAGED]),
         summary: "{{ $value }} partitions on {{ $labels.instance }} have corrupt records",
-        description: "Data read from the disk differs from what was written.",
+        description: "The background scrubber found corrupt records: data read from the disk differs from what was \
+             written.",
     },
     Alert {
         name: "OttlaCompactionFailed",
@@ -219,7 +230,8 @@ static DISKS: &[Alert] = &[
         pending_for: "15m",
         expression: promql("% > 0 or % > 0", &[&CLEANER_DEAD_THREADS, &UNCLEANABLE_PARTITIONS]),
         summary: "Log compaction has failed on {{ $labels.instance }}",
-        description: "The affected compacted topics grow until the node is restarted.",
+        description: "A log cleaner thread has crashed, or compaction of a partition has failed. The affected \
+             compacted topics grow until the node is restarted.",
     },
 ];
 
@@ -235,8 +247,8 @@ static CLIENTS: &[Alert] = &[
         ),
         summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on \
              {{ $labels.topic }}, and its lag is growing",
-        description: "The group's consumers are down or slower than the producers. They will miss any records that \
-             retention deletes before they are read.",
+        description: "A consumer group is over five minutes behind on a topic, and its lag is growing. The consumers \
+             are down or slower than the producers, and will miss any records that retention deletes first.",
     },
     Alert {
         name: "OttlaQueueFallsBehind",
@@ -249,7 +261,8 @@ static CLIENTS: &[Alert] = &[
         ),
         summary: "{{ $value }} records in {{ $labels.topic }} are waiting for share group \
              {{ $labels.consumergroup }}, and the lag is growing",
-        description: "The group's members are slower than the producers, or one record is blocking a share-partition.",
+        description: "A share group's lag on a topic is over 2,000 records and growing. The group's members are slower \
+             than the producers, or one record is blocking a share-partition.",
     },
     Alert {
         name: "OttlaDeadLettersLost",
@@ -257,8 +270,8 @@ static CLIENTS: &[Alert] = &[
         pending_for: "0m",
         expression: promql("increase(%[15m]) > 0", &[&DEAD_LETTERS_LOST]),
         summary: "{{ $labels.instance }} has archived records without writing them to a dead letter topic",
-        description: "A group's dead letter topic is missing or rejects the records; see the node's log for the topic \
-             and the cause.",
+        description: "Records were archived without being written to a share group's dead letter topic, because the \
+             topic is missing or rejects them. See the node's log for the topic and the cause.",
     },
     Alert {
         name: "OttlaStreamsGroupNotReady",
@@ -266,14 +279,16 @@ static CLIENTS: &[Alert] = &[
         pending_for: "10m",
         expression: promql("%{state='NotReady'} > 0", &[&STREAMS_GROUP_COUNT]),
         summary: "{{ $value }} streams groups on {{ $labels.instance }} have members but no tasks",
-        description: "A topic in the group's topology is missing or has the wrong number of partitions.",
+        description: "A streams group is in the NotReady state because a topic in its topology is missing or has the \
+             wrong number of partitions.",
     },
     Alert {
         name: "OttlaRequestErrors",
         severity: Severity::Warning,
         pending_for: "10m",
         expression: promql(ERROR_RATIO, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
-        summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to {{ $labels.instance }} are failing",
+        summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to \
+             {{ $labels.instance }} are failing",
         description: "Over 5% of a node's requests for one API are failing. Routine errors, such as those from leader \
              changes and rebalances, are not counted.",
     },
@@ -292,7 +307,8 @@ static CLIENTS: &[Alert] = &[
         pending_for: "5m",
         expression: promql("% > 0", &[&LATE_TRANSACTIONS]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} have a hanging transaction",
-        description: "Consumers with isolation.level=read_committed cannot read past the transaction.",
+        description: "A transaction is hanging: it is open but has written nothing for transaction.max.timeout.ms plus \
+             five minutes. Consumers with isolation.level=read_committed cannot read past the transaction.",
     },
 ];
 

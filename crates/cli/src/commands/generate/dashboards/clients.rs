@@ -21,15 +21,15 @@ static CONNECTIONS: &[Panel] = &[
     Panel::time_series(
         "Open connections",
         "short",
-        "An uneven distribution means that clients connect to only some of the brokers. Steady growth means \
-         that a client is leaking connections.",
+        "Number of open connections on each node. An uneven distribution means that clients connect to only some of \
+         the brokers. Steady growth means that a client is leaking connections.",
         &[query("{{instance}}", "sum by (instance) (%)", &[&CONNECTION_COUNT])],
     ),
     Panel::time_series(
         "Connections opened and closed",
         "cps",
-        "A high rate means that clients connect for each record, or are rejected and retry. With TLS this is \
-         CPU-intensive.",
+        "Connections opened and closed per second on each node. A high rate means that clients connect for each \
+         record, or are rejected and retry. With TLS, opening connections is CPU-intensive.",
         &[
             query(
                 "{{instance}} opened",
@@ -46,8 +46,8 @@ static CONNECTIONS: &[Panel] = &[
     Panel::time_series(
         "Authentications",
         "cps",
-        "Failures mean that a client has outdated credentials, or that someone is guessing passwords. The \
-         node's log names the user.",
+        "Successful and failed authentications per second, by listener. Failures mean that a client has outdated \
+         credentials, or that someone is guessing passwords. The node's log names the user.",
         &[
             query(
                 "{{listener}} successful",
@@ -69,7 +69,8 @@ static CONNECTIONS: &[Panel] = &[
     Panel::time_series(
         "Clients pushing metrics",
         "short",
-        "Clients that match a kafka-client-metrics subscription; their metrics are exposed at /metrics.",
+        "Number of client instances that have requested a metrics subscription (KIP-714) from each node. Clients that \
+         match a kafka-client-metrics subscription push their metrics, which the node exposes at /metrics.",
         &[query("{{instance}}", "%", &[&CLIENT_INSTANCES])],
     ),
 ];
@@ -96,7 +97,7 @@ static REQUESTS: &[Panel] = &[
     Panel::time_series(
         "Request size",
         "bytes",
-        "Mean size by request type.",
+        "Mean request size, by request type.",
         &[query(
             "{{request}}",
             "sum by (request) (rate(%_sum[$__rate_interval])) / \
@@ -117,8 +118,8 @@ static LATENCY: &[Panel] = &[
     Panel::time_series(
         "Produce latency breakdown",
         "ms",
-        "Mean time per phase. Long processing time means that the node's CPU is busy; long remote time means \
-         that the disk or the followers are slow.",
+        "Mean time that a Produce request spends in each phase. Long processing time means that the node's CPU is \
+         busy; long remote time means that the disk or the followers are slow.",
         &[
             query("request queue", MEAN_PRODUCE_TIME, &[&QUEUE_TIME, &QUEUE_TIME]),
             query("processing", MEAN_PRODUCE_TIME, &[&LOCAL_TIME, &LOCAL_TIME]),
@@ -171,7 +172,8 @@ static LIMITS: &[Panel] = &[
     Panel::time_series(
         "Purgatory size",
         "short",
-        "Delayed requests: Produce waits for followers, Fetch for new records.",
+        "Number of delayed requests on each node, counted once per partition. Produce requests wait for followers, and \
+         Fetch requests wait for new records.",
         &[query("{{instance}} {{delayedOperation}}", "%", &[&PURGATORY_SIZE])],
     ),
 ];

@@ -21,8 +21,9 @@ static HEALTH: &[Panel] = &[
     Panel::stat(
         "Active controllers",
         HealthyRange::Exactly(1.0),
-        "0 means that a majority of the controllers is down, so topics cannot be created and partitions cannot \
-         be reassigned. Start the controllers that are down; `ottla quorum describe` lists them.",
+        "Number of active controllers, which should be 1. 0 means that a majority of the controllers is down, so \
+         topics cannot be created and partitions cannot be reassigned. Start the controllers that are down; `ottla \
+         quorum describe` lists them.",
         &[query("", "sum(%)", &[&ACTIVE_CONTROLLERS])],
     ),
     Panel::stat(
@@ -42,22 +43,22 @@ static HEALTH: &[Panel] = &[
     Panel::stat(
         "Partitions below min.insync.replicas",
         HealthyRange::Below(1.0),
-        "These partitions reject writes with acks=all until more replicas catch up. Look for a node that is \
-         down or slow.",
+        "Number of partitions with fewer in-sync replicas than min.insync.replicas. These partitions reject writes \
+         with acks=all until more replicas catch up. Look for a node that is down or slow.",
         &[query("", "sum(%)", &[&UNDER_MIN_ISR])],
     ),
     Panel::stat(
         "Under-replicated partitions",
         HealthyRange::Below(1.0),
-        "Partitions with out-of-sync replicas. Normal for a few minutes after a restart; if it persists, a node \
-         is down or cannot keep up.",
+        "Number of partitions with out-of-sync replicas. A value above 0 is normal for a few minutes after a restart; \
+         if it stays above 0, a node is down or cannot keep up.",
         &[query("", "sum(%)", &[&UNDER_REPLICATED_PARTITIONS])],
     ),
     Panel::stat(
         "Offline log directories",
         HealthyRange::Below(1.0),
-        "A disk has failed and its replicas are offline. Find it with `ottla cluster log-dirs`, replace it and \
-         restart the node.",
+        "Number of log directories that are offline after a failure, along with their replicas. Find the failed disk \
+         with `ottla cluster log-dirs`, replace the disk and restart the node.",
         &[query("", "sum(%)", &[&OFFLINE_LOG_DIRECTORIES])],
     ),
 ];
@@ -77,8 +78,8 @@ static LOAD: &[Panel] = &[
     Panel::time_series(
         "Bytes in",
         "Bps",
-        "Bytes received from producers and through replication. Close to the network or disk bandwidth, \
-         replicas fall behind.",
+        "Bytes per second that each node receives from producers and through replication. When the total nears the \
+         network or disk bandwidth, replicas fall behind.",
         &[
             query(
                 "{{instance}} producers",
@@ -95,8 +96,8 @@ static LOAD: &[Panel] = &[
     Panel::time_series(
         "Bytes out",
         "Bps",
-        "Bytes sent to consumers and followers. Far more than bytes in means many groups, or consumers that \
-         keep restarting from old offsets.",
+        "Bytes per second that each node sends to consumers and followers. A rate far above the incoming rate means \
+         that many groups read the same records, or that consumers keep restarting from old offsets.",
         &[
             query(
                 "{{instance}} consumers",
@@ -116,15 +117,17 @@ static REPLICAS: &[Panel] = &[
     Panel::time_series(
         "Leader count",
         "short",
-        "Uneven after a restart. Leadership returns to the preferred replicas automatically if \
-         auto.leader.rebalance.enable is true, or immediately with `ottla partition elect`.",
+        "Number of partitions that each broker leads. The counts are uneven after a broker restarts. Leadership \
+         returns to the preferred replicas automatically if auto.leader.rebalance.enable is true, or immediately with \
+         `ottla partition elect`.",
         &[query("{{instance}}", "%", &[&LEADER_COUNT])],
     ),
     Panel::time_series(
         "ISR shrinks and expands",
         "cps",
-        "Near 0 in a healthy cluster. Repeated changes mean that followers cannot keep up with their leaders: \
-         check the disks and network of the node that does not appear here.",
+        "ISR shrinks and expansions per second, reported by the partition leader. Both rates are near 0 in a healthy \
+         cluster. Repeated changes mean that followers cannot keep up with their leaders: check the disks and network \
+         of the node that does not appear here.",
         &[
             query("{{instance}} shrinks", "rate(%[$__rate_interval])", &[&ISR_SHRINKS]),
             query("{{instance}} expands", "rate(%[$__rate_interval])", &[&ISR_EXPANDS]),
@@ -133,29 +136,30 @@ static REPLICAS: &[Panel] = &[
     Panel::time_series(
         "Max follower lag",
         "short",
-        "Lag of the slowest follower, in records. It falls while a node catches up; if it \
-        grows, the node cannot keep up.",
+        "Lag of the slowest follower replica on each broker, in records. The lag falls while a broker catches up; \
+         growing lag means that the broker cannot keep up.",
         &[query("{{instance}}", "max by (instance) (%)", &[&FETCHER_MAX_LAG])],
     ),
     Panel::time_series(
         "Reassigning partitions",
         "short",
-        "Falls to 0 when the reassignments complete. If it does not fall, a target broker is down or a throttle \
-         is too low; see `ottla partition list --moving`.",
+        "Number of partitions being reassigned, by leader. The count falls to 0 when the reassignments complete. If \
+         the count does not fall, a target broker is down or a replication throttle is too low; see `ottla partition \
+         list --moving`.",
         &[query("{{instance}}", "%", &[&REASSIGNING])],
     ),
     Panel::time_series(
         "Preferred replica imbalance",
         "short",
-        "Partitions that are not led by their preferred replica. If this stays above 0, the load is uneven: run \
-         `ottla partition elect`.",
+        "Number of partitions that are not led by their preferred replica. If the count stays above 0, the load is \
+         uneven: run `ottla partition elect`.",
         &[query("partitions", "max(%)", &[&PREFERRED_IMBALANCE])],
     ),
     Panel::time_series(
         "Failed replica fetchers",
         "short",
-        "Partitions that a follower stopped replicating after a log error, and fetcher threads that crashed. If \
-         above 0, check the node's log, then restart the node.",
+        "Number of partitions that a follower stopped replicating after a log error, and number of replica fetchers \
+         that crashed. If either count is above 0, check the node's log, then restart the node.",
         &[
             query("{{instance}} partitions", "sum by (instance) (%)", &[&FETCHER_FAILED]),
             query("{{instance}} fetchers", "sum by (instance) (%)", &[&FETCHER_DEAD]),
@@ -168,13 +172,13 @@ static NODES: &[Panel] = &[
     Panel::time_series(
         "CPU",
         "short",
-        "CPU cores in use. If all cores are used, the node is the bottleneck.",
+        "Number of CPU cores that each node's process is using. A node that uses all of its cores is a bottleneck.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&PROCESS_CPU])],
     ),
     Panel::time_series(
         "Memory",
         "bytes",
-        "Process memory, excluding the page cache. It should stay constant.",
+        "Resident memory of each node's process, excluding the page cache. Memory usage should stay constant.",
         &[query("{{instance}}", "%", &[&PROCESS_MEMORY])],
     ),
     Panel::time_series(

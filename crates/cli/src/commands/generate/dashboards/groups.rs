@@ -29,8 +29,8 @@ static LAG: &[Panel] = &[
     Panel::time_series(
         "Lag in records",
         "short",
-        "Lag of each group, summed over its topics. A constant lag is fine. If it grows, consumers are down or \
-         too slow: add members, up to one per partition.",
+        "Consumer lag of each group in records, summed over its topics. A constant lag is fine. If the lag grows, \
+         consumers are down or too slow: add members, up to one per partition.",
         &[query(
             "{{consumergroup}}",
             "sum by (consumergroup) (%{consumergroup=~'$group'})",
@@ -64,8 +64,8 @@ static PROGRESS: &[Panel] = &[
     Panel::time_series(
         "Records consumed",
         "cps",
-        "Growth of committed offsets per second. If it is 0 despite lag, the group has stalled; `ottla group \
-         describe` shows whether it has members.",
+        "Records that each group consumes per second, measured by the growth of its committed offsets. A group with \
+         lag and a rate of 0 has stalled; `ottla group describe` shows whether the group has members.",
         &[query(
             "{{consumergroup}}",
             "sum by (consumergroup) (deriv(%{consumergroup=~'$group'}[$__rate_interval]))",
@@ -75,14 +75,15 @@ static PROGRESS: &[Panel] = &[
     Panel::time_series(
         "Commits",
         "cps",
-        "Offset commits of all groups. Thousands per second suggest a consumer that commits after each record.",
+        "Offsets committed per second on each coordinator, across all groups. Thousands per second suggest a consumer \
+         that commits after each record.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&OFFSET_COMMITS])],
     ),
     Panel::time_series(
         "Rebalances",
         "short",
-        "Each rebalance redistributes partitions among members. Continuous rebalances mean that members keep \
-         joining and leaving, or exceed max.poll.interval.ms between polls.",
+        "Number of group rebalances per interval on each coordinator, by group type. Continuous rebalances mean that \
+         members keep joining and leaving, or exceed max.poll.interval.ms between polls.",
         &[
             query("{{instance}} classic", "increase(%[$__rate_interval])", &[&GROUP_REBALANCES]),
             query(
@@ -108,15 +109,15 @@ static SHARE_GROUPS: &[Panel] = &[
     Panel::time_series(
         "Share group lag",
         "short",
-        "Records that each share group with members has yet to process. If this grows, add members, or look for \
-         a stuck record with `ottla group describe`.",
+        "Number of records that each share group has yet to process, reported only while the group has members. If the \
+         lag grows, add members, or look for a stuck record with `ottla group describe`.",
         &[query("{{consumergroup}}", "sum by (consumergroup) (%)", &[&SHARE_LAG])],
     ),
     Panel::time_series(
         "Acknowledgements",
         "cps",
-        "Records per second that members accept, release, reject or renew. Many releases mean that processing \
-         is failing.",
+        "Records that share consumers acknowledge per second, by type: accept, release, reject or renew. Many releases \
+         mean that processing is failing.",
         &[query("{{acktype}}", "sum by (acktype) (rate(%[$__rate_interval]))", &[&SHARE_RECORDS])],
     ),
     Panel::time_series(
@@ -133,7 +134,8 @@ static COORDINATORS: &[Panel] = &[
     Panel::time_series(
         "Groups",
         "short",
-        "Number of groups by state. If PreparingRebalance persists, a member is not responding.",
+        "Number of groups, by type and state. If a group stays in PreparingRebalance, one of its members is not \
+         responding.",
         &[
             query("classic {{state}}", "sum by (state) (%)", &[&CLASSIC_GROUP_COUNT]),
             query("consumer {{state}}", "sum by (state) (%)", &[&CONSUMER_GROUP_COUNT]),
@@ -144,14 +146,15 @@ static COORDINATORS: &[Panel] = &[
     Panel::time_series(
         "Committed offsets",
         "short",
-        "One per group and partition. Offsets of unused groups expire after offsets.retention.minutes.",
+        "Number of committed offsets that each coordinator stores, one per group and partition. Offsets of unused \
+         groups expire after offsets.retention.minutes.",
         &[query("{{instance}}", "%", &[&OFFSET_COUNT])],
     ),
     Panel::time_series(
         "__consumer_offsets partitions",
         "short",
-        "Groups on a loading partition have to wait. Groups on a failed partition are unavailable: check the \
-         node's log.",
+        "Number of __consumer_offsets partitions that each broker coordinates, by state. Groups on a loading partition \
+         have to wait. Groups on a failed partition are unavailable: check the node's log.",
         &[query("{{instance}} {{state}}", "%", &[&COORDINATOR_PARTITIONS])],
     ),
 ];
@@ -160,16 +163,18 @@ static TRANSACTIONS: &[Panel] = &[
     Panel::time_series(
         "Partitions with a hanging transaction",
         "short",
-        "A transaction has been open for longer than the maximum timeout and is blocking read_committed \
-         consumers. Find it with `ottla txn open` and abort it with `ottla txn abort`.",
+        "Number of partitions with an open transaction that has written nothing for transaction.max.timeout.ms plus \
+         five minutes. A hanging transaction blocks read_committed consumers. Find the transaction with `ottla txn \
+         open` and abort it with `ottla txn abort`.",
         &[query("{{instance}}", "%", &[&LATE_TRANSACTIONS])],
     )
     .healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Transactions pending completion",
         "short",
-        "Committed or aborted transactions that cannot complete yet, because one of their partitions or their \
-         transaction log partition has no leader.",
+        "Number of transaction markers waiting for their partition to have a leader, and number of transactions whose \
+         final state is not yet written to the transaction log. Both delay the completion of a commit or abort; look \
+         for partitions without a leader.",
         &[
             query("{{instance}} markers without leader", "%", &[&MARKERS_WITHOUT_LEADER]),
             query("{{instance}} log append pending", "%", &[&ENDS_TO_WRITE]),
@@ -178,8 +183,9 @@ static TRANSACTIONS: &[Panel] = &[
     Panel::time_series(
         "Transaction verification failures",
         "cps",
-        "Attempts to start a transaction on a partition that failed verification. A few are normal during \
-         coordinator changes; more indicate fenced producers that are still running.",
+        "Failed verifications per second; a broker verifies a transaction with the coordinator before its first write \
+         to a partition. A few failures are normal during coordinator changes; more indicate fenced producers that are \
+         still running.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&VERIFICATION_FAILURES])],
     ),
 ];

@@ -29,7 +29,8 @@ static SPACE: &[Panel] = &[
     Panel::time_series(
         "Free space forecast (24 h)",
         "bytes",
-        "Extrapolated from the last six hours. A value below 0 means that the disk will be full within a day.",
+        "Free space expected in 24 hours, extrapolated from the last six hours. A value below 0 means that the disk \
+         will be full within a day.",
         &[query(
             "{{instance}} {{logDirectory}}",
             "predict_linear(%[6h], 86400)",
@@ -40,7 +41,8 @@ static SPACE: &[Panel] = &[
     Panel::time_series(
         "Rejected appends",
         "ops",
-        "Appends that failed because the disk was full or no file descriptor was available. Producers retry them.",
+        "Appends rejected per second because the disk was full or no file descriptor was available. Producers retry \
+         the rejected writes.",
         &[query(
             "{{instance}} {{logDirectory}}",
             "rate(%[$__rate_interval])",
@@ -50,7 +52,8 @@ static SPACE: &[Panel] = &[
     Panel::time_series(
         "Reserved space",
         "bytes",
-        "Space reserved for metadata and checkpoints when the disk is full. At 0, the node stops applying metadata.",
+        "Remaining space in each log directory's reserve, which is used to write metadata and checkpoints when the \
+         disk is full. When the reserve reaches 0, the node stops applying metadata.",
         &[query("{{instance}} {{logDirectory}}", "%", &[&DIRECTORY_RESERVED])],
     ),
     Panel::time_series(
@@ -65,8 +68,8 @@ static DISK_IO: &[Panel] = &[
     Panel::time_series(
         "Fsync latency",
         "ms",
-        "Each write waits for an fsync. If the median is above 50 ms, the disk is too slow or is shared with \
-         other processes.",
+        "Median and 99th percentile of the time to fsync a log or the shared journal. Each write waits for an fsync. \
+         If the median is above 50 ms, the disk is too slow or is shared with other processes.",
         &[
             query("{{instance}} p50", "%{quantile='0.5'}", &[&LOG_FLUSH_TIME]),
             query("{{instance}} p99", "%{quantile='0.99'}", &[&LOG_FLUSH_TIME]),
@@ -75,15 +78,15 @@ static DISK_IO: &[Panel] = &[
     Panel::time_series(
         "Disk writes",
         "Bps",
-        "Bytes written by this process. Far more than the produce rate indicates compaction, or replicas \
-         catching up.",
+        "Bytes per second that the node writes to disk. A rate far above its produce and replication traffic usually \
+         means that log compaction is running.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&DISK_WRITE_BYTES])],
     ),
     Panel::time_series(
         "Disk reads",
         "Bps",
-        "Near 0 while consumers read recent records from the page cache. Higher values indicate groups that are \
-         far behind, or too little memory.",
+        "Bytes per second that the node reads from disk. The rate is near 0 while consumers read from the page cache; \
+         a high rate suggests lagging consumers or too little memory.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&DISK_READ_BYTES])],
     ),
 ];
@@ -92,22 +95,22 @@ static COMPACTION: &[Panel] = &[
     Panel::time_series(
         "Max dirty ratio",
         "percent",
-        "Uncompacted percentage of the dirtiest partition. If it stays near 100% for hours, the cleaner cannot \
-         keep up: increase log.cleaner.threads.",
+        "Highest dirty ratio (uncompacted percentage of the log) of any partition on each node. If the ratio stays \
+         near 100% for hours, the log cleaner cannot keep up: increase log.cleaner.threads.",
         &[query("{{instance}}", "%", &[&CLEANER_DIRTIEST])],
     ),
     Panel::time_series(
         "Cleaner buffer utilization",
         "percent",
-        "Dedupe buffer usage in the last pass. Near 100%, partitions need several passes: increase \
-         log.cleaner.dedupe.buffer.size.",
+        "Highest utilization of the deduplication buffer in any log cleaner thread's last pass. Near 100%, partitions \
+         need several passes: increase log.cleaner.dedupe.buffer.size.",
         &[query("{{instance}}", "%", &[&CLEANER_UTILIZATION])],
     ),
     Panel::time_series(
         "Compaction failures",
         "short",
-        "Dead cleaner threads and uncleanable partitions. These partitions grow until the node is restarted. \
-         Check its log for the cause.",
+        "Number of crashed log cleaner threads and of partitions whose compaction failed. The affected partitions grow \
+         until the node is restarted. Check the node's log for the cause.",
         &[
             query("{{instance}} threads", "%", &[&CLEANER_DEAD_THREADS]),
             query("{{instance}} partitions", "sum by (instance) (%)", &[&UNCLEANABLE_PARTITIONS]),
@@ -120,21 +123,22 @@ static CORRUPTION: &[Panel] = &[
     Panel::time_series(
         "Corrupt partitions",
         "short",
-        "Found by the last background scrub. If there are other replicas, the node repairs them automatically; \
-         `ottla log verify` shows the corruption.",
+        "Number of partitions in which the last scrub (a background check of closed segments) found corruption. The \
+         node repairs these partitions from other replicas, if there are any; `ottla log verify` shows the corruption.",
         &[query("{{instance}}", "%", &[&SCRUB_DAMAGED])],
     )
     .healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Scrub throughput",
         "Bps",
-        "Bytes of closed segments read in the background to detect corruption early.",
+        "Bytes of closed segments that each node verifies per second in the background to detect corruption early.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&SCRUB_BYTES])],
     ),
     Panel::time_series(
         "Offline log directories",
         "short",
-        "1 means that the disk has failed; its replicas are offline until it is replaced.",
+        "State of each log directory: 1 if offline after a failure, otherwise 0. Replicas in an offline directory are \
+         unavailable until you fix the disk and restart the broker.",
         &[query("{{instance}} {{logDirectory}}", "%", &[&LOG_DIRECTORY_OFFLINE])],
     )
     .healthy_range(HealthyRange::Below(1.0)),

@@ -27,21 +27,23 @@ static STATUS: &[Panel] = &[
     Panel::stat(
         "Epoch",
         HealthyRange::Any,
-        "Increases with each election. Rapid growth means frequent leader loss: check the network and disks.",
+        "Current leader epoch of the metadata quorum, which increases with each election. Rapid growth means frequent \
+         leader loss: check the network and disks.",
         &[query("", "max(%)", &[&RAFT_EPOCH])],
     ),
     Panel::stat(
         "Voters",
         HealthyRange::AtLeast(1.0),
-        "A majority of the voters must be up. Three voters tolerate one failure and five tolerate two; an even \
-         number tolerates no more than the odd number below it.",
+        "Number of voters in the metadata quorum. A majority of the voters must be up. Three voters tolerate one \
+         failure and five tolerate two; an even number tolerates no more than the odd number below it.",
         &[query("", "max(%)", &[&RAFT_VOTERS])],
     ),
     Panel::stat(
         "Distinct metadata hashes",
         HealthyRange::Below(2.0),
-        "Number of different metadata hashes across the nodes. More than 1 is normal for a moment. If it \
-         persists, a node is lagging or has diverged; `ottla metadata hash` shows which nodes differ.",
+        "Number of different metadata hashes across the nodes; nodes that have applied the same records have the same \
+         hash. A count above 1 is normal for a moment. If the count stays above 1, a node is lagging or has diverged; \
+         `ottla metadata hash` shows which nodes differ.",
         &[query("", "count(count_values('hash', %))", &[&METADATA_HASH])],
     ),
 ];
@@ -50,29 +52,29 @@ static RAFT: &[Panel] = &[
     Panel::time_series(
         "Raft state",
         "short",
-        "There should be one leader. A node that stays in the candidate or prospective state cannot reach the \
-         others.",
+        "Role of each node in the metadata quorum. There should be one leader. A node that stays in the candidate or \
+         prospective state cannot reach the others.",
         &[query("{{instance}} {{current_state}}", "%", &[&RAFT_STATE])],
     ),
     Panel::time_series(
         "Metadata lag",
         "short",
-        "Lag of each node, in metadata records. If it grows, the node cannot reach the leader or its disk is \
-         too slow, and it serves stale metadata to clients.",
+        "Number of records by which each node's metadata log is behind the most up-to-date node. Growing lag means \
+         that the node cannot reach the leader or has a slow disk. A lagging node serves stale metadata to clients.",
         &[query("{{instance}}", "scalar(max(%)) - %", &[&RAFT_LOG_END_OFFSET, &RAFT_LOG_END_OFFSET])],
     ),
     Panel::time_series(
         "Elections",
         "short",
-        "Leader changes seen by each node. Each one briefly blocks metadata changes; several per hour without a \
-         restart indicate a slow disk or network.",
+        "Number of active controller changes that each node saw per interval. Each election briefly blocks metadata \
+         changes; several elections per hour without a restart indicate a slow disk or network.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&NEW_CONTROLLERS])],
     ),
     Panel::time_series(
         "Commit latency",
         "ms",
-        "Time until a majority has written a change to disk. Above 100 ms, the controllers' disks are too slow \
-         or too busy.",
+        "Mean and maximum time to commit a metadata record, which requires a majority of the voters to write it to \
+         disk. Above 100 ms, the controllers' disks are too slow or too busy.",
         &[
             query("{{instance}} mean", "% >= 0", &[&RAFT_COMMIT_LATENCY_AVG]),
             query("{{instance}} max", "% >= 0", &[&RAFT_COMMIT_LATENCY_MAX]),
@@ -82,14 +84,15 @@ static RAFT: &[Panel] = &[
     Panel::time_series(
         "Metadata records",
         "cps",
-        "Records appended by the leader. A few are normal; thousands over a long period mean that a client is \
-         continuously creating topics or changing configs.",
+        "Metadata records that the quorum leader appends per second. A few per second are normal; a sustained rate in \
+         the thousands means that a client is continuously creating topics or changing configs.",
         &[query("{{instance}}", "%", &[&RAFT_APPEND_RATE])],
     ),
     Panel::time_series(
         "Raft thread idle ratio",
         "percentunit",
-        "Below 30%, the node is too busy to also run a controller: use dedicated controller machines.",
+        "Fraction of time that each node's Raft thread is idle. Below 30%, the node is too busy to also run a \
+         controller: use dedicated controller machines.",
         &[query("{{instance}}", "%", &[&RAFT_IDLE])],
     )
     .healthy_range(HealthyRange::AtLeast(0.3)),
@@ -105,13 +108,15 @@ static CONTROLLER: &[Panel] = &[
     Panel::time_series(
         "Request queue time",
         "ms",
-        "99th percentile. If it grows with the request rate, the controller is overloaded.",
+        "99th percentile of the time that a request waits in the controller's queue. If the queue time grows with the \
+         request rate, the controller is overloaded.",
         &[query("{{instance}}", "%{quantile='0.99'}", &[&CONTROLLER_QUEUE_TIME])],
     ),
     Panel::time_series(
         "Request processing time",
         "ms",
-        "99th percentile, excluding the commit. High in clusters with very many partitions.",
+        "99th percentile of the time that the controller takes to process a request, excluding the commit. Processing \
+         takes longer in clusters with very many partitions.",
         &[query("{{instance}}", "%{quantile='0.99'}", &[&CONTROLLER_PROCESSING_TIME])],
     ),
 ];
@@ -120,21 +125,22 @@ static BROKERS: &[Panel] = &[
     Panel::time_series(
         "Registration",
         "short",
-        "30 is active, 20 is in controlled shutdown, 10 is fenced. A fenced broker leads no partitions: start \
-         it, or find out why it cannot reach the controller.",
+        "Registration state of each broker: 30 is active, 20 is in controlled shutdown, 10 is fenced. A fenced broker \
+         leads no partitions: start it, or find out why it cannot reach the controller.",
         &[query("broker {{broker}}", "max by (broker) (%)", &[&BROKER_REGISTRATION_STATE])],
     ),
     Panel::time_series(
         "Time since last heartbeat",
         "ms",
-        "A broker that sends no heartbeat for broker.session.timeout.ms is fenced.",
+        "Time since the active controller last received a heartbeat from each broker, capped at the session timeout. A \
+         broker that sends no heartbeat for broker.session.timeout.ms is fenced.",
         &[query("broker {{broker}}", "max by (broker) (%)", &[&SINCE_HEARTBEAT])],
     ),
     Panel::time_series(
         "Expired sessions",
         "short",
-        "Brokers that were fenced because of missed heartbeats. Unless they were stopped, they are hung or the \
-         network is faulty.",
+        "Number of times per interval that the controller fenced a broker because its heartbeats timed out. Unless the \
+         broker was stopped, the broker is hung or the network is faulty.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&EXPIRED_SESSIONS])],
     ),
 ];

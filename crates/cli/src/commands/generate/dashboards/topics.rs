@@ -28,8 +28,8 @@ static TRAFFIC: &[Panel] = &[
     Panel::time_series(
         "Records in",
         "cps",
-        "If this is 0 for a topic that should have traffic, the producer is down or its requests are failing; \
-         see the errors in the clients dashboard.",
+        "Records produced per second to each topic. If the rate is 0 for a topic that should have traffic, the \
+         producer is down or its requests are failing; see the errors in the clients dashboard.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -39,7 +39,7 @@ static TRAFFIC: &[Panel] = &[
     Panel::time_series(
         "Bytes in",
         "Bps",
-        "Bytes received from producers, after compression.",
+        "Bytes produced per second to each topic, after compression.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -49,8 +49,8 @@ static TRAFFIC: &[Panel] = &[
     Panel::time_series(
         "Bytes out",
         "Bps",
-        "Bytes sent to consumers. If this is 0 for a topic that receives records, it has no consumers or they \
-         have stopped.",
+        "Bytes per second sent to consumers from each topic. If the rate is 0 for a topic that receives records, the \
+         topic has no consumers or its consumers have stopped.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -63,15 +63,15 @@ static SIZE: &[Panel] = &[
     Panel::time_series(
         "Size on disk",
         "bytes",
-        "Total size of all replicas. If it grows steadily, check retention.ms and retention.bytes with `ottla \
-         topic describe`.",
+        "Disk space used by each topic, summed over all replicas. If the size grows steadily, check retention.ms and \
+         retention.bytes with `ottla topic describe`.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&LOG_SIZE])],
     ),
     Panel::time_series(
         "Offset range",
         "short",
-        "Log end offset minus log start offset, summed over all partitions. Approximates the record count \
-         unless the topic is compacted.",
+        "Log end offset minus log start offset, summed over each topic's partitions. The result approximates the \
+         number of records, unless the topic is compacted.",
         &[query(
             "{{topic}}",
             "sum by (topic) (max by (topic, partition) (%{topic=~'$topic'} - %{topic=~'$topic'}))",
@@ -95,8 +95,8 @@ static REPLICATION: &[Panel] = &[
     Panel::time_series(
         "Under-replicated partitions",
         "short",
-        "Partitions with out-of-sync replicas. If this stays above 0, a node is down or cannot keep up: see \
-         `ottla cluster health`.",
+        "Number of partitions with out-of-sync replicas in each topic. If the count stays above 0, a node is down or \
+         cannot keep up: see `ottla cluster health`.",
         &[query(
             "{{topic}}",
             "sum by (topic) (%{topic=~'$topic'})",
@@ -107,14 +107,15 @@ static REPLICATION: &[Panel] = &[
     Panel::time_series(
         "Partitions below min.insync.replicas",
         "short",
-        "These partitions reject writes with acks=all. Start the brokers that host the missing replicas.",
+        "Number of partitions in each topic with fewer in-sync replicas than min.insync.replicas. These partitions \
+         reject writes with acks=all. Start the brokers that host the missing replicas.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&PARTITION_UNDER_MIN_ISR])],
     )
     .healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Max follower lag",
         "short",
-        "Lag of each topic's slowest follower, in records. It should return to 0 after a restart.",
+        "Lag of each topic's slowest follower, in records. The lag should return to 0 after a broker restarts.",
         &[query("{{topic}}", "max by (topic) (%{topic=~'$topic'})", &[&FETCHER_LAG])],
     ),
 ];
@@ -123,8 +124,9 @@ static ERRORS: &[Panel] = &[
     Panel::time_series(
         "Failed produce and fetch requests",
         "cps",
-        "Request errors, counted per partition. A few are normal during leader changes; the clients dashboard \
-         shows the error codes.",
+        "Failed Produce and Fetch requests per second, counted once per partition. Fetch failures are not reported per \
+         topic. Some errors, such as a wrong leader, an unknown partition or a storage failure, are not counted; the \
+         clients dashboard shows errors by code.",
         &[
             query(
                 "{{topic}} produce",
@@ -141,7 +143,8 @@ static ERRORS: &[Panel] = &[
     Panel::time_series(
         "Bytes rejected (batch too large)",
         "Bps",
-        "Increase the topic's max.message.bytes, or configure the producer to send smaller batches.",
+        "Bytes per second of record batches rejected as too large, by topic. Increase the topic's max.message.bytes, \
+         or configure the producer to send smaller batches.",
         &[query(
             "{{topic}}",
             "sum by (topic) (rate(%{topic=~'$topic'}[$__rate_interval]))",
@@ -151,9 +154,9 @@ static ERRORS: &[Panel] = &[
     Panel::time_series(
         "Rejected batches",
         "cps",
-        "Across all topics. No key: a producer is writing records without a key to a compacted topic. Checksum: \
-         the network or a client is corrupting data. Sequence: two producers share a transactional ID, or a \
-         producer has lost its state.",
+        "Records or batches rejected per second across all topics, by reason. No key: a producer is writing records \
+         without a key to a compacted topic. Checksum: the network or a client is corrupting data. Sequence: two \
+         producers share a transactional ID, or a producer has lost its state.",
         &[
             query("no key", "sum(rate(%{topic=''}[$__rate_interval]))", &[&NO_KEY_COMPACTED]),
             query("checksum", "sum(rate(%{topic=''}[$__rate_interval]))", &[&INVALID_CRC]),
