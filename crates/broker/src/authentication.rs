@@ -191,8 +191,9 @@ impl ListenerAuth {
             // Omit the class name from the error: with a misplaced quote, part of a password is parsed as the class.
             if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
                 let known = LOGIN_MODULES.join(", ");
-                let problem =
-                    format!("{name} has a custom login module; Ottla supports only {known}");
+                let problem = format!(
+                    "{name} has a custom login module; Ottla supports only Kafka's and Java's {known}"
+                );
                 return Err(invalid("sasl.jaas.config", &problem));
             }
         }
@@ -289,7 +290,9 @@ const LOGIN_MODULES: [&str; 4] =
     ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule"];
 
 fn is_built_in(module: &JaasModule) -> bool {
-    module.class.rsplit('.').next().is_some_and(|class| LOGIN_MODULES.contains(&class))
+    let packages = ["org.apache.kafka.", "com.sun.security.auth.", "com.ibm.security.auth."];
+    packages.iter().any(|package| module.class.starts_with(package))
+        && module.class.rsplit('.').next().is_some_and(|class| LOGIN_MODULES.contains(&class))
 }
 
 /// The authentication setup of each of this node's listeners, by name; `None` for PLAINTEXT.

@@ -256,7 +256,7 @@ The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${en
 
 Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node refuses to start
 if a key requires tiered storage, a policy plug-in or an unsupported security feature. A misspelled CRL key is also
-fatal. So is a misspelled id, role, quorum, listener, directory or authorizer key, unless the correct key is set too.
+fatal. So is a misspelled id, role, quorum, listener, directory or access control key, unless the correct key is set too.
 
 With no file and no `process.roles`, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with its data in
 `./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only.

@@ -2,7 +2,7 @@
 //! `-Djava.security.auth.login.config=/etc/kafka/kafka_server_jaas.conf`.
 //!
 //! The `KafkaServer` section applies to all listeners, and `NAME.KafkaServer` to listener NAME. Their modules become
-//! `listener.name.NAME.MECHANISM.sasl.jaas.config` settings, unless a JAAS config is already set. The command-line
+//! `listener.name.NAME.MECHANISM.sasl.jaas.config` settings, unless that key is already set. The command-line
 //! tools use the `KafkaClient` section.
 
 use std::collections::BTreeSet;
@@ -67,13 +67,8 @@ pub(crate) fn settings(
         let modules = section.modules.iter().map(|module| (module, mechanisms(module)));
         for (module, mechanisms) in modules.chain(custom).filter(|_| !listener.is_empty()) {
             for mechanism in mechanisms {
-                let keys = [
-                    format!("listener.name.{listener}.{mechanism}.sasl.jaas.config"),
-                    format!("listener.name.{listener}.sasl.jaas.config"),
-                    "sasl.jaas.config".to_owned(),
-                ];
-                let [key, ..] = &keys;
-                if keys.iter().any(|key| texts.contains_key(key)) {
+                let key = &format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
+                if texts.contains_key(key) {
                     continue;
                 }
                 // As in Kafka, the users of all PlainLoginModules are combined.
@@ -113,7 +108,7 @@ struct Section {
 /// Parses a file into JAAS sections, `name { module; module; };`, honoring Java's comments and quoting. Errors report
 /// line numbers but no names: if a quote is missing, a name may be part of a password.
 fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
-    let mut sections = Vec::new();
+    let (mut sections, mut names) = (Vec::new(), BTreeSet::new());
     let (mut current, mut pending, mut line): (Option<Section>, String, usize) =
         (None, String::new(), 1);
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
@@ -143,7 +138,14 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
                 pending.extend([char].into_iter().chain(contents.chars()).chain([char]));
             }
             ('{', None) => {
-                let name = std::mem::take(&mut pending).trim().trim_matches('"').to_owned();
+                let text = std::mem::take(&mut pending);
+                let name = text.trim().trim_matches(['"', '\'']).to_owned();
+                if name.contains(' ') && name == text.trim() {
+                    return Err(format!("line {line}: unexpected text before the section's name"));
+                }
+                if !names.insert(name.clone()) {
+                    return Err(format!("line {line}: an earlier section has the same name"));
+                }
                 current = Some(Section { name, line, modules: Vec::new() });
             }
             (';', Some(section)) => {
@@ -157,7 +159,8 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
                 pending.clear();
             }
             // The semicolon after a section.
-            (';', None) => pending.clear(),
+            (';', None) if pending.trim().is_empty() => pending.clear(),
+            (';' | '}', None) => return Err(format!("line {line}: text outside a section")),
             _ => pending.push(if char.is_whitespace() { ' ' } else { char }),
         }
     }
@@ -165,7 +168,8 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
         Some(section) => {
             Err(format!("the section starting at line {} has no closing brace", section.line))
         }
-        None => Ok(sections),
+        None if pending.trim().is_empty() => Ok(sections),
+        None => Err(format!("line {line}: text outside a section")),
     }
 }
 
@@ -241,10 +245,14 @@ mod tests {
         assert_eq!((plain.2, parsed[3].2), (2, 9));
         let set = ("listener.name.out.plain.sasl.jaas.config", "own");
         assert_eq!(read_settings(FILE, &[listeners, set]).unwrap().len(), 3);
-        assert_eq!(
-            read_settings(FILE, &[listeners, ("sasl.jaas.config", "own")]).unwrap().len(),
-            0
-        );
+        // Kafka ignores the key without a mechanism prefix on the server side.
+        assert_eq!(read_settings(FILE, &[listeners, ("sasl.jaas.config", "own")]).unwrap(), parsed);
+        for quoted in [
+            "'out.KafkaServer' { a.PlainLoginModule; };",
+            "\"out.KafkaServer\" { a.PlainLoginModule; };",
+        ] {
+            assert_eq!(read_settings(quoted, &[listeners]).unwrap().len(), 1, "{quoted}");
+        }
     }
 
     #[test]
@@ -258,6 +266,11 @@ mod tests {
             error("KafkaServer { a required p=\"secret\" };"),
             "line 1: a login module does not end with a semicolon"
         );
+        for stray in ["A { a; };\nB b required; };", "A { a; };\n};", "A { a; };\nB"] {
+            assert_eq!(error(stray), "line 2: text outside a section");
+        }
+        assert_eq!(error("# note\nA { a; };"), "line 2: unexpected text before the section's name");
+        assert_eq!(error("A { a; };\nA { b; };"), "line 2: an earlier section has the same name");
         assert!(read_settings("", &[]).unwrap().is_empty());
     }
 
@@ -339,7 +352,7 @@ mod tests {
     #[test]
     fn memory_use_is_linear_in_file_size() {
         let texts = [("listeners".to_owned(), "A://:1,B://:2".to_owned())].into_iter().collect();
-        for piece in ["a;", "x.PlainLoginModule a=\"b\\\"\";", "}; KafkaServer {", "/**/", "\"\n"] {
+        for piece in ["a;", "x.PlainLoginModule a=\"b\\\"\";", "/**/", "\"\n"] {
             let file = format!("KafkaServer {{ {} ;}};", piece.repeat(10_000));
             let (found, usage) = CountingAllocator::measure(|| {
                 settings("/j.conf", &java(), &SingleFileLookup(&file), &texts)

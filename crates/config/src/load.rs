@@ -295,6 +295,7 @@ impl Loader {
         match jaas_file::settings(path, &java, lookup, &self.settings.texts()) {
             Ok(found) => {
                 for (key, text, line) in found {
+                    self.report_replaced_jaas_config(&key, path);
                     self.settings.set(&key, &text, Origin::File { path: path.into(), line });
                 }
             }
@@ -303,6 +304,17 @@ impl Loader {
                     ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
                 self.problems.push(Problem { origin: None, error });
             }
+        }
+    }
+
+    /// Warns if the JAAS file's module for `key` replaces a `sasl.jaas.config` that has no mechanism prefix.
+    fn report_replaced_jaas_config(&mut self, key: &str, path: &str) {
+        let listener = key.split('.').nth(2).unwrap_or_default();
+        for name in [&format!("listener.name.{listener}.sasl.jaas.config"), "sasl.jaas.config"] {
+            let Some(Setting { origin, .. }) = self.settings.get(name) else { continue };
+            self.notices.push(Notice::Doubtful(format!(
+                "{origin}: as in Kafka, JAAS file {path} takes precedence over {name}; to override the file, set {key}"
+            )));
         }
     }
 
@@ -354,7 +366,19 @@ impl Loader {
             match table::broker_keys().find(|key| key.name == base) {
                 // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
                 // them.
-                Some(key) if key.is_of_secure_listeners() => {}
+                Some(key) if key.is_of_secure_listeners() => {
+                    let reason = security_checks::unknown_mechanism_prefix(name);
+                    let (name, origin) = (name.to_owned(), setting.origin.clone());
+                    self.notices.extend(reason.map(|reason| Notice::Inert {
+                        name,
+                        origin,
+                        reason,
+                    }));
+                }
+                // The other critical keys apply to the whole node, so they do not exist with a listener prefix.
+                Some(_) if base != name && critical_family(base).is_some() => {
+                    self.report_unknown_key(name, setting, strict);
+                }
                 Some(key) => self.report_inert_key(name, &setting.origin, key.status),
                 None if is_component_key(name) => {}
                 None => self.report_unknown_key(name, setting, strict),
@@ -376,7 +400,7 @@ impl Loader {
                 continue;
             };
             let reason = "remove the quotes: they would be part of the value";
-            if CRITICAL_KEYS.iter().any(|family| family.contains(&name)) {
+            if critical_family(name).is_some() {
                 self.add_problem(ConfigError::value(name, text, reason));
             } else if key.kind == Kind::String && key.parse(text).is_ok() {
                 let text = format!("{}: {name}: {reason}", setting.origin);
@@ -435,12 +459,15 @@ impl Loader {
         let nearest = nearest
             .or_else(pasted)
             .or_else(truncated)
-            .or_else(|| security_checks::intended_listener_key(name));
-        let nearest =
-            is_authorizer_class(&setting.text).then_some("authorizer.class.name").or(nearest);
+            .or_else(|| security_checks::intended_listener_key(name))
+            .or_else(|| Some(table::broker_key(table::listener_base(name)?)?.name));
+        // Other programs' keys may name their own authorizers, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
+        let names_authorizer = is_authorizer_class(&setting.text)
+            && (name.contains("authori") || setting.text.contains("kafka."));
+        let nearest = names_authorizer.then_some("authorizer.class.name").or(nearest);
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
         if is_strict_error
-            || nearest.is_some_and(|intended| self.is_fatal_misspelling(intended, setting))
+            || nearest.is_some_and(|intended| self.is_fatal_misspelling(name, intended, setting))
         {
             let hint = nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default();
             let error = ConfigError::rule(format!("unknown key {name}{hint}"));
@@ -451,16 +478,24 @@ impl Loader {
 
     /// Whether a misspelling of the key `intended` must stop the node. It must if `intended` is critical and not set:
     /// the node would listen on the wrong address, run unsecured, or store its data in the wrong place.
-    fn is_fatal_misspelling(&self, intended: &str, setting: &Setting) -> bool {
-        let is_set = |name: &&str| {
-            self.settings.get(name).is_some_and(|setting| setting.origin != Origin::BuiltIn)
-        };
-        let Some(family) = CRITICAL_KEYS.iter().find(|family| family.contains(&intended)) else {
-            return false;
+    fn is_fatal_misspelling(&self, name: &str, intended: &str, setting: &Setting) -> bool {
+        let Some(family) = critical_family(intended) else { return false };
+        // A key that was meant for one listener is not replaced by the value for all listeners.
+        let prefix = table::listener_base(name)
+            .filter(|_| security_checks::is_security_config(intended))
+            .and_then(|base| name.strip_suffix(base))
+            .unwrap_or_default();
+        let is_set = |key: &&str| {
+            let setting = self.settings.get(&format!("{prefix}{key}"));
+            setting.is_some_and(|it| it.origin != Origin::BuiltIn && !it.text.trim().is_empty())
         };
         // An environment variable may belong to another program, so treat it as a misspelling only if its value looks
         // like a listener, a path or an authorizer class.
         let text = &setting.text;
+        if intended == "ssl.client.auth" {
+            // Keys such as `ssl.client.cert` are spelled similarly, and only this value protects anything.
+            return text.trim().eq_ignore_ascii_case("required") && !family.iter().any(is_set);
+        }
         let is_meant_for_broker = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
             || text.starts_with('/')
@@ -575,8 +610,16 @@ const CRITICAL_KEYS: &[&[&str]] = &[
     &["log.dirs", "log.dir"],
     &["metadata.log.dir"],
     &["authorizer.class.name"],
+    &["principal.builder.class"],
+    &["ssl.client.auth"],
+    &["sasl.enabled.mechanisms"],
+    &["sasl.oauthbearer.jwks.endpoint.url"],
 ];
 
+fn critical_family(name: &str) -> Option<&'static [&'static str]> {
+    CRITICAL_KEYS.iter().copied().find(|family| family.contains(&name))
+}
+
 fn is_authorizer_class(text: &str) -> bool {
-    text.contains('.') && text.trim().ends_with("Authorizer")
+    text.contains('.') && text.trim().trim_end_matches(['"', '\'']).ends_with("Authorizer")
 }

@@ -32,6 +32,20 @@ pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
     })
 }
 
+/// The `MECHANISM` of `listener.name.LISTENER.MECHANISM.KEY`, or an empty string if the key has no such prefix.
+fn mechanism_prefix(name: &str) -> &str {
+    let prefix = table::listener_base(name).and_then(|base| name.strip_suffix(base));
+    prefix.and_then(|it| it.splitn(4, '.').nth(3)).unwrap_or_default().trim_end_matches('.')
+}
+
+/// The reason a key has no effect, if its mechanism prefix is not a supported mechanism in lower case.
+pub(crate) fn unknown_mechanism_prefix(name: &str) -> Option<String> {
+    let prefix = mechanism_prefix(name);
+    let is_known = prefix.is_empty() || MECHANISMS.iter().any(|it| it.to_lowercase() == prefix);
+    (!is_known)
+        .then(|| format!("{prefix} is not the lower-case name of a supported SASL mechanism"))
+}
+
 /// Finds a listener- or mechanism-specific key that overrides `name`.
 pub(crate) fn overriding_key<'a>(name: &str, texts: &'a RawConfigs) -> Option<&'a str> {
     let base = table::listener_base(name).unwrap_or(name);
@@ -120,23 +134,28 @@ fn is_customized(name: &str, key: &Key, text: &str) -> bool {
 
 /// Whether `text` names a Kafka class whose behavior Ottla has built in, under its current or a former name.
 fn is_built_in(name: &str, key: &Key, text: &str) -> bool {
-    // The form is `listener.name.LISTENER.MECHANISM.KEY`.
-    let mechanism = name.split('.').nth(3).unwrap_or_default();
     let built_in_classes: &[&str] = match key.name {
         "principal.builder.class" => &["DefaultKafkaPrincipalBuilder", "DefaultPrincipalBuilder"],
         "ssl.engine.factory.class" => &["DefaultSslEngineFactory"],
         "sasl.login.class" => &["DefaultLogin", "KerberosLogin", "OAuthBearerRefreshingLogin"],
         // A handler is built in only for its own mechanism.
-        "sasl.server.callback.handler.class" if mechanism == "plain" => {
-            &["PlainServerCallbackHandler"]
-        }
-        "sasl.server.callback.handler.class" if mechanism == "gssapi" => {
-            &["SaslServerCallbackHandler"]
-        }
-        "sasl.server.callback.handler.class" => &[SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
-        "sasl.login.callback.handler.class" => {
-            &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"]
-        }
+        "sasl.server.callback.handler.class" => match mechanism_prefix(name) {
+            "plain" => &[PLAIN_HANDLER],
+            "gssapi" => &["SaslServerCallbackHandler"],
+            "oauthbearer" => &[SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
+            "" => &[PLAIN_HANDLER, SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
+            _ => &[],
+        },
+        "sasl.client.callback.handler.class" => &[
+            "SaslClientCallbackHandler",
+            "KerberosClientCallbackHandler",
+            "OAuthBearerSaslClientCallbackHandler",
+        ],
+        "sasl.login.callback.handler.class" => &[
+            "DefaultLoginCallbackHandler",
+            "OAuthBearerLoginCallbackHandler",
+            "OAuthBearerUnsecuredLoginCallbackHandler",
+        ],
         "sasl.oauthbearer.jwt.retriever.class" => &[
             "DefaultJwtRetriever",
             "ClientCredentialsJwtRetriever",
@@ -149,6 +168,7 @@ fn is_built_in(name: &str, key: &Key, text: &str) -> bool {
     kafka_class_name(text).is_some_and(|class| built_in_classes.contains(&class))
 }
 
+const PLAIN_HANDLER: &str = "PlainServerCallbackHandler";
 /// Kafka's callback handler that validates signed tokens.
 pub(crate) const SIGNED_TOKEN_HANDLER: &str = "OAuthBearerValidatorCallbackHandler";
 /// Kafka's callback handler that accepts unsecured tokens.
@@ -158,7 +178,8 @@ pub(crate) const UNSECURED_TOKEN_HANDLER: &str = "OAuthBearerUnsecuredValidatorC
 /// it has changed between releases.
 pub(crate) fn kafka_class_name(class: &str) -> Option<&str> {
     let class = class.trim();
-    let inner = class.strip_prefix("org.apache.kafka.").or_else(|| class.strip_prefix("kafka."))?;
+    let packages = ["org.apache.kafka.", "kafka.security.", "kafka.server."];
+    let inner = packages.iter().find_map(|package| class.strip_prefix(package))?;
     inner.rsplit(['.', '$']).next()
 }
 

@@ -400,6 +400,15 @@ fn unsupported_security_feature_prevents_startup() {
         ("authorizer.clas.name=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("authorizer=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("authorizer.class=com.acme.Authorizer", "did you mean authorizer.class.name?"),
+        (
+            "authorizer.class=\"com.acme.Authorizer\"\nauthorizer.class.name=",
+            "authorizer.class.name?",
+        ),
+        ("listener.name.a.authorizer.class.name=com.acme.Rules", "authorizer.class.name?"),
+        ("listener.name.a.ssl.client.auht=required\nssl.client.auth=none", "ssl.client.auth?"),
+        ("sasl.oauthbearer.jwks.endpoint=file:/keys", "sasl.oauthbearer.jwks.endpoint.url?"),
+        ("principal.builder=com.acme.Builder", "principal.builder.class?"),
+        ("principal.builder.class=kafka.acme.DefaultKafkaPrincipalBuilder", "Java classes"),
         ("principal.builder.class=com.acme.Builder", "Java classes"),
         ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
         ("create.topic.policy.class.name=com.acme.Policy", "policy plug-ins"),
@@ -427,10 +436,35 @@ fn unsupported_security_feature_prevents_startup() {
     assert!(!check(&with_plain).contains('!'), "{}", check(&with_plain));
     let java = check(&format!("{with_plain}ssl.engine.factory.class=com.acme.Engine\n"));
     assert!(java.contains("ssl.engine.factory.class requires loading Java classes"), "{java}");
+    assert!(!check(&format!("{with_plain}rest.extension=com.acme.RestAuthorizer\n")).contains('!'));
+    let upper = check(&format!("{with_plain}listener.name.sasl_ssl.PLAIN.sasl.jaas.config=a;\n"));
+    assert!(upper.contains("PLAIN is not the lower-case name"), "{upper}");
+    for line in [
+        "expected.issuer=https://a",
+        "expected.audience=kafka",
+        "jwt.validator.class=org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+    ] {
+        let output = check(&format!(
+            "{secured}sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.{line}\n"
+        ));
+        assert!(output.contains("has no keys to verify them"), "{line}: {output}");
+    }
     let handler = "sasl.server.callback.handler.class";
     for (key, class, is_built_in) in [
         ("ssl.engine.factory.class".to_owned(), "ssl.DefaultSslEngineFactory", true),
         ("sasl.login.class".to_owned(), "authenticator.DefaultLogin", true),
+        (handler.replace("server", "client"), "authenticator.SaslClientCallbackHandler", true),
+        (
+            handler.replace("server", "login"),
+            "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+            true,
+        ),
+        (handler.to_owned(), "plain.internals.PlainServerCallbackHandler", true),
+        (
+            format!("listener.name.sasl_ssl.OAUTHBEARER.{handler}"),
+            "oauthbearer.OAuthBearerValidatorCallbackHandler",
+            false,
+        ),
         (
             format!("listener.name.sasl_plaintext.plain.{handler}"),
             "plain.internals.PlainServerCallbackHandler",

@@ -12,7 +12,7 @@ use crate::{
     address::SecurityProtocol,
     reader::Reader,
     revocation::RevocationConfig,
-    security_checks::{UNSECURED_TOKEN_HANDLER, kafka_class_name},
+    security_checks::{SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER, kafka_class_name},
     table,
     value::Value,
 };
@@ -347,8 +347,8 @@ fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
 }
 
 impl IssuerConfig {
-    /// Returns `None` unless signed tokens are enabled, by Kafka's validator callback handler class or by a JWKS URL.
-    /// Naming the unsecured handler class disables them even if a URL is set, since it may be for other listeners.
+    /// Returns `None` unless signed tokens are enabled, by Kafka's validator callback handler class or by a key that
+    /// only their validation uses. The unsecured handler class overrides such keys, which may be for other listeners.
     fn read(keys: &ListenerKeys<'_>) -> Option<Self> {
         let text = |name: &str| match keys.oauth_value(name) {
             Value::Text(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
@@ -361,20 +361,29 @@ impl IssuerConfig {
         let millis = |name: &str| Duration::from_millis(number(name));
         let keys_url = text("sasl.oauthbearer.jwks.endpoint.url");
         let class = text("sasl.server.callback.handler.class");
+        let name = text("sasl.oauthbearer.expected.issuer");
+        let audiences = match keys.oauth_value("sasl.oauthbearer.expected.audience") {
+            Value::List(entries) => entries,
+            _ => Vec::new(),
+        };
+        let validator = text("sasl.oauthbearer.jwt.validator.class").unwrap_or_default();
         let is_enabled = match class.as_deref().and_then(kafka_class_name) {
-            Some(class) => class != UNSECURED_TOKEN_HANDLER,
-            None => keys_url.is_some(),
+            Some(SIGNED_TOKEN_HANDLER) => true,
+            Some(UNSECURED_TOKEN_HANDLER) => false,
+            _ => {
+                keys_url.is_some()
+                    || name.is_some()
+                    || !audiences.is_empty()
+                    || kafka_class_name(&validator) == Some("BrokerJwtValidator")
+            }
         };
         is_enabled.then(|| Self {
             keys_url: keys_url.unwrap_or_default(),
             refresh: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
             retry_first: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
             retry_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
-            audiences: match keys.oauth_value("sasl.oauthbearer.expected.audience") {
-                Value::List(entries) => entries,
-                _ => Vec::new(),
-            },
-            name: text("sasl.oauthbearer.expected.issuer"),
+            audiences,
+            name,
             clock_skew: Duration::from_secs(number("sasl.oauthbearer.clock.skew.seconds")),
             scope_claim: text("sasl.oauthbearer.scope.claim.name").unwrap_or_default(),
             user_claim: text("sasl.oauthbearer.sub.claim.name").unwrap_or_default(),

@@ -248,7 +248,7 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
         .with(
             "listener.name.users.oauthbearer.sasl.jaas.config",
             &format!(
-                "a.OAuthBearerLoginModule required ssl.truststore.type=PEM ssl.truststore.location=\"{}\" \
+                "org.apache.kafka.OAuthBearerLoginModule required ssl.truststore.type=PEM ssl.truststore.location=\"{}\" \
                  ottla.ssl.crl.location=\"{}\";",
                 path("ca.pem"),
                 path("ca.crl")
@@ -262,7 +262,7 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
         let settings = format!(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={url}\n\
              sasl.login.retry.backoff.max.ms=1\n\
-             sasl.jaas.config=a.OAuthBearerLoginModule required clientId=a clientSecret=b {option};"
+             sasl.jaas.config=org.apache.kafka.OAuthBearerLoginModule required clientId=a clientSecret=b {option};"
         );
         std::fs::write(ca.path(name), settings)
     };

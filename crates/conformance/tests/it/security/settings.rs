@@ -46,14 +46,24 @@ fn ottla_applies_dynamic_sasl_configs_immediately() -> Result<()> {
     let mechanisms = "listener.name.users.sasl.enabled.mechanisms";
     for (config, expected) in [
         ((USERS_JAAS, "a.PlainLoginModule"), "sasl.jaas.config"),
-        ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "is not declared"),
+        (
+            (USERS_JAAS, "org.apache.kafka.PlainLoginModule required user_ada=\"${env:HOME}\";"),
+            "is not declared",
+        ),
+        ((USERS_JAAS, "com.acme.PlainLoginModule required user_ada=a;"), "custom login module"),
         ((USERS_JAAS, "a.CustomLoginModule required user_ada=a;"), "custom login module"),
         ((mechanisms, "NONE"), "NONE"),
         (
-            ("listener.name.USERS.plain.sasl.jaas.config", "a.PlainLoginModule required;"),
+            (
+                "listener.name.USERS.plain.sasl.jaas.config",
+                "org.apache.kafka.PlainLoginModule required;",
+            ),
             "lower case",
         ),
-        (("listener.name.users.sasl.jaas.config", "a.PlainLoginModule required;"), "overrides it"),
+        (
+            ("listener.name.users.sasl.jaas.config", "org.apache.kafka.PlainLoginModule required;"),
+            "overrides it",
+        ),
     ] {
         let error = alter_broker_configs(&mut admin, 1, &[config])?.unwrap_or_default();
         ensure!(error.contains(expected), "{config:?}: {error}");
