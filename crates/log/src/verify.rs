@@ -88,7 +88,7 @@ pub enum Problem {
         /// The log end offset without the torn batch.
         end: Offset,
     },
-    /// A batch is corrupt, and intact records follow it.
+    /// A batch is corrupt, and it was synced or intact records follow it.
     #[error("corrupt batch: {0}")]
     Batch(BatchError),
     /// The segment's offsets overlap those of the previous segment.
@@ -104,6 +104,14 @@ pub enum Problem {
         found: LeaderEpoch,
         /// Epoch of the previous batch.
         before: LeaderEpoch,
+    },
+    /// The log ends before its recovery point.
+    #[error("the log ends at offset {end}, but it was synced up to offset {recovery_point}")]
+    MissingTail {
+        /// The log end offset.
+        end: Offset,
+        /// The checkpointed recovery point.
+        recovery_point: Offset,
     },
     /// An index, snapshot or checkpoint is inconsistent with the batches.
     #[error("{0}")]
@@ -139,7 +147,10 @@ impl Problem {
         match self {
             Self::TornTail { .. } => Remedy::CutOff,
             Self::Derived(_) => Remedy::Rebuild,
-            Self::Batch(_) | Self::Overlap { .. } | Self::EpochFalls { .. } => Remedy::Replica,
+            Self::Batch(_)
+            | Self::Overlap { .. }
+            | Self::EpochFalls { .. }
+            | Self::MissingTail { .. } => Remedy::Replica,
         }
     }
 }
@@ -170,7 +181,7 @@ pub fn unclean_recovery_points<S: Storage>(
 }
 
 /// Like [`verify`], for a log that may not have been closed. Leader epochs that start at or after `recovery_point` need
-/// not be checkpointed yet, because recovery reads them from the batches.
+/// not be checkpointed yet, because recovery reads them from the batches. The records before it must all be present.
 ///
 /// # Errors
 /// As for [`verify`].
@@ -194,6 +205,13 @@ pub fn verify_unflushed<S: Storage>(
     let end = verify_segments(storage, dir, &all, &mut verified, pace)?;
     if verified.stopped {
         return Ok(verified);
+    }
+    if let Some((recovery_point, (base, len))) = recovery_point.zip(logs.last())
+        && end < recovery_point
+        && verified.lost_from().is_none()
+    {
+        let problem = Problem::MissingTail { end, recovery_point };
+        verified.add_finding(dir.join(file_name(*base, LOG_SUFFIX)), *len, problem);
     }
     for (at, entry) in files_with_suffix(SNAPSHOT_SUFFIX) {
         // A running node may have deleted the file since the directory was listed.
@@ -394,9 +412,10 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         }
     }
 
-    /// Whether the index files were completed, which happens when a closed segment is flushed.
+    /// Whether the index files were completed, which happens when a closed segment is flushed. A segment that ends at
+    /// the recovery point may have been rolled after its last flush.
     fn has_complete_indexes(&self) -> bool {
-        self.next.is_some_and(|next| self.recovery_point.is_none_or(|point| next <= point))
+        self.next.is_some_and(|next| self.recovery_point.is_none_or(|point| next < point))
     }
 
     /// Whether only preallocated zeros follow `position`, and the next segment, if any, starts at offset `next`.
@@ -410,7 +429,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         Ok(follows && written_end(file, position, self.len)? == position)
     }
 
-    /// Classifies corruption: it is a torn tail if no intact batch follows, in this file or a later one.
+    /// Classifies corruption: it is a torn tail if it was never synced and no intact batch follows it in any segment.
     fn classify_corruption(
         &self,
         file: &S::File,
@@ -418,7 +437,8 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         next: Offset,
         error: BatchError,
     ) -> io::Result<Problem> {
-        if self.is_closed || find_batch_after(file, position + 1, self.len, next)?.is_some() {
+        let was_synced = self.is_closed || self.recovery_point.is_some_and(|point| next < point);
+        if was_synced || find_batch_after(file, position + 1, self.len, next)?.is_some() {
             return Ok(Problem::Batch(error));
         }
         for (base, len) in self.later {

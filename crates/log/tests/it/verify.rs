@@ -54,6 +54,25 @@ fn missing_epochs_are_corruption_only_below_the_recovery_point() {
 }
 
 #[test]
+fn records_lost_below_the_recovery_point_are_not_a_torn_tail() {
+    // The last batch is cut off at its start, or in its middle.
+    for kept_bytes in [0, 20] {
+        let (storage, mut log) = create(config());
+        log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(50)).expect("appends");
+        let first_batch = log.size_bytes();
+        log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(50)).expect("appends");
+        let file = storage.open(&files(&storage, ".log")[0]).expect("opens");
+        file.set_len(first_batch + kept_bytes).expect("truncates");
+        let has_lost_records = |point| {
+            let mut pace = |_| ControlFlow::Continue(());
+            let verified = ottla_log::verify_unflushed(&*storage, Path::new(DIR), point, &mut pace);
+            verified.expect("reads").lost_from().is_some()
+        };
+        assert_eq!([Some(Offset(1)), Some(Offset(2))].map(has_lost_records), [false, true]);
+    }
+}
+
+#[test]
 fn recovery_points_are_read_with_and_without_a_journal() {
     let (storage, _log) = closed_log();
     for version in [0, 1] {
@@ -303,7 +322,7 @@ fn scrub_reports_a_zeroed_end_of_any_closed_segment_as_lost_records() {
     }
 }
 
-/// The checksum does not cover a batch's base offset. The batches after it must not be taken for a torn tail.
+/// The checksum does not cover the base offset, so a corrupt one makes the intact batches after it look out of order.
 #[test]
 fn a_corrupt_base_offset_is_blamed_on_its_own_batch() {
     for (corrupt, bit) in (0..7_u64).flat_map(|batch| (0..40).map(move |bit| (batch, bit))) {

@@ -90,11 +90,6 @@ impl SimStorage {
         self.guard().descriptors_max = max;
     }
 
-    /// Number of open files.
-    pub fn descriptors(&self) -> usize {
-        self.guard().open.values().sum()
-    }
-
     /// Simulates killing the process that uses this storage: all its later calls fail. Returns the disk as the next
     /// process sees it, with the same unsynced changes, and without limits or injected faults.
     #[must_use]
