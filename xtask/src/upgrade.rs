@@ -53,10 +53,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
                     .context("`ottla --version` printed no version")?,
             );
             std::fs::create_dir_all(&baseline_dir)?;
-            std::fs::write(
-                baseline_dir.join("api.txt"),
-                api::uses(&dir.join("source"), &dir.join("doc"))?,
-            )?;
+            let uses = api::uses(&dir.join("source"), &dir.join("doc"))?;
+            std::fs::write(baseline_dir.join("api.txt"), api::new_uses(&uses, &baseline_dir)?)?;
             tests
                 .args(["upgrade::golden::", "upgrade::journal::", "released_interface::"])
                 .env("OTTLA_RECORD", baseline_dir);

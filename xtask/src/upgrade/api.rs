@@ -54,6 +54,19 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
     Ok(lines.into_iter().map(|(_, line)| line).collect())
 }
 
+/// The lines of `uses` that no other release beside `baseline_dir` has. The tests compile the files of all releases.
+pub(super) fn new_uses(uses: &str, baseline_dir: &Path) -> Result<String> {
+    let mut recorded = String::new();
+    for entry in std::fs::read_dir(baseline_dir.join(".."))? {
+        let file = entry?.path().join("api.txt");
+        if file.exists() && file.parent().and_then(Path::file_name) != baseline_dir.file_name() {
+            recorded.push_str(&std::fs::read_to_string(file)?);
+        }
+    }
+    let recorded: BTreeSet<&str> = recorded.split_inclusive('\n').collect();
+    Ok(uses.split_inclusive('\n').filter(|line| !recorded.contains(line)).collect())
+}
+
 /// Collects the paths under a module, with the ids of their items.
 fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, String)>) {
     for id in elements(&json["index"][module.to_string()]["inner"]["module"]["items"]) {
