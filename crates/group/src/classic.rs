@@ -130,7 +130,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether some client knows that the group exists: a member id has been issued, or a join phase has completed.
+    /// Whether some client knows that the group exists: it has a pending member, or a join phase has completed.
     pub(crate) fn is_known_to_clients(&self) -> bool {
         !self.pending_join.is_empty() || Generation::ZERO < self.generation
     }

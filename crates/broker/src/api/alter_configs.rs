@@ -353,8 +353,8 @@ fn changes_security(resource: &AlteredResource<'_>) -> bool {
         && resource.changes.iter().any(|change| affects_listeners(change.name))
 }
 
-/// Removes from `request` the changes to this controller's security configs that it could not apply, and returns their
-/// errors. Forwarded requests are not checked, because the forwarding broker has validated them.
+/// Removes from `request` each resource that changes this controller's security configs and fails validation, and
+/// returns the errors. Forwarded requests are not checked, because the forwarding broker has validated them.
 pub(crate) fn remove_invalid_security_changes<Q: AlterRequest>(
     parts: &NodeParts,
     ctx: &RequestContext,

@@ -1,8 +1,9 @@
 //! TxnOffsetCommit (28): commits a group's offsets as part of a transaction; they take effect when the transaction
 //! commits.
 //!
-//! The broker first verifies with the transaction coordinator that the group's offsets topic partition is part of the
-//! transaction, as it does for a Produce request. The rest works as in [`offset_commit`](super::offset_commit).
+//! As for a Produce request, the broker first asks the transaction coordinator to add the group's offsets topic
+//! partition to the transaction (from version 5), or to verify that it is part of it (unless verification is disabled).
+//! The rest works as in [`offset_commit`](super::offset_commit).
 
 use std::sync::Arc;
 

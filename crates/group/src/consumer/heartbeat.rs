@@ -297,7 +297,8 @@ impl GroupEditor<'_, ConsumerGroup> {
                 None => old.is_some(),
             };
         }
-        // A classic member's request carries no `view`, so regex resolution waits for a consumer protocol heartbeat.
+        // Resolving a regex needs the topics that the client may describe (`view`). Only ConsumerGroupHeartbeat
+        // requests provide them, so a classic member's request never starts a resolution.
         if let Some(view) = view {
             self.schedule_regex_resolution(regex_changed && new_to_group, view);
         }

@@ -54,8 +54,9 @@ impl StreamsGroup {
             && warming.any(|(_, task)| self.is_within_recovery_lag(id, task, settings))
     }
 
-    /// Edits `targets` so that a stateful task stays with its current owner until its new owner has caught up. Up to
-    /// `settings.warmups` new owners get a warm-up task, starting with those that are already warming up.
+    /// Edits `targets` so that a stateful task stays with its current owner until its new owner has caught up, if the
+    /// new owner reports offsets or is warming up. Up to `settings.warmups` of these tasks get a warm-up task, starting
+    /// with those that are already warming up.
     pub(super) fn defer_moves_until_warm(
         &self,
         targets: &mut BTreeMap<MemberId, Tasks>,

@@ -5,8 +5,8 @@
 //! one group of segments at a time. Under the lock again, [`PartitionLog::complete_compaction`] swaps in the group's
 //! cleaned segments. The caller controls scheduling, throttling and threading.
 //!
-//! Unflushed records are never compacted or indexed: otherwise a crash could lose the latest value of a key whose older
-//! values have already been removed.
+//! Compaction ignores unflushed records: otherwise a crash could lose the latest value of a key whose older values
+//! have already been removed.
 //!
 //! [`PartitionLog::prepare_compaction`]: crate::PartitionLog::prepare_compaction
 //! [`PartitionLog::complete_compaction`]: crate::PartitionLog::complete_compaction
