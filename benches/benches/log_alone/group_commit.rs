@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_log::{
-    Commit, FlushJob, FsStorage, Journal, JournalFile, LogDirectory, Pending, PreparedAppend,
+    Commit, FlushJob, FsStorage, Journal, JournalFile, LogDirectory, PreparedAppend, SyncPlan,
 };
 
 use crate::fixtures::{EPOCH, Log, NOW, batch, config, create, prepare};
@@ -130,8 +130,8 @@ fn sync_through_journal(dir: &Path, batch: &Bytes, limit: Duration) -> usize {
 }
 
 fn commit(journal: &Arc<Journal<FsStorage>>, logs: &mut [Log]) {
-    let shares = logs.iter_mut().map(|log| match log.prepare_share(journal, 1 << 20) {
-        Pending::Share(share) => share,
+    let shares = logs.iter_mut().map(|log| match log.prepare_journal_append(journal, 1 << 20) {
+        SyncPlan::Share(share) => share,
         other => panic!("{other:?}"),
     });
     let shares: Vec<_> = shares.collect();
@@ -139,7 +139,7 @@ fn commit(journal: &Arc<Journal<FsStorage>>, logs: &mut [Log]) {
         Commit::Full => flush(logs),
         Commit::Done { .. } => {
             for (log, share) in logs.iter_mut().zip(&shares) {
-                assert_eq!(log.complete_share(share).unwrap(), log.end_offset());
+                assert_eq!(log.complete_journal_append(share).unwrap(), log.end_offset());
             }
         }
     }

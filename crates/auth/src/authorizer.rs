@@ -248,7 +248,7 @@ impl Authorizer {
     }
 
     /// Returns the ACL changes needed for `client` to be allowed to perform `action`.
-    pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> DenialReasons<'_> {
+    pub fn denial_reasons(&self, client: Client<'_>, action: Action<'_>) -> DenialReasons<'_> {
         if self.authorize(client, action).is_allowed() {
             return DenialReasons::default();
         }
@@ -266,6 +266,12 @@ impl Authorizer {
             )
         });
         DenialReasons { denials, missing }
+    }
+
+    /// Deprecated alias of [`Self::denial_reasons`].
+    #[deprecated(since = "0.1.2", note = "renamed to `denial_reasons`")]
+    pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> DenialReasons<'_> {
+        self.denial_reasons(client, action)
     }
 
     /// The tables that apply to a principal: its own and that of `User:*`.

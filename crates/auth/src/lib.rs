@@ -23,8 +23,8 @@ pub use mapping::{InvalidRule, KerberosRules, NoRule, TlsNameRules};
 pub use oauth::{
     AssertionClaims, AssertionRole, ClientCredentials, InvalidKeys, InvalidTemplate, JsonWebKeys,
     KeyRefresh, LoginRetry, OAuthError, OAuthMessage, OAuthToken, RefreshTimes, SignedTokens,
-    TokenLifetime, TokenRenewal, UnsecuredTokens, UnsignedAssertion, grant_refusal, granted_token,
-    unsecured_token,
+    TokenLifetime, TokenRenewal, UnsecuredTokens, UnsignedAssertion, granted_token,
+    parse_token_error, unsecured_token,
 };
 /// Deprecated re-exports: import these from `ottla-quota`.
 pub use ottla_quota::{
@@ -44,3 +44,5 @@ pub use DenialReasons as Obstacles;
 #[deprecated(since = "0.1.2", note = "renamed to `TokenLifetime`")]
 #[doc(hidden)]
 pub use TokenLifetime as TokenLife;
+#[expect(deprecated, reason = "a released name")]
+pub use oauth::grant_refusal;

@@ -18,7 +18,9 @@ use std::collections::BTreeSet;
 use ottla_types::WallTime;
 
 pub use assertion::{AssertionClaims, AssertionRole, InvalidTemplate, UnsignedAssertion};
-pub use grant::{ClientCredentials, grant_refusal, granted_token};
+#[expect(deprecated, reason = "a released name")]
+pub use grant::grant_refusal;
+pub use grant::{ClientCredentials, granted_token, parse_token_error};
 pub use keys::{InvalidKeys, JsonWebKeys};
 pub use message::OAuthMessage;
 pub use refresh::{KeyRefresh, RefreshTimes};

@@ -201,7 +201,7 @@ fn compare_action(
         assert!(acls.contains(&acl));
     }
     // Removing the reported DENY ACLs and adding the reported missing ACL must make the action allowed.
-    let obstacles = authorizer.obstacles(client, action);
+    let obstacles = authorizer.denial_reasons(client, action);
     assert_eq!(obstacles == Default::default(), expected);
     let removed = naive.acls.iter().filter(|(_, acl)| obstacles.denials.contains(acl));
     let mut changed = authorizer.clone();

@@ -413,7 +413,7 @@ impl Authentication {
     }
 
     /// Maximum request size before authentication.
-    pub(crate) fn receive_max(&self, listener: &str) -> usize {
+    pub(crate) fn max_receive_size(&self, listener: &str) -> usize {
         self.listener_auth(listener).map_or(usize::MAX, |auth| auth.receive_max)
     }
 

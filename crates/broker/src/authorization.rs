@@ -308,7 +308,7 @@ impl RequestContext {
         if !self.permissions.has_authorizer() {
             return Ok(());
         }
-        let requirements = table::needs(self.api).unwrap_or_default().iter();
+        let requirements = table::required_permissions(self.api).unwrap_or_default().iter();
         for requirement in requirements.filter(|requirement| requirement.kind == kind) {
             let is_logged =
                 matches!(requirement.on_denial, OnDenial::FailRequest | OnDenial::FailItem);

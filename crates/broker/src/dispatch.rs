@@ -64,7 +64,7 @@ impl Service for Dispatcher {
             AuthState::Failed(_) => self.handshake_failed(&connection.listener),
             AuthState::AwaitingHandshake | AuthState::Exchanging { .. } => {}
         }
-        let receive_max = self.parts.authentication.receive_max(&connection.listener);
+        let receive_max = self.parts.authentication.max_receive_size(&connection.listener);
         ClientSession {
             kind,
             client,
@@ -79,7 +79,7 @@ impl Service for Dispatcher {
     fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let node = &self.parts.node;
         let is_controller = node.config.load().listeners.is_controller(listener);
-        let starts_early = is_controller && node.layers.load().starts_early(listener);
+        let starts_early = is_controller && node.layers.load().is_early_start_listener(listener);
         let listener = listener.to_owned();
         Box::pin(async move {
             let ready = async {

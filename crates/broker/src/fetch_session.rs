@@ -190,7 +190,7 @@ impl FetchContext {
     }
 
     /// The tracker of changed partitions, if the request continues a follower's session.
-    pub(crate) fn changed(&self) -> Option<Arc<ChangedPartitions>> {
+    pub(crate) fn changed_partitions(&self) -> Option<Arc<ChangedPartitions>> {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => None,
             Self::Incremental { session, .. } => session.lock().changed.clone(),

@@ -359,7 +359,7 @@ impl Node {
             task.abort();
         }
         // Resign while the other controllers can still reach this node, because they may need its vote.
-        quorum.hand_over(node.config.load().quorum.election_timeout).await;
+        quorum.transfer_leadership(node.config.load().quorum.election_timeout).await;
         if let Some(http) = self.http {
             http.stop().await;
         }

@@ -88,7 +88,7 @@ impl RequestTimer {
             remote: elapsed.saturating_sub(local),
             throttle: self.throttle,
         };
-        self.request.answered(self.version, self.bytes, &phases);
+        self.request.record_request(self.version, self.bytes, &phases);
         if let Some(traced) = &self.traced {
             let (traces, clock) = (&self.parts.telemetry.requests.traces, self.parts.node.clock);
             traces.end(traced, clock, self.received, &phases, errors);

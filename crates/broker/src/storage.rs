@@ -28,7 +28,7 @@ pub(crate) const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 /// The source of the initial voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum FirstVoters {
+pub enum InitialVoterSource {
     /// The voters listed in `controller.quorum.voters`.
     Static,
     /// This node alone (`--standalone`).
@@ -39,7 +39,7 @@ pub enum FirstVoters {
     None,
 }
 
-impl FirstVoters {
+impl InitialVoterSource {
     /// The id that the initial voters specify for this node's metadata log directory, if any.
     fn directory_of(&self, node: NodeId) -> Option<DirectoryId> {
         let Self::Initial(voters) = self else { return None };
@@ -54,7 +54,7 @@ pub struct FormatOptions {
     /// The cluster id.
     pub cluster_id: String,
     /// The initial voters.
-    pub voters: FirstVoters,
+    pub voters: InitialVoterSource,
     /// The cluster's bootstrap records.
     pub bootstrap: Bootstrap,
     /// Skip directories that are already formatted.
@@ -63,7 +63,11 @@ pub struct FormatOptions {
 
 impl FormatOptions {
     /// Creates options with the given cluster id, initial voters and bootstrap records.
-    pub fn new(cluster_id: impl Into<String>, voters: FirstVoters, bootstrap: Bootstrap) -> Self {
+    pub fn new(
+        cluster_id: impl Into<String>,
+        voters: InitialVoterSource,
+        bootstrap: Bootstrap,
+    ) -> Self {
         Self { cluster_id: cluster_id.into(), voters, bootstrap, ignore_formatted: false }
     }
 }
@@ -281,12 +285,12 @@ fn write_initial_voters(
     now: WallTime,
 ) -> Result<(), StorageError> {
     let voters = match &options.voters {
-        FirstVoters::Static | FirstVoters::None => return Ok(()),
-        FirstVoters::Standalone => {
+        InitialVoterSource::Static | InitialVoterSource::None => return Ok(()),
+        InitialVoterSource::Standalone => {
             let key = ReplicaKey::new(config.node_id, id);
             VoterSet::new([Voter::new(key, controller_endpoints(config))])
         }
-        FirstVoters::Initial(voters) => voters.clone(),
+        InitialVoterSource::Initial(voters) => voters.clone(),
     };
     let control =
         ControlState { kraft_version: KRaftVersion::Dynamic, voters: Some(voters), in_log: false };

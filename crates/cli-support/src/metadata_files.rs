@@ -94,7 +94,9 @@ impl MetadataFiles {
             if !valid {
                 Err(invalid(format!("the batch at offset {base} is corrupt")))
             } else if end < base {
-                Err(invalid(format!("the records from offset {end} to just before {base} are missing")))
+                Err(invalid(format!(
+                    "the records from offset {end} to just before {base} are missing"
+                )))
             } else if header.attributes.is_control() {
                 self.image.advance(header.next_offset(), epoch);
                 Ok(())

@@ -47,7 +47,7 @@ impl ResetTarget {
 
 /// How a lookup handles a partition without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leaderless {
+pub enum LeaderlessPolicy {
     /// Omits it from the result.
     Skip,
     /// Fails the lookup.
@@ -61,7 +61,7 @@ pub async fn plan(
     partitions: &[Partition],
     target: ResetTarget,
 ) -> Result<(PartitionOffsets, Vec<Partition>), ClientError> {
-    let lookup = |spec| lookup_offsets(admin, partitions, spec, Leaderless::Fail);
+    let lookup = |spec| lookup_offsets(admin, partitions, spec, LeaderlessPolicy::Fail);
     let mut offsets = match target {
         ResetTarget::Earliest => return Ok((lookup(OffsetSpec::Earliest).await?, Vec::new())),
         ResetTarget::Latest => return Ok((lookup(OffsetSpec::Latest).await?, Vec::new())),
@@ -76,7 +76,8 @@ pub async fn plan(
     };
     let missing = BTreeSet::from_iter(partitions.iter().filter(|key| !offsets.contains_key(*key)));
     let missing: Vec<Partition> = missing.into_iter().cloned().collect();
-    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, Leaderless::Fail).await?);
+    offsets
+        .extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, LeaderlessPolicy::Fail).await?);
     Ok((offsets, missing))
 }
 
@@ -85,8 +86,10 @@ async fn clamp_to_log_range(
     requested: PartitionOffsets,
 ) -> Result<PartitionOffsets, ClientError> {
     let partitions = Vec::from_iter(requested.keys().cloned());
-    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, Leaderless::Fail).await?;
-    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, Leaderless::Fail).await?;
+    let starts =
+        lookup_offsets(admin, &partitions, OffsetSpec::Earliest, LeaderlessPolicy::Fail).await?;
+    let ends =
+        lookup_offsets(admin, &partitions, OffsetSpec::Latest, LeaderlessPolicy::Fail).await?;
     let clamped = requested.into_iter().filter_map(|(key, offset)| {
         let offset = offset.min(*ends.get(&key)?).max(*starts.get(&key)?);
         Some((key, offset))
@@ -99,7 +102,7 @@ pub async fn lookup_offsets(
     admin: &Admin,
     partitions: &[Partition],
     spec: OffsetSpec,
-    leaderless: Leaderless,
+    leaderless: LeaderlessPolicy,
 ) -> Result<PartitionOffsets, ClientError> {
     let mut by_topic = BTreeMap::<&String, BTreeSet<PartitionIndex>>::new();
     for (topic, index) in partitions {
@@ -107,7 +110,7 @@ pub async fn lookup_offsets(
     }
     let mut found = PartitionOffsets::new();
     for (topic, mut indexes) in by_topic {
-        if leaderless == Leaderless::Skip {
+        if leaderless == LeaderlessPolicy::Skip {
             let metadata = admin.client().refreshed_topic(topic, false).await?;
             indexes
                 .retain(|index| metadata.partition(*index).is_some_and(|it| it.leader.is_some()));

@@ -47,7 +47,7 @@ fn read_security(path: &Path) -> Result<Security, Failure> {
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
     let entries = ottla_config::properties::read(&bytes).map_err(|error| invalid(&error))?;
     let properties = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
-    let properties = ottla_config::complete_client_settings(properties, &SystemLookup)
+    let properties = ottla_config::resolve_client_settings(properties, &SystemLookup)
         .map_err(|error| invalid(&error))?;
     Security::from_properties(&properties).map_err(|error| invalid(&error))
 }

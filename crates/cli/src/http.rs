@@ -135,9 +135,9 @@ impl Target {
         let mut connection = match &self.tls {
             Some(tls) => {
                 let stream = TlsStream::connect(stream, tls, &self.address.host, REQUEST_TIMEOUT);
-                HttpConnection::over(stream.await?, &authority).await?
+                HttpConnection::from_stream(stream.await?, &authority).await?
             }
-            None => HttpConnection::over(stream, &authority).await?,
+            None => HttpConnection::from_stream(stream, &authority).await?,
         };
         let method = if post.is_some() { "POST" } else { "GET" };
         let header = self.authorization.as_deref().map(|value| ("authorization", value));

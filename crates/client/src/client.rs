@@ -130,7 +130,7 @@ impl Client {
             allow_auto_topic_creation: create_missing,
             ..MetadataRequest::default()
         };
-        let response = self.any(&request).await?;
+        let response = self.send_to_any_broker(&request).await?;
         BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
         let metadata = ClusterMetadata::from_wire(response);
         if !metadata.brokers.is_empty() {

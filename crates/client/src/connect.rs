@@ -189,8 +189,17 @@ impl Client {
     ///
     /// # Errors
     /// See [`Self::bootstrap`].
-    pub async fn any<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn send_to_any_broker<Q: Request>(
+        &self,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
         self.bootstrap().await?.send(request).await
+    }
+
+    /// Deprecated alias of [`Self::send_to_any_broker`].
+    #[deprecated(since = "0.1.2", note = "renamed to `send_to_any_broker`")]
+    pub async fn any<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
+        self.send_to_any_broker(request).await
     }
 }
 

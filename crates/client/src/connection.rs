@@ -131,7 +131,8 @@ impl Connection {
                 return Err(ConnectError::TimedOut { host, port, timeout }.into());
             }
         };
-        let outbound = Outbound::over(stream, &address.host, &options.outbound).await?;
+        let outbound =
+            Outbound::from_connected_stream(stream, &address.host, &options.outbound).await?;
         let mut connection = Self {
             outbound,
             address,
@@ -175,8 +176,14 @@ impl Connection {
     }
 
     /// The ApiVersions response: APIs, versions and features.
-    pub fn offered(&self) -> &ApiVersionsResponse {
+    pub fn api_versions(&self) -> &ApiVersionsResponse {
         &self.offered
+    }
+
+    /// Deprecated alias of [`Self::api_versions`].
+    #[deprecated(since = "0.1.2", note = "renamed to `api_versions`")]
+    pub fn offered(&self) -> &ApiVersionsResponse {
+        self.api_versions()
     }
 
     /// Whether the connection is closed, or must be replaced because its SASL session is about to expire.

@@ -284,8 +284,14 @@ impl Consumer {
 
     /// If some partitions cannot be fetched, for example because they have no leader, returns the cause and its start
     /// time. [`Self::poll`] keeps retrying them.
-    pub fn hindered(&self) -> Option<Waiting> {
+    pub fn fetch_stall(&self) -> Option<Waiting> {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
+    }
+
+    /// Deprecated alias of [`Self::fetch_stall`].
+    #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
+    pub fn hindered(&self) -> Option<Waiting> {
+        self.fetch_stall()
     }
 
     /// Looks up the current end offsets of the assigned partitions, for [`Self::is_past`]. They include acknowledged
@@ -318,8 +324,8 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if no broker is reachable, a topic was deleted, or records are invalid. The consumer discovers new leaders
-    /// and waits for missing leaders by itself ([`Self::hindered`]). After a retriable error, the next call resumes at
-    /// the same position.
+    /// and waits for missing leaders by itself ([`Self::fetch_stall`]). After a retriable error, the next call resumes
+    /// at the same position.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
         loop {

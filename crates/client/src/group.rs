@@ -201,9 +201,15 @@ impl GroupConsumer {
         self.is_consuming() && self.consumer.is_past(ends)
     }
 
-    /// Like [`Consumer::hindered`], for this member's partitions.
+    /// Like [`Consumer::fetch_stall`], for this member's partitions.
+    pub fn fetch_stall(&self) -> Option<Waiting> {
+        self.consumer.fetch_stall()
+    }
+
+    /// Deprecated alias of [`Self::fetch_stall`].
+    #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
     pub fn hindered(&self) -> Option<Waiting> {
-        self.consumer.hindered()
+        self.fetch_stall()
     }
 
     /// Reads records like [`Consumer::poll`], and maintains the group membership. The records from the previous call

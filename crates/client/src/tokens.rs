@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_auth::{
-    JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLifetime, TokenRenewal, grant_refusal,
-    granted_token,
+    JaasModule, LoginRetry, OAuthError, OAuthMessage, TokenLifetime, TokenRenewal, granted_token,
+    parse_token_error,
 };
 use ottla_net::{Endpoint, FetchError};
 use ottla_types::{Secret, WallTime};
@@ -233,7 +233,7 @@ impl TokenSource {
         if response.status == 200 || response.status == 201 {
             return granted_token(&response.body).map_err(|error| self.unusable_token_error(error));
         }
-        let (from, reason) = (self.endpoint.to_string(), grant_refusal(&response.body));
+        let (from, reason) = (self.endpoint.to_string(), parse_token_error(&response.body));
         Err(TokenError::Rejected { from, status: response.status, reason })
     }
 

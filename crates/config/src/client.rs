@@ -12,7 +12,7 @@ use crate::settings::RawConfigs;
 ///
 /// # Errors
 /// Fails if a reference cannot be resolved or the JAAS file is unusable.
-pub fn complete_client_settings(
+pub fn resolve_client_settings(
     mut texts: RawConfigs,
     lookup: &dyn Lookup,
 ) -> Result<RawConfigs, ConfigError> {
@@ -73,7 +73,7 @@ mod tests {
     fn completed_value(options: &'static str, settings: &str, key: &str) -> String {
         let pairs = settings.split(',').filter_map(|pair| pair.split_once('='));
         let texts = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
-        match complete_client_settings(texts, &FakeLookup(options)) {
+        match resolve_client_settings(texts, &FakeLookup(options)) {
             Ok(mut texts) => texts.remove(key).unwrap_or_default(),
             Err(error) => error.to_string(),
         }

@@ -199,11 +199,11 @@ impl Layers {
 
     /// The reason a security config has no effect on this node, or is overridden for some listeners or mechanisms.
     /// Returns `None` if it is fully in effect.
-    pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
+    pub fn ineffective_reason(&self, name: &str, config: &BrokerConfig) -> Option<String> {
         if security_checks::is_unused(name, self.merged.get(name)?, &config.security) {
             return Some("no listener of this node uses TLS or SASL".to_owned());
         }
-        security_checks::why_inert(name, &self.merged, &config.security).or_else(|| {
+        security_checks::ineffective_reason(name, &self.merged, &config.security).or_else(|| {
             let overriding_key = security_checks::overriding_key(name, &self.merged);
             overriding_key.map(|overriding_key| {
                 format!("{overriding_key} overrides it for that listener or mechanism")
@@ -213,7 +213,7 @@ impl Layers {
 
     /// Whether a security config that has no effect is accepted anyway. It is if it applies only to Java, has no
     /// listener prefix, or names a listener that is in the protocol map but has not been added yet.
-    pub fn tolerates_inert(name: &str, config: &BrokerConfig) -> bool {
+    pub fn allows_ineffective_config(name: &str, config: &BrokerConfig) -> bool {
         let Some(base) = table::listener_base(name) else { return true };
         let is_named = |listener: &String| {
             name.starts_with(&format!("listener.name.{}.", listener.to_lowercase()))
@@ -241,7 +241,7 @@ impl Layers {
     }
 
     /// Whether a controller listener accepts connections before the ACLs are loaded (`early.start.listeners`).
-    pub fn starts_early(&self, listener: &str) -> bool {
+    pub fn is_early_start_listener(&self, listener: &str) -> bool {
         let is_named =
             |list: &String| split_list(list).iter().any(|it| it.eq_ignore_ascii_case(listener));
         self.static_config.get("early.start.listeners").is_none_or(is_named)

@@ -74,8 +74,9 @@ fn explain_unlisted_key(name: &str, settings: Option<&Settings>) -> Option<Strin
 /// Formats the line with a key's value and origin; empty if the key is not set.
 fn value_line(name: &str, settings: Option<&Settings>) -> String {
     let setting = settings.and_then(|settings| settings.get(name));
-    let line =
-        |setting: &Setting| format!("  set to      {} ({})\n", setting.shown(), setting.origin);
+    let line = |setting: &Setting| {
+        format!("  set to      {} ({})\n", setting.display_value(), setting.origin)
+    };
     setting.map(line).unwrap_or_default()
 }
 
@@ -89,7 +90,11 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
     let lookup_setting = |name: &String| Some((name.clone(), settings?.get(name)?));
     if let Some((name, setting)) = names.iter().find_map(lookup_setting) {
         let via_synonym = if name == key.name { String::new() } else { format!("{name}, ") };
-        lines.push(format!("  set to      {} ({via_synonym}{})", setting.shown(), setting.origin));
+        lines.push(format!(
+            "  set to      {} ({via_synonym}{})",
+            setting.display_value(),
+            setting.origin
+        ));
         if let Err(error) = key.parse(&setting.text)
             && name == key.name
             && !setting.sensitive
@@ -218,7 +223,7 @@ fn update_mode(scope: Scope) -> &'static str {
 
 fn status_text(key: &Key) -> String {
     match key.status {
-        Status::Refused(feature) if key.is_of_secure_listeners() => {
+        Status::Refused(feature) if key.is_tls_or_sasl_only() => {
             format!(
                 "a node with a TLS or SASL listener refuses to start if the value requires {feature}; other nodes \
                  ignore it"

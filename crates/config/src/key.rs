@@ -167,7 +167,7 @@ pub enum Status {
     /// The key is accepted but has no effect until this feature is implemented.
     NotYet(&'static str),
     /// The node refuses to start with a non-default value, because this feature is not supported. Keys that [only
-    /// affect secure listeners](Key::is_of_secure_listeners) are accepted as long as no listener uses TLS or SASL.
+    /// affect secure listeners](Key::is_tls_or_sasl_only) are accepted as long as no listener uses TLS or SASL.
     Refused(&'static str),
 }
 
@@ -191,7 +191,7 @@ pub enum Convert {
     Minutes,
 }
 
-pub(crate) const fn same(name: &'static str) -> Synonym {
+pub(crate) const fn same_unit(name: &'static str) -> Synonym {
     Synonym { name, convert: Convert::Same }
 }
 
@@ -238,12 +238,18 @@ impl Key {
     }
 
     /// Whether the key only affects listeners that use TLS or SASL.
-    pub fn is_of_secure_listeners(&self) -> bool {
+    pub fn is_tls_or_sasl_only(&self) -> bool {
         let other_keys =
             ["connections.max.reauth.ms", "delegation.token.secret.key", "security.providers"];
         let prefixes = ["ssl.", "sasl.", "ottla.ssl."];
         prefixes.iter().any(|prefix| self.name.starts_with(prefix))
             || other_keys.contains(&self.name)
+    }
+
+    /// Deprecated alias of [`Self::is_tls_or_sasl_only`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_tls_or_sasl_only`")]
+    pub fn is_of_secure_listeners(&self) -> bool {
+        self.is_tls_or_sasl_only()
     }
 
     /// The default as a string, if there is one.
@@ -328,7 +334,7 @@ impl Key {
         self
     }
 
-    pub(crate) const fn not_yet(mut self, feature: &'static str) -> Self {
+    pub(crate) const fn not_implemented(mut self, feature: &'static str) -> Self {
         self.status = Status::NotYet(feature);
         self
     }

@@ -52,7 +52,7 @@ pub use broker::{
     ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig, TopicPolicy,
     TransactionConfig, effective_topic_texts,
 };
-pub use client::complete_client_settings;
+pub use client::resolve_client_settings;
 pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
 pub use dynamic_listeners::is_listener_config;

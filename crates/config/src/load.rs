@@ -366,7 +366,7 @@ impl Loader {
             match table::broker_keys().find(|key| key.name == base) {
                 // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
                 // them.
-                Some(key) if key.is_of_secure_listeners() => {
+                Some(key) if key.is_tls_or_sasl_only() => {
                     let reason = security_checks::unknown_mechanism_prefix(name);
                     let (name, origin) = (name.to_owned(), setting.origin.clone());
                     self.notices.extend(reason.map(|reason| Notice::Inert {
@@ -517,7 +517,9 @@ impl Loader {
         }
         let texts = self.settings.texts();
         for (name, setting) in self.settings.iter() {
-            if let Some(reason) = security_checks::why_inert(name, &texts, &config.security) {
+            if let Some(reason) =
+                security_checks::ineffective_reason(name, &texts, &config.security)
+            {
                 let (name, origin) = (name.to_owned(), setting.origin.clone());
                 self.notices.push(Notice::Inert { name, origin, reason });
             }

@@ -31,7 +31,7 @@ impl<'a> Reader<'a> {
         Self { texts, problems }
     }
 
-    pub(crate) fn texts(&self) -> &'a RawConfigs {
+    pub(crate) fn raw_values(&self) -> &'a RawConfigs {
         self.texts
     }
 

@@ -338,7 +338,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
         if verifies_peers
             && store.location.is_none()
             && store.certificates.is_none()
-            && let Some(key) = keys.find(|key| r.texts().contains_key(key))
+            && let Some(key) = keys.find(|key| r.raw_values().contains_key(key))
         {
             r.require(false, || {
                 format!(
@@ -348,7 +348,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
             });
         }
     }
-    for (name, text) in r.texts() {
+    for (name, text) in r.raw_values() {
         if let Some(feature) = security_checks::unsupported_feature(name, text, !secured.is_empty())
         {
             r.require(false, || {

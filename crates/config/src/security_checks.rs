@@ -16,14 +16,13 @@ use crate::{
 /// Whether a config can affect connection security.
 pub fn is_security_config(name: &str) -> bool {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name));
-    key.is_some_and(Key::is_of_secure_listeners)
+    key.is_some_and(Key::is_tls_or_sasl_only)
 }
 
 /// For an unknown `listener.name.X.KEY`, the security key that `KEY` is probably a misspelling of.
 pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
     let base = table::listener_base(name).filter(|base| table::broker_key(base).is_none())?;
-    let keys =
-        || table::broker_keys().filter(|key| key.is_of_secure_listeners()).map(|key| key.name);
+    let keys = || table::broker_keys().filter(|key| key.is_tls_or_sasl_only()).map(|key| key.name);
     let without_mechanism = || base.split_once('.').filter(|(_, rest)| rest.starts_with("sasl."));
     // Retry without the mechanism prefix. An exact match then means a wrong prefix rather than a misspelling.
     let nearest = suggest::nearest(base, keys());
@@ -60,7 +59,7 @@ pub(crate) fn overriding_key<'a>(name: &str, texts: &'a RawConfigs) -> Option<&'
 pub(crate) fn unsupported_feature(name: &str, text: &str, secured: bool) -> Option<&'static str> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     let Status::Refused(feature) = key.status else { return None };
-    let applies = secured || !key.is_of_secure_listeners();
+    let applies = secured || !key.is_tls_or_sasl_only();
     (applies && is_customized(name, key, text)).then_some(feature)
 }
 
@@ -73,14 +72,18 @@ pub(crate) fn is_unused(name: &str, text: &str, config: &SecurityConfig) -> bool
         return false;
     }
     let key = table::broker_key(table::listener_base(name).unwrap_or(name));
-    key.is_some_and(|key| key.is_of_secure_listeners() && is_customized(name, key, text))
+    key.is_some_and(|key| key.is_tls_or_sasl_only() && is_customized(name, key, text))
 }
 
 /// The reason a security setting has no effect on a node that has TLS or SASL listeners.
-pub(crate) fn why_inert(name: &str, texts: &RawConfigs, config: &SecurityConfig) -> Option<String> {
+pub(crate) fn ineffective_reason(
+    name: &str,
+    texts: &RawConfigs,
+    config: &SecurityConfig,
+) -> Option<String> {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
     if config.listeners.is_empty()
-        || !key.is_of_secure_listeners()
+        || !key.is_tls_or_sasl_only()
         || key.parse(texts.get(name)?).ok()? == key.default_value()
     {
         return None;

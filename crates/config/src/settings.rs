@@ -52,14 +52,20 @@ pub struct Setting {
 
 impl Setting {
     /// The value, or `[hidden]` if it is sensitive.
-    pub fn shown(&self) -> &str {
+    pub fn display_value(&self) -> &str {
         if self.sensitive { HIDDEN } else { &self.text }
+    }
+
+    /// Deprecated alias of [`Self::display_value`].
+    #[deprecated(since = "0.1.2", note = "renamed to `display_value`")]
+    pub fn shown(&self) -> &str {
+        self.display_value()
     }
 }
 
 impl fmt::Debug for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} ({})", self.shown(), self.origin)
+        write!(f, "{:?} ({})", self.display_value(), self.origin)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Checks that the broker's source code reads every field of the typed configuration, so that every key documented as
-//! supported has an effect. A key that has none must be marked `no_effect` or `not_yet` in the table.
+//! supported has an effect. A key that has none must be marked `no_effect` or `not_implemented` in the table.
 
 #![allow(
     clippy::disallowed_methods,

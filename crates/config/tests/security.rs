@@ -39,12 +39,12 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
     };
     let before = effect(&load_with("").unwrap());
     let is_security_key =
-        |key: &&Key| key.is_of_secure_listeners() || key.name.starts_with("delegation.");
+        |key: &&Key| key.is_tls_or_sasl_only() || key.name.starts_with("delegation.");
     let keys = Vec::from_iter(table::broker_keys().filter(is_security_key));
     assert!(70 < keys.len());
     let mut ignored = Vec::new();
     for key in keys {
-        let prefixes: &[_] = match key.is_of_secure_listeners() {
+        let prefixes: &[_] = match key.is_tls_or_sasl_only() {
             true => &[
                 "",
                 "listener.name.a.",

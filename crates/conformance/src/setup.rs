@@ -56,11 +56,11 @@ pub struct Setup {
 impl Setup {
     /// Starts the broker under test, which `OTTLA_CONFORMANCE_TARGET` selects, and a driver.
     pub fn start() -> Result<Self> {
-        Self::with(NodeOptions::default())
+        Self::start_with(NodeOptions::default())
     }
 
     /// Like [`Setup::start`], with additional node properties.
-    pub fn with(options: NodeOptions) -> Result<Self> {
+    pub fn start_with(options: NodeOptions) -> Result<Self> {
         let node = Node::start_target(options)?;
         let driver = Driver::start(node.bootstrap())?;
         Ok(Self { node, driver })

@@ -41,7 +41,7 @@ pub const fn group_error(error: GroupError) -> ErrorCode {
 }
 
 /// Like [`group_error`], but keeps the coordinator's error message.
-pub(crate) fn group_rejection(rejected: ottla_group::Refused) -> Rejection {
+pub(crate) fn group_rejection(rejected: ottla_group::RequestRejection) -> Rejection {
     match (group_error(rejected.error), rejected.message) {
         (code, Some(text)) => Rejection::with_message(code, text),
         (code, None) => code.into(),

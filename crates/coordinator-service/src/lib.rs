@@ -26,7 +26,7 @@ pub use share::{
 };
 pub use transaction::{
     PartitionVerification, ProducerQueues, ProducerTurn, TRANSACTION_TOPIC, TransactionHandle,
-    TransactionVerifier, outcomes,
+    TransactionVerifier, partition_errors,
 };
 pub use write_markers::write_markers;
 

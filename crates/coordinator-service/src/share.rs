@@ -16,7 +16,7 @@ mod task;
 use std::sync::Arc;
 
 use ottla_config::{ShareConfig, ShareGroupConfig};
-use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
+use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, ShareStatePartitions};
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_node_context::{Forwarder, SharedImage};
 use ottla_partitions::{Rejection, ReplicaManager};
@@ -76,7 +76,7 @@ impl ShareHandle {
     pub async fn initialize(
         &self,
         group: &GroupId,
-        work: StateWork,
+        work: ShareStatePartitions,
         start: impl Fn(TopicId, PartitionIndex) -> Option<Offset>,
     ) -> Result<Vec<(TopicId, PartitionIndex, Rejection)>, Rejection> {
         let make_request = |topic, index| {

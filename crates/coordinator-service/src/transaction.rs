@@ -24,7 +24,7 @@ use crate::producer_ids::ProducerIds;
 use kind::{TransactionContext, TransactionSettings};
 use markers::MarkerSender;
 pub use verification::{
-    PartitionVerification, ProducerQueues, ProducerTurn, TransactionVerifier, outcomes,
+    PartitionVerification, ProducerQueues, ProducerTurn, TransactionVerifier, partition_errors,
 };
 
 /// The internal topic that stores transaction state.

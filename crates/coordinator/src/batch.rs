@@ -100,7 +100,7 @@ impl Writer {
 ///
 /// # Errors
 /// Fails if the batch cannot be decoded.
-pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
+pub fn marker_is_commit(batch: &Batch) -> Result<Option<bool>, BatchError> {
     if !batch.header().attributes.is_control() {
         return Ok(None);
     }
@@ -110,6 +110,12 @@ pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
         ControlType::Abort => Some(false),
         _ => None,
     })
+}
+
+/// Deprecated alias of [`marker_is_commit`].
+#[deprecated(since = "0.1.2", note = "renamed to `marker_is_commit`")]
+pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
+    marker_is_commit(batch)
 }
 
 /// Replays batches that were read from the log starting at offset `next`; returns the next offset to read.
@@ -146,17 +152,20 @@ mod tests {
         let records = [Record { key: "k".into(), value: None }];
         let producer = TransactionProducer { id: ProducerId(7), epoch: ProducerEpoch(1) };
         let plain = build_batch(Writer::Coordinator, &records);
-        assert_eq!((plain.header().producer_id, marker_in(&plain)), (None, Ok(None)));
+        assert_eq!((plain.header().producer_id, marker_is_commit(&plain)), (None, Ok(None)));
         let transactional = build_batch(Writer::Transaction(producer), &records);
         assert!(transactional.header().attributes.is_transactional());
         assert_eq!(
-            (transactional.header().producer_id, marker_in(&transactional)),
+            (transactional.header().producer_id, marker_is_commit(&transactional)),
             (Some(producer.id), Ok(None))
         );
         for committed in [true, false] {
             let end =
                 EndTransaction { producer, committed, coordinator_epoch: 3, bumps_epochs: true };
-            assert_eq!(marker_in(&build_batch(Writer::Marker(end), &[])), Ok(Some(committed)));
+            assert_eq!(
+                marker_is_commit(&build_batch(Writer::Marker(end), &[])),
+                Ok(Some(committed))
+            );
         }
     }
 }

@@ -106,10 +106,17 @@ impl<M: Machine, C> Driver<M, C> {
     /// Metadata images may be skipped, so a leader that lost and regained the partition may see its epoch jump by two.
     /// The other leader's records are then in the log but not in the state machine.
     #[must_use]
-    pub fn leads_in(&mut self, epoch: LeaderEpoch) -> bool {
+    pub fn advance_leader_epoch(&mut self, epoch: LeaderEpoch) -> bool {
         let is_next = epoch <= self.epoch.next();
         self.epoch = epoch.max(self.epoch);
         is_next
+    }
+
+    /// Deprecated alias of [`Self::advance_leader_epoch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `advance_leader_epoch`")]
+    #[must_use]
+    pub fn leads_in(&mut self, epoch: LeaderEpoch) -> bool {
+        self.advance_leader_epoch(epoch)
     }
 
     /// Supplies a `machine` that has replayed the log up to `end`. It becomes active once that offset is committed.
@@ -133,10 +140,16 @@ impl<M: Machine, C> Driver<M, C> {
     }
 
     /// Delivers a non-request event to the state machine, unless it is closed.
-    pub fn tell(&mut self, event: impl FnOnce(&mut M)) {
+    pub fn deliver_event(&mut self, event: impl FnOnce(&mut M)) {
         if self.phase() != Phase::Closed {
             event(&mut self.machine);
         }
+    }
+
+    /// Deprecated alias of [`Self::deliver_event`].
+    #[deprecated(since = "0.1.2", note = "renamed to `deliver_event`")]
+    pub fn tell(&mut self, event: impl FnOnce(&mut M)) {
+        self.deliver_event(event)
     }
 
     /// Permanently closes the state machine, because another broker leads the partition or this broker is shutting

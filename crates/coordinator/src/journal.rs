@@ -141,7 +141,7 @@ impl<C, W> Journal<C, W> {
     ///
     /// # Panics
     /// If an append is outstanding.
-    pub fn after_all(&mut self, waiting: W) -> Option<W> {
+    pub fn wait_for_uncommitted(&mut self, waiting: W) -> Option<W> {
         assert!(self.outstanding.is_none(), "the outstanding append must be completed first");
         let newest = match (self.queued.back_mut(), self.appended.back_mut()) {
             (Some(queued), _) => &mut queued.count,
@@ -151,6 +151,12 @@ impl<C, W> Journal<C, W> {
         newest.waiting += 1;
         self.waiting.push_back(waiting);
         None
+    }
+
+    /// Deprecated alias of [`Self::wait_for_uncommitted`].
+    #[deprecated(since = "0.1.2", note = "renamed to `wait_for_uncommitted`")]
+    pub fn after_all(&mut self, waiting: W) -> Option<W> {
+        self.wait_for_uncommitted(waiting)
     }
 
     /// The next append to write; it is outstanding until [`Self::appended`] or [`Self::failed`].
@@ -235,22 +241,40 @@ impl<C, W> Journal<C, W> {
     }
 
     /// Removes and returns the requests that have timed out. Their changes stay in the journal and may still commit.
-    pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
+    pub fn take_timed_out(&mut self, now: MonoTime) -> Vec<W> {
         let expired = self.appended.iter_mut().take_while(|appended| appended.deadline <= now);
         let count: usize = expired.map(|expired| std::mem::take(&mut expired.count.waiting)).sum();
         let first = self.committed.waiting;
         self.waiting.drain(first..first + count).collect()
     }
 
+    /// Deprecated alias of [`Self::take_timed_out`].
+    #[deprecated(since = "0.1.2", note = "renamed to `take_timed_out`")]
+    pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
+        self.take_timed_out(now)
+    }
+
     /// When the oldest waiting request times out.
-    pub fn give_up_at(&self) -> Option<MonoTime> {
+    pub fn next_deadline(&self) -> Option<MonoTime> {
         let awaited = self.appended.iter().find(|appended| 0 < appended.count.waiting)?;
         Some(awaited.deadline)
     }
 
+    /// Deprecated alias of [`Self::next_deadline`].
+    #[deprecated(since = "0.1.2", note = "renamed to `next_deadline`")]
+    pub fn give_up_at(&self) -> Option<MonoTime> {
+        self.next_deadline()
+    }
+
     /// Whether the oldest append has been uncommitted for at least `timeout`.
-    pub fn waits_for(&self, now: MonoTime, timeout: Duration) -> bool {
+    pub fn is_commit_overdue(&self, now: MonoTime, timeout: Duration) -> bool {
         self.appended.front().is_some_and(|oldest| oldest.since.after(timeout) <= now)
+    }
+
+    /// Deprecated alias of [`Self::is_commit_overdue`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_commit_overdue`")]
+    pub fn waits_for(&self, now: MonoTime, timeout: Duration) -> bool {
+        self.is_commit_overdue(now, timeout)
     }
 
     /// Clears the journal because nothing more will be committed on this broker; returns the waiting requests.
@@ -310,12 +334,12 @@ mod tests {
         push(&mut journal, 'c', 3, 0);
         assert_eq!(append(&mut journal, 2, 0), 2, "two small records share an append");
         assert_eq!(append(&mut journal, 3, 1), 1);
-        assert_eq!(journal.after_all(4), None);
+        assert_eq!(journal.wait_for_uncommitted(4), None);
         assert_eq!((journal.appends(), journal.changes()), (2, 3));
         assert_eq!(committed(&mut journal, 1), "");
         assert_eq!(committed(&mut journal, 2), "ab12");
         assert_eq!(committed(&mut journal, 9), "c34");
-        assert_eq!(journal.after_all(5), Some(5));
+        assert_eq!(journal.wait_for_uncommitted(5), Some(5));
     }
 
     #[test]
@@ -343,10 +367,10 @@ mod tests {
         append(&mut journal, 1, 0);
         append(&mut journal, 2, 1);
         let at = |second: u64| MonoTime::from_millis(second * 1000);
-        assert_eq!(journal.give_up_at(), Some(at(5)));
-        assert!(journal.waits_for(at(3), Duration::from_secs(3)));
-        assert_eq!(journal.give_up(at(5)), [1]);
-        assert_eq!(journal.give_up_at(), Some(at(6)));
+        assert_eq!(journal.next_deadline(), Some(at(5)));
+        assert!(journal.is_commit_overdue(at(3), Duration::from_secs(3)));
+        assert_eq!(journal.take_timed_out(at(5)), [1]);
+        assert_eq!(journal.next_deadline(), Some(at(6)));
         assert_eq!(
             committed(&mut journal, 1),
             "a",

@@ -14,7 +14,10 @@ mod driver;
 mod journal;
 mod machine;
 
-pub use batch::{EndTransaction, Record, TransactionProducer, Writer, marker_in, replay};
+pub use batch::{EndTransaction, Record, TransactionProducer, Writer, marker_is_commit, replay};
 pub use driver::{Driver, Log, Output, append_failure};
 pub use journal::{Committed, Failed, Journal};
 pub use machine::{Machine, Phase, Step};
+
+#[expect(deprecated, reason = "a released name")]
+pub use batch::marker_in;

@@ -37,8 +37,8 @@ pub trait Machine: Sized + Send + 'static {
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError>;
 
     /// Activates the state machine once the log is replayed and committed up to `end`. `before` is the placeholder that
-    /// rejected requests during the load; it holds what [`Driver::tell`](crate::Driver::tell) delivered in the
-    /// meantime.
+    /// rejected requests during the load; it holds what [`Driver::deliver_event`](crate::Driver::deliver_event)
+    /// delivered in the meantime.
     fn begin(&mut self, before: Self, now: Now, end: Offset);
 
     /// Handles a request; [`Machine::poll`] returns the response, immediately or later.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use ottla_sys::NearEnd;
+use ottla_sys::ConnectionOwner;
 use ottla_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -152,9 +152,9 @@ fn origin(
     let pids: Vec<u32> = nodes.keys().copied().collect();
     for _ in 0..LOOKUP_ATTEMPTS {
         match ottla_sys::connected_process(peer, proxy, &pids).ok()? {
-            NearEnd::Of(pid) => return nodes.get(&pid).copied(),
-            NearEnd::Foreign => return None,
-            NearEnd::Unlisted => std::thread::sleep(LOOKUP_BACKOFF),
+            ConnectionOwner::Of(pid) => return nodes.get(&pid).copied(),
+            ConnectionOwner::Foreign => return None,
+            ConnectionOwner::Unlisted => std::thread::sleep(LOOKUP_BACKOFF),
         }
     }
     None

@@ -207,13 +207,13 @@ pub enum Response {
     /// Response to [`Request::DeleteGroups`], in request order.
     DeleteGroups(Vec<(GroupId, Result<(), GroupError>)>),
     /// Response to [`Request::ConsumerGroupHeartbeat`].
-    ConsumerGroupHeartbeat(Result<ConsumerGroupHeartbeatResponse, Refused>),
+    ConsumerGroupHeartbeat(Result<ConsumerGroupHeartbeatResponse, RequestRejection>),
     /// Response to [`Request::ConsumerGroupDescribe`], in request order.
-    ConsumerGroupDescribe(Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)>),
+    ConsumerGroupDescribe(Vec<(GroupId, Result<DescribedConsumerGroup, RequestRejection>)>),
     /// Response to [`Request::Share`].
-    Share(Result<ShareResponse, Refused>),
+    Share(Result<ShareResponse, RequestRejection>),
     /// Response to [`Request::Streams`].
-    Streams(Result<StreamsResponse, Refused>),
+    Streams(Result<StreamsResponse, RequestRejection>),
 }
 
 /// An action that the caller must perform.

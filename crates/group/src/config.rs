@@ -94,11 +94,11 @@ impl MigrationPolicy {
             .map(|(_, policy)| policy)
     }
 
-    pub(crate) const fn upgrades(self) -> bool {
+    pub(crate) const fn allows_upgrade(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
-    pub(crate) const fn downgrades(self) -> bool {
+    pub(crate) const fn allows_downgrade(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
     }
 }
@@ -160,7 +160,7 @@ impl GroupConfig {
         self.streams_of_group.get(group).unwrap_or(&self.streams)
     }
 
-    pub(crate) fn share_times(&self, group: &GroupId) -> &ConsumerTimes {
+    pub(crate) fn share_timeouts(&self, group: &GroupId) -> &ConsumerTimes {
         self.share_of_group.get(group).unwrap_or(&self.share)
     }
 

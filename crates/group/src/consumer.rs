@@ -30,7 +30,7 @@ use member::{CurrentAssignment, Member, Partitions, Subscription};
 use partitions::PartitionMap;
 
 pub(crate) use classic::{ConvertedGroup, convert_classic_group};
-pub use heartbeat::Refused;
+pub use heartbeat::RequestRejection;
 pub(crate) use heartbeat::check_heartbeat;
 
 /// Topics that match a regular expression.
@@ -182,7 +182,8 @@ impl EditableGroup for ConsumerGroup {
                 if before.is_none() && current.is_none() {
                     return Undo::Member(id, None);
                 }
-                let current = Arc::new(current.unwrap_or_else(CurrentAssignment::left));
+                let current =
+                    Arc::new(current.unwrap_or_else(CurrentAssignment::departed_placeholder));
                 let member = Member { current, ..before.clone().unwrap_or_default() };
                 self.set_member(&id, Some(member));
                 Undo::Member(id, before)

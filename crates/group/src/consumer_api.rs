@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-pub use crate::consumer::Refused;
+pub use crate::consumer::RequestRejection;
 pub use crate::consumer::assignor::Assignor;
 use crate::types::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
@@ -65,8 +65,14 @@ impl TopicView {
     }
 
     /// Whether the member may see this topic.
-    pub fn sees(&self, topic: &str) -> bool {
+    pub fn is_authorized(&self, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|sees| sees(topic))
+    }
+
+    /// Deprecated alias of [`Self::is_authorized`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_authorized`")]
+    pub fn sees(&self, topic: &str) -> bool {
+        self.is_authorized(topic)
     }
 }
 

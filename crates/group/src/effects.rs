@@ -48,7 +48,7 @@ impl Effects {
     /// Sends a response once all records written so far are committed.
     pub(crate) fn reply_when_committed(&mut self, token: Token, response: Response) {
         if let Some(Completion::Reply { token, response }) =
-            self.journal.after_all(Completion::Reply { token, response })
+            self.journal.wait_for_uncommitted(Completion::Reply { token, response })
         {
             self.reply(token, response);
         }

@@ -73,3 +73,11 @@ pub const SCHEMA: &str = include_str!("../schemas/group-coordinator.schema");
 #[deprecated(since = "0.1.2", note = "renamed to `HeartbeatKind`")]
 #[doc(hidden)]
 pub use HeartbeatKind as Beat;
+
+#[deprecated(since = "0.1.2", note = "renamed to `RequestRejection`")]
+#[doc(hidden)]
+pub use RequestRejection as Refused;
+
+#[deprecated(since = "0.1.2", note = "renamed to `ShareStatePartitions`")]
+#[doc(hidden)]
+pub use ShareStatePartitions as StateWork;

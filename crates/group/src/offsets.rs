@@ -22,7 +22,7 @@ pub(crate) struct OffsetEntry {
 pub(crate) type GroupOffsets = BTreeMap<Topic, BTreeMap<PartitionIndex, OffsetEntry>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum View {
+pub(crate) enum ReadIsolation {
     /// All writes, committed or not.
     Newest,
     /// Writes below the high watermark.
@@ -73,12 +73,12 @@ impl Offsets {
 
     pub(crate) fn get(
         &self,
-        view: View,
+        view: ReadIsolation,
         group: &str,
         topic: &Topic,
         partition: PartitionIndex,
     ) -> Option<&OffsetValue> {
-        if view == View::Committed
+        if view == ReadIsolation::Committed
             && let Some(versions) = self.versions.get(group)
             && let Some(versions) = versions.get(&(topic.clone(), partition))
         {
@@ -90,7 +90,7 @@ impl Offsets {
 
     pub(crate) fn group_offsets(
         &self,
-        view: View,
+        view: ReadIsolation,
         group: &str,
     ) -> BTreeMap<Topic, BTreeMap<PartitionIndex, &OffsetValue>> {
         let mut all: BTreeMap<Topic, BTreeMap<PartitionIndex, &OffsetValue>> = BTreeMap::new();
@@ -98,7 +98,7 @@ impl Offsets {
             let partitions = partitions.iter().map(|(index, entry)| (*index, &entry.value));
             all.insert(topic.clone(), partitions.collect());
         }
-        if view == View::Newest {
+        if view == ReadIsolation::Newest {
             return all;
         }
         for ((topic, partition), versions) in self.versions.get(group).into_iter().flatten() {
@@ -409,7 +409,9 @@ impl Offsets {
     /// Offsets of the group that exist only in open transactions.
     pub(crate) fn pending_only(&self, group: &GroupId) -> BTreeSet<(Topic, PartitionIndex)> {
         self.pending_partitions(group)
-            .filter(|(topic, partition)| self.get(View::Newest, group, topic, *partition).is_none())
+            .filter(|(topic, partition)| {
+                self.get(ReadIsolation::Newest, group, topic, *partition).is_none()
+            })
             .map(|(topic, partition)| (topic.clone(), partition))
             .collect()
     }

@@ -43,7 +43,8 @@ pub(crate) struct ShareGroup {
     current_assignments: BTreeMap<MemberId, Current>,
     /// The topic metadata version at which a heartbeat last found nothing to assign or initialize; cleared on a change.
     up_to_date_version: Option<u64>,
-    /// Heartbeats start no initialization before this time, because earlier `StateWork` may still be in flight.
+    /// Heartbeats start no initialization before this time, because earlier `ShareStatePartitions` may still be in
+    /// flight.
     work_retry_deadline: Option<MonoTime>,
     /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,
@@ -113,7 +114,7 @@ impl EditableGroup for ShareGroup {
             self.start_session(fx, now, member);
         }
         self.apply(undo);
-        // The failed request never delivered its `StateWork`, so the next heartbeat may issue it again.
+        // The failed request never delivered its `ShareStatePartitions`, so the next heartbeat may issue it again.
         self.work_retry_deadline = None;
     }
 
@@ -127,7 +128,7 @@ impl EditableGroup for ShareGroup {
 
 impl ShareGroup {
     fn start_session(&self, fx: &mut Effects, now: Now, member: &MemberId) {
-        fx.start_session(now, &self.id, member, fx.config.share_times(&self.id).session_timeout);
+        fx.start_session(now, &self.id, member, fx.config.share_timeouts(&self.id).session_timeout);
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

@@ -1,7 +1,7 @@
 //! Share group requests and responses (KIP-932).
 //!
-//! Share-partition state is stored by the share coordinators. If a response contains [`StateWork`], the caller sends
-//! that work to the share coordinators, then reports the result to the shard in another request.
+//! Share-partition state is stored by the share coordinators. If a response contains [`ShareStatePartitions`], the
+//! caller sends that work to the share coordinators, then reports the result to the shard in another request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,8 @@ pub enum ShareRequest {
     /// Starts resetting the start offsets of these partitions. The group must be empty, and is created if it does not
     /// exist.
     Reset(PartitionSet),
-    /// Reports the result of the [`StateWork`] from a heartbeat or reset. Prefer [`Self::CompleteInitialization`],
-    /// which is also correct if later work covers the same partitions.
+    /// Reports the result of the [`ShareStatePartitions`] from a heartbeat or reset. Prefer
+    /// [`Self::CompleteInitialization`], which is also correct if later work covers the same partitions.
     Initialized {
         /// All partitions that the work covered.
         asked: PartitionSet,
@@ -38,11 +38,11 @@ pub enum ShareRequest {
     Delete(Option<Vec<TopicId>>),
     /// Completes a deletion: the state of these topics has been deleted.
     Deleted(Vec<TopicId>),
-    /// Reports the result of the [`StateWork`] from a heartbeat or reset. The response lists the partitions in `done`
-    /// that remain uninitialized, because work with a later epoch may still replace their state.
+    /// Reports the result of the [`ShareStatePartitions`] from a heartbeat or reset. The response lists the partitions
+    /// in `done` that remain uninitialized, because work with a later epoch may still replace their state.
     CompleteInitialization {
         /// The work being completed.
-        work: StateWork,
+        work: ShareStatePartitions,
         /// The partitions that the share coordinators have initialized.
         done: PartitionSet,
     },
@@ -70,16 +70,16 @@ pub struct ShareHeartbeat {
 #[non_exhaustive]
 pub enum ShareResponse {
     /// Response to a heartbeat, with the partitions to initialize.
-    Heartbeat(ConsumerGroupHeartbeatResponse, StateWork),
+    Heartbeat(ConsumerGroupHeartbeatResponse, ShareStatePartitions),
     /// The group's description.
     Described(Box<DescribedConsumerGroup>),
     /// Response to any other request.
-    Work(StateWork),
+    Work(ShareStatePartitions),
 }
 
 /// Partitions whose state the caller must initialize, read or delete at the share coordinators; may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StateWork {
+pub struct ShareStatePartitions {
     /// The group epoch, which becomes the partitions' state epoch.
     pub epoch: Epoch,
     /// The partitions.

@@ -47,7 +47,7 @@ impl TaskRole {
     }
 
     /// The partitions of the tasks that have this role, by subtopology.
-    pub fn among<'a>(
+    pub fn partitions_by_subtopology<'a>(
         self,
         tasks: impl IntoIterator<Item = &'a (Self, Task)>,
     ) -> BTreeMap<Str, Vec<i32>> {
@@ -56,6 +56,15 @@ impl TaskRole {
             all.entry(task.subtopology.clone()).or_default().push(task.partition);
         }
         all
+    }
+
+    /// Deprecated alias of [`Self::partitions_by_subtopology`].
+    #[deprecated(since = "0.1.2", note = "renamed to `partitions_by_subtopology`")]
+    pub fn among<'a>(
+        self,
+        tasks: impl IntoIterator<Item = &'a (Self, Task)>,
+    ) -> BTreeMap<Str, Vec<i32>> {
+        self.partitions_by_subtopology(tasks)
     }
 }
 

@@ -146,9 +146,10 @@ impl Grammar {
     pub(crate) fn exit(&self, error: ParseError) -> EarlyExit {
         match error {
             ParseError::Help(text) => EarlyExit::success(text.trim_end()),
-            ParseError::Invalid { usage, message } => {
-                EarlyExit::stderr(format!("{usage}\n{}: error: {message}", self.tool.name))
-            }
+            ParseError::Invalid { usage, message } => EarlyExit::fail_with_stderr(format!(
+                "{usage}\n{}: error: {message}",
+                self.tool.name
+            )),
         }
     }
 

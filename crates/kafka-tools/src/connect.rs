@@ -63,7 +63,7 @@ impl Properties {
 
     /// Resolves config provider references, and falls back to the JAAS file if `sasl.jaas.config` is not set.
     fn resolved(&self) -> ToolResult<Self> {
-        let configs = ottla_config::complete_client_settings(
+        let configs = ottla_config::resolve_client_settings(
             self.0.iter().cloned().collect(),
             &ottla_cli_support::SystemLookup,
         );

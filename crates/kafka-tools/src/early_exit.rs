@@ -24,12 +24,12 @@ impl EarlyExit {
     }
 
     /// Prints `err` to stderr and exits with code 1.
-    pub(crate) fn stderr(err: impl Into<String>) -> Self {
+    pub(crate) fn fail_with_stderr(err: impl Into<String>) -> Self {
         Self::Exit { out: String::new(), err: err.into(), code: 1 }
     }
 
     /// Prints `out` to stdout and exits with code 1.
-    pub(crate) fn stdout(out: impl Into<String>) -> Self {
+    pub(crate) fn fail_with_stdout(out: impl Into<String>) -> Self {
         Self::Exit { out: out.into(), err: String::new(), code: 1 }
     }
 
@@ -65,7 +65,7 @@ impl EarlyExit {
     }
 
     /// Whether this is the exception for the given error code.
-    pub(crate) fn is(&self, code: ErrorCode) -> bool {
+    pub(crate) fn has_error_code(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Exception { class, .. } if *class == exception_class(code))
     }
 
@@ -142,7 +142,7 @@ pub(crate) fn check_error_code(code: i16, message: Option<&str>) -> ToolResult<(
 
 /// Exits with code 1 and the first line that a JVM prints for an uncaught exception.
 pub(crate) fn uncaught(class: &str, message: &str) -> EarlyExit {
-    EarlyExit::stderr(format!("Exception in thread \"main\" {class}: {message}"))
+    EarlyExit::fail_with_stderr(format!("Exception in thread \"main\" {class}: {message}"))
 }
 
 /// Reports an option parser error as an uncaught joptsimple exception, inferring the exception class from `text`.

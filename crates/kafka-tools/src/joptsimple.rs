@@ -155,7 +155,11 @@ impl Options {
     }
 
     /// Fails if `used` is given together with one of `others`.
-    pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Result<(), String> {
+    pub(crate) fn check_mutually_exclusive(
+        &self,
+        used: &str,
+        others: &[&str],
+    ) -> Result<(), String> {
         match self.first_present(others).filter(|_| self.has(used)) {
             Some(other) => {
                 Err(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))
@@ -282,7 +286,7 @@ mod tests {
             Err("Missing required argument \"[list]\"".to_owned())
         );
         assert!(options.value("topic").unwrap_err().starts_with("Found multiple arguments"));
-        assert!(options.exclude("topic", &["list"]).is_ok());
+        assert!(options.check_mutually_exclusive("topic", &["list"]).is_ok());
         assert!(options.require_at_parse_time(&["list"]).unwrap_err().ends_with("[list]"));
         assert!(usage(OPTIONS).lines().all(|line| line.len() <= WIDTH));
     }

@@ -85,7 +85,7 @@ impl Summary {
     }
 
     /// The outcome of the run.
-    pub fn ending(&self) -> RunOutcome {
+    pub fn outcome(&self) -> RunOutcome {
         let crossed = (!self.failed_thresholds().is_empty()).then_some(RunOutcome::Crossed);
         self.early_ending.or(crossed).or(self.failure).unwrap_or(RunOutcome::Passed)
     }

@@ -185,8 +185,8 @@ impl<S: Storage> LogDirectory<S> {
         self.replayed.as_ref().map_or(&[], |replayed| &replayed.quarantined)
     }
 
-    /// The directory's reserved disk space. Nothing is allocated until [`Reserve::establish`]; after that, checkpoints
-    /// and the directory's other top-level files can use it when the disk is full.
+    /// The directory's reserved disk space. Nothing is allocated until [`Reserve::allocate_at_startup`]; after that,
+    /// checkpoints and the directory's other top-level files can use it when the disk is full.
     pub fn reserve(&self) -> &Arc<Reserve<S>> {
         &self.reserve
     }
@@ -237,7 +237,7 @@ impl<S: Storage> LogDirectory<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn take_clean_mark(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
+    pub fn take_clean_shutdown_marker(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
         let Some(text) = self.read_text(CLEAN_SHUTDOWN_FILE)? else { return Ok(None) };
         self.discard_outdated_sizes()?;
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
@@ -248,13 +248,25 @@ impl<S: Storage> LogDirectory<S> {
         Ok(Some(CleanShutdown::parse(&text)))
     }
 
+    /// Deprecated alias of [`Self::take_clean_shutdown_marker`].
+    #[deprecated(since = "0.1.2", note = "renamed to `take_clean_shutdown_marker`")]
+    pub fn take_clean_mark(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
+        self.take_clean_shutdown_marker()
+    }
+
     /// Writes the clean-shutdown marker. All logs in the directory must have been closed without an error, and the
     /// checkpoints written (KAFKA-13773).
     ///
     /// # Errors
     /// The disk failed.
-    pub fn write_clean_mark(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
+    pub fn write_clean_shutdown_marker(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
         self.replace(CLEAN_SHUTDOWN_FILE, &mark.render())
+    }
+
+    /// Deprecated alias of [`Self::write_clean_shutdown_marker`].
+    #[deprecated(since = "0.1.2", note = "renamed to `write_clean_shutdown_marker`")]
+    pub fn write_clean_mark(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
+        self.write_clean_shutdown_marker(mark)
     }
 
     /// Reads a checkpoint; the result is empty if the file does not exist.
@@ -350,7 +362,7 @@ impl<S: Storage> LogDirectory<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn set_deleted(
+    pub fn rename_for_deletion(
         &self,
         partition: &TopicPartition,
         from: &Path,

@@ -54,7 +54,8 @@ pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
 pub use journal::{Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
 pub use partition::{
     AppendInfo, CopyJob, DeletedFiles, Expired, Expiry, ExpiryReason, FetchSlice, FlushJob,
-    PartitionLog, Pending, RelocateError, Relocation, ScrubJob, TimestampedOffset, future_dir_name,
+    PartitionLog, RelocateError, Relocation, ScrubJob, SyncPlan, TimestampedOffset,
+    future_dir_name,
 };
 pub use prepare::{AppendOrigin, PreparedAppend};
 pub use producer::{Admission, ProducerView, TransactionGuard, TransactionalWrite};
@@ -68,6 +69,9 @@ pub use verify::{
 pub use window::{ReadBuffer, ReadBuffers};
 
 // Old names, kept for compatibility. Unlike type aliases, re-exports keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `SyncPlan`")]
+#[doc(hidden)]
+pub use SyncPlan as Pending;
 #[deprecated(since = "0.1.2", note = "renamed to `ThrottleFn`")]
 #[doc(hidden)]
 pub use ThrottleFn as Pace;

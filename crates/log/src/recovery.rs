@@ -278,7 +278,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         mut run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(), OpenError> {
         // Also check the segment that ends at the recovery point: it may have been rolled after its last flush, so its
-        // indexes may be unsynced. Always check the last non-empty segment: empty segments do not show where the log ends.
+        // indexes may be unsynced. Always check the last non-empty segment: empty segments do not show where the log
+        // ends.
         let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
         let non_empty = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
         let first_unflushed = if self.info.clean {

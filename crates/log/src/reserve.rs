@@ -15,7 +15,7 @@ use ottla_sys::threads::Mutex;
 
 use crate::format::RESERVE_FILE;
 use crate::storage::{
-    Shortage, Storage, StorageFile, if_exists, sync_dir_entries, sync_file, unless_shortage,
+    Shortage, Storage, StorageFile, if_exists, ignore_shortage, sync_dir_entries, sync_file,
 };
 
 /// How much of the reserve a write may use.
@@ -81,7 +81,7 @@ impl<S: Storage> Reserve<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn establish(&self) -> io::Result<()> {
+    pub fn allocate_at_startup(&self) -> io::Result<()> {
         let _resizing = self.resizing.lock();
         let established = self.read_remaining().and_then(|remaining| {
             if_exists(self.storage.remove_file(&self.probe_path()))?;
@@ -90,7 +90,7 @@ impl<S: Storage> Reserve<S> {
         if self.remaining() < self.size {
             self.full.store(true, Ordering::Release);
         }
-        unless_shortage(established).map(drop)
+        ignore_shortage(established).map(drop)
     }
 
     /// Whether the disk is full, so that ordinary records must be rejected.
@@ -100,7 +100,7 @@ impl<S: Storage> Reserve<S> {
 
     /// Whether records of internal topics must be rejected too, so that they do not consume the space released for
     /// checkpoints and metadata.
-    pub fn is_scarce(&self) -> bool {
+    pub fn is_critically_low(&self) -> bool {
         self.scarce.load(Ordering::Acquire)
     }
 
@@ -124,12 +124,12 @@ impl<S: Storage> Reserve<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn note_full(&self) -> io::Result<()> {
+    pub fn record_disk_full(&self) -> io::Result<()> {
         let _resizing = self.resizing.lock();
         if self.full.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
-        unless_shortage(self.shrink(self.size / 8, self.size - self.size / 8)).map(drop)
+        ignore_shortage(self.shrink(self.size / 8, self.size - self.size / 8)).map(drop)
     }
 
     /// Runs `write`, and retries it with more released space for as long as the disk is full and `priority` allows.
@@ -205,7 +205,7 @@ impl<S: Storage> Reserve<S> {
             // Truncate the probe first, because XFS frees the blocks of a removed file only in the background.
             file.set_len(0).and_then(|()| self.storage.remove_file(&probe)).and(grown)
         });
-        let has_space = unless_shortage(replenished)?.is_some();
+        let has_space = ignore_shortage(replenished)?.is_some();
         self.scarce.fetch_and(!has_space, Ordering::AcqRel);
         self.full.store(!has_space, Ordering::Release);
         Ok(has_space)

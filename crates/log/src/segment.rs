@@ -22,7 +22,7 @@ use crate::format::{
     TIME_INDEX_SUFFIX, TXN_INDEX_CLEANED_SUFFIX, TXN_INDEX_SUFFIX, file_name,
 };
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
-use crate::storage::{Storage, StorageFile, if_exists, sync_file, unless_shortage};
+use crate::storage::{Storage, StorageFile, if_exists, ignore_shortage, sync_file};
 use crate::txn_index::AbortedTransaction;
 
 /// The storage and directory that hold a log's files.
@@ -477,7 +477,7 @@ impl<F: StorageFile> Segment<F> {
         self.time_index.keep_while(|entry| entry.offset < offset);
         self.aborted.keep_while(|entry| entry.last_offset < offset);
         // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
-        unless_shortage(self.persist_indexes(location))?;
+        ignore_shortage(self.persist_indexes(location))?;
         self.refresh_max_timestamp(location)?;
         if position == 0 {
             self.first_timestamp = Some(None);

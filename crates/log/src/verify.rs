@@ -365,7 +365,8 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                 }
                 Some(Ok(header)) => {
                     end = header.next_offset();
-                    max_timestamp = max_timestamp.max(walk.with_true_time(header).max_timestamp);
+                    max_timestamp =
+                        max_timestamp.max(walk.with_corrected_max_timestamp(header).max_timestamp);
                     self.check_epoch(&header, position, state, verified);
                     indexes.check(&header, position, max_timestamp);
                     let abort = state.transactions.observe(&header, walk.batch());

@@ -91,7 +91,7 @@ pub(crate) fn read_batch<F: StorageFile>(
 
 /// The header of a batch. An implausible maximum timestamp is replaced by the largest record timestamp. A corrupt
 /// batch's header is returned unchanged.
-pub(crate) fn with_true_time<F: StorageFile>(
+pub(crate) fn read_corrected_header<F: StorageFile>(
     file: &F,
     segment: Offset,
     located: &LocatedBatch,
@@ -100,7 +100,9 @@ pub(crate) fn with_true_time<F: StorageFile>(
         return Ok(located.header);
     }
     match read_batch(file, segment, located) {
-        Ok(batch) => Ok(located.header.with_true_time(batch.bytes(), &DecompressLimits::default())),
+        Ok(batch) => Ok(located
+            .header
+            .with_corrected_max_timestamp(batch.bytes(), &DecompressLimits::default())),
         Err(ReadError::Disk(error)) => Err(error),
         Err(_) => Ok(located.header),
     }
@@ -185,9 +187,9 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         Self { position, next_offset, ..self }
     }
 
-    /// Corrects the maximum timestamp in the last batch's header; see [`BatchHeader::with_true_time`].
-    pub(crate) fn with_true_time(&self, header: BatchHeader) -> BatchHeader {
-        header.with_true_time(self.batch(), &DecompressLimits::default())
+    /// Corrects the maximum timestamp in the last batch's header; see [`BatchHeader::with_corrected_max_timestamp`].
+    pub(crate) fn with_corrected_max_timestamp(&self, header: BatchHeader) -> BatchHeader {
+        header.with_corrected_max_timestamp(self.batch(), &DecompressLimits::default())
     }
 
     /// The last batch returned by [`VerifyingScanner::next`].

@@ -145,7 +145,7 @@ struct QuorumDriver {
     /// Epoch in which the controller must be reactivated after a rejected proposal.
     reactivation_epoch: Option<LeaderEpoch>,
     recorder: MetricsRecorder,
-    /// Dropped once another node is the leader, which wakes the caller of [`QuorumHandle::hand_over`].
+    /// Dropped once another node is the leader, which wakes the caller of [`QuorumHandle::transfer_leadership`].
     handover_waiter: Option<oneshot::Sender<()>>,
     stopping: bool,
 }
@@ -199,7 +199,7 @@ impl QuorumDriver {
     }
 
     fn now(&self) -> Now {
-        self.clock.both()
+        self.clock.mono_and_wall()
     }
 
     fn handle_timeouts(&mut self) {
@@ -228,7 +228,7 @@ impl QuorumDriver {
         };
         controller.set_wall_time(wall);
         let mut allowance = mutations.as_ref().map(|it| it.allowance(now)).unwrap_or_default();
-        let token = controller.handle_within(now, request, &mut allowance);
+        let token = controller.handle_with_quota(now, request, &mut allowance);
         if let Some(quota) = mutations {
             quota.charge(&allowance, now);
         }
@@ -298,7 +298,7 @@ impl QuorumDriver {
     /// starts replicating the log to that controller.
     fn handle_hello(&mut self, hello: Bytes) {
         let now = self.now();
-        let follower = match self.quorum.greeted(now, hello) {
+        let follower = match self.quorum.handle_hello(now, hello) {
             Ok(follower) => follower,
             Err(error) => {
                 return tracing::warn!(%error, "rejected a hello message from a controller");

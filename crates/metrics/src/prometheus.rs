@@ -24,16 +24,22 @@ pub fn render(registry: &Registry, now: Duration) -> String {
 impl Format {
     /// Renders all metrics in this format. `now` is measured from any fixed origin.
     pub fn render(self, registry: &Registry, now: Duration) -> String {
-        self.pieces(registry, now).collect()
+        self.render_chunks(registry, now).collect()
     }
 
     /// Like [`render`](Self::render), but in chunks of about 64 KiB, because the output is large with many partitions.
-    pub fn pieces(self, registry: &Registry, now: Duration) -> SnapshotChunks {
+    pub fn render_chunks(self, registry: &Registry, now: Duration) -> SnapshotChunks {
         SnapshotChunks {
             families: registry.families(now),
             current: None,
             writer: Some(Writer::new(TextWriter::new(self))),
         }
+    }
+
+    /// Deprecated alias of [`Self::render_chunks`].
+    #[deprecated(since = "0.1.2", note = "renamed to `render_chunks`")]
+    pub fn pieces(self, registry: &Registry, now: Duration) -> SnapshotChunks {
+        self.render_chunks(registry, now)
     }
 }
 
@@ -284,7 +290,7 @@ ottla_metrics_dropped_series_total 0
         let registry = Registry::default();
         let partitions = Arc::new(AtomicU32::new(2));
         let counted = partitions.clone();
-        registry.listed(&[&table::LOG_SIZE, &table::LOG_SEGMENTS], move || {
+        registry.register_gauge_table(&[&table::LOG_SIZE, &table::LOG_SEGMENTS], move || {
             let labels = |partition: u32| vec![("partition", Arc::from(partition.to_string()))];
             let count = counted.load(Ordering::Relaxed);
             (0..count).map(|it| (labels(it), vec![f64::from(it), 7.0])).collect()

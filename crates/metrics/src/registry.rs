@@ -181,7 +181,7 @@ impl Registry {
 
     /// Registers gauges for a changing set of objects, such as partitions. Whenever metrics are read, `read` is called
     /// and returns each object's labels and its value for each definition. `read` must not modify the registry.
-    pub fn listed(
+    pub fn register_gauge_table(
         &self,
         definitions: &[&'static Definition],
         read: impl Fn() -> Columns + Send + Sync + 'static,
@@ -193,6 +193,16 @@ impl Registry {
             definitions: definitions.to_vec(),
             columns: Box::new(read),
         }));
+    }
+
+    /// Deprecated alias of [`Self::register_gauge_table`].
+    #[deprecated(since = "0.1.2", note = "renamed to `register_gauge_table`")]
+    pub fn listed(
+        &self,
+        definitions: &[&'static Definition],
+        read: impl Fn() -> Columns + Send + Sync + 'static,
+    ) {
+        self.register_gauge_table(definitions, read)
     }
 
     /// Removes all series with this label, such as those of a deleted topic.

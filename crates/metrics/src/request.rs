@@ -104,7 +104,7 @@ impl RequestTypeMetrics {
     }
 
     /// Records a completed request.
-    pub fn answered(&self, version: i16, bytes: u64, phases: &Phases) {
+    pub fn record_request(&self, version: i16, bytes: u64, phases: &Phases) {
         let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         let meter = self.versions[at].get_or_init(|| {
             let labels = label::RequestVersion { request: self.name, version: &*at.to_string() };
@@ -117,6 +117,12 @@ impl RequestTypeMetrics {
         self.local.record_time(phases.local);
         self.remote.record_time(phases.remote);
         self.throttle.record_time(phases.throttle);
+    }
+
+    /// Deprecated alias of [`Self::record_request`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_request`")]
+    pub fn answered(&self, version: i16, bytes: u64, phases: &Phases) {
+        self.record_request(version, bytes, phases)
     }
 
     /// Records `count` occurrences of an error in a response. `error` is Kafka's error name, or `NONE` for success.
@@ -147,7 +153,7 @@ mod tests {
         let metrics = RequestMetrics::new(&registry);
         let ms = Duration::from_millis;
         let phases = Phases { local: ms(1), remote: ms(2), ..Phases::default() };
-        metrics.of("Produce").answered(13, 100, &phases);
+        metrics.of("Produce").record_request(13, 100, &phases);
         metrics.of("Produce").errors("NONE", 2);
         metrics.of("Produce").errors("NONE", 1);
         let text = crate::render(&registry, Duration::ZERO);

@@ -131,7 +131,11 @@ pub(crate) fn wall_time() -> WallTime {
 fn merge_crls(url: &str, cached: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
     let now = wall_time();
     let mut retained = Vec::from_iter(
-        cached.iter().filter(|it| it.outlasts(&fetched, now)).take(RETAINED_CRLS_MAX).cloned(),
+        cached
+            .iter()
+            .filter(|it| it.must_stay_cached(&fetched, now))
+            .take(RETAINED_CRLS_MAX)
+            .cloned(),
     );
     if !retained.is_empty() {
         tracing::warn!(

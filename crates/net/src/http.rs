@@ -170,10 +170,16 @@ impl Endpoint {
     }
 
     /// Whether the endpoint is remote and does not use TLS, so that responses can be read or altered in transit.
-    pub fn is_exposed(&self) -> bool {
+    pub fn is_remote_plaintext(&self) -> bool {
         let Location::Http { is_encrypted: false, host, .. } = &self.location else { return false };
         let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         host != "localhost" && !address.is_ok_and(|address| address.is_loopback())
+    }
+
+    /// Deprecated alias of [`Self::is_remote_plaintext`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_remote_plaintext`")]
+    pub fn is_exposed(&self) -> bool {
+        self.is_remote_plaintext()
     }
 
     /// Fetches the document.
@@ -298,7 +304,7 @@ impl Endpoint {
         let connect = async {
             let stream = connect_any(host, *port, timeout).await?;
             if !is_encrypted {
-                return Ok(HttpConnection::over(stream, authority).await);
+                return Ok(HttpConnection::from_stream(stream, authority).await);
             }
             let tls = self.tls.as_ref().ok_or_else(|| ConnectError::Insecure {
                 host: host.clone(),
@@ -306,7 +312,7 @@ impl Endpoint {
             })?;
             let session = start_tls(&stream, host, tls, timeout).await?;
             let stream = TlsStream::from_session(stream, session);
-            Ok::<_, ConnectError>(HttpConnection::over(stream, authority).await)
+            Ok::<_, ConnectError>(HttpConnection::from_stream(stream, authority).await)
         };
         let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
         let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
@@ -367,7 +373,7 @@ impl HttpConnection {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn over(
+    pub async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         authority: &str,
     ) -> io::Result<Self> {
@@ -473,7 +479,7 @@ mod tests {
         {
             assert!(Endpoint::parse(url).is_err(), "{url}");
         }
-        let is_exposed = |url| Endpoint::parse(url).unwrap().is_exposed();
+        let is_exposed = |url| Endpoint::parse(url).unwrap().is_remote_plaintext();
         assert!(is_exposed("http://login/keys") && is_exposed("http://10.0.0.1/keys"));
         for safe in ["https://login", "http://localhost:80", "http://[::1]/", "file:///keys"] {
             assert!(!is_exposed(safe), "{safe}");

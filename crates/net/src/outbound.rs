@@ -207,8 +207,10 @@ impl Outbound {
         options: &OutboundOptions,
     ) -> Result<Self, ConnectError> {
         let timeout = options.connect_timeout;
-        let connect =
-            async { Self::over(connect_any(host, port, timeout).await?, host, options).await };
+        let connect = async {
+            Self::from_connected_stream(connect_any(host, port, timeout).await?, host, options)
+                .await
+        };
         match tokio::time::timeout(timeout, connect).await {
             Ok(connected) => connected,
             Err(_) => Err(ConnectError::TimedOut { host: host.to_owned(), port, timeout }),
@@ -219,7 +221,7 @@ impl Outbound {
     ///
     /// # Errors
     /// Returns [`ConnectError::Insecure`] if the TLS handshake fails.
-    pub async fn over(
+    pub async fn from_connected_stream(
         stream: TcpStream,
         host: &str,
         options: &OutboundOptions,
@@ -231,8 +233,18 @@ impl Outbound {
         Ok(Self::start(peer, reader, Writer::Tls(writer), options))
     }
 
-    /// Takes over a connected stream without TLS, ignoring the `tls` option; see [`Self::over`]. Must be called inside
-    /// a tokio runtime.
+    /// Deprecated alias of [`Self::from_connected_stream`].
+    #[deprecated(since = "0.1.2", note = "renamed to `from_connected_stream`")]
+    pub async fn over(
+        stream: TcpStream,
+        host: &str,
+        options: &OutboundOptions,
+    ) -> Result<Self, ConnectError> {
+        Self::from_connected_stream(stream, host, options).await
+    }
+
+    /// Takes over a connected stream without TLS, ignoring the `tls` option; see [`Self::from_connected_stream`]. Must
+    /// be called inside a tokio runtime.
     pub fn from_stream(stream: TcpStream, options: &OutboundOptions) -> Self {
         let peer = configure_socket(&stream, options);
         let (reader, writer) = stream.into_split();

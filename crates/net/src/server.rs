@@ -86,12 +86,12 @@ impl Server {
         options: ServerOptions,
     ) -> Self {
         let limits = LimitsHandle::new(&listeners, options.connections.clone());
-        Self::start_within(listeners, service, options, &limits)
+        Self::start_with_limits(listeners, service, options, &limits)
     }
 
     /// Like [`Server::start`], but uses `limits` instead of `options.connections`, so that the caller can change the
     /// limits before the server starts. The handle must have been created for the same `listeners`.
-    pub fn start_within<S: Service>(
+    pub fn start_with_limits<S: Service>(
         listeners: Vec<BoundListener>,
         service: Arc<S>,
         options: ServerOptions,
@@ -137,6 +137,17 @@ impl Server {
             .enumerate()
             .for_each(|(index, listener)| handle.add_at(listener, index));
         Self { addresses, stats, budget, draining, listeners: handle, open }
+    }
+
+    /// Deprecated alias of [`Self::start_with_limits`].
+    #[deprecated(since = "0.1.2", note = "renamed to `start_with_limits`")]
+    pub fn start_within<S: Service>(
+        listeners: Vec<BoundListener>,
+        service: Arc<S>,
+        options: ServerOptions,
+        limits: &LimitsHandle,
+    ) -> Self {
+        Self::start_with_limits(listeners, service, options, limits)
     }
 
     /// The names and bound addresses of the listeners that the server was started with.
@@ -189,7 +200,7 @@ impl Drop for Server {
 pub struct LimitsHandle(Arc<OpenConnections>);
 
 impl LimitsHandle {
-    /// Creates the limits for a server that has not started yet; see [`Server::start_within`].
+    /// Creates the limits for a server that has not started yet; see [`Server::start_with_limits`].
     pub fn new(listeners: &[BoundListener], limits: ConnectionLimits) -> Self {
         Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(listener_info).collect())))
     }

@@ -224,7 +224,7 @@ async fn reloaded_certificate_applies_only_to_new_connections() {
     };
     let connect = async |options: OutboundOptions| {
         let stream = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
-        Outbound::over(stream, "localhost", &options).await
+        Outbound::from_connected_stream(stream, "localhost", &options).await
     };
     let before = connect(old()).await.unwrap();
     settings.key_store = Some(store("server.pem"));

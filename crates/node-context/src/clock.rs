@@ -29,7 +29,7 @@ impl Clock {
     }
 
     /// The current time on both clocks.
-    pub fn both(&self) -> Now {
+    pub fn mono_and_wall(&self) -> Now {
         Now { mono: self.now(), wall: self.wall() }
     }
 

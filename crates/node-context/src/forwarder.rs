@@ -106,7 +106,7 @@ impl Forwarder {
         };
         let connection = opened.inspect_err(|_| controllers.forget_address(leader))?;
         if !is_open {
-            api_versions.store(Some(Arc::new(connection.offered().api_keys.clone())));
+            api_versions.store(Some(Arc::new(connection.api_versions().api_keys.clone())));
         }
         Ok((leader, connection))
     }

@@ -59,8 +59,8 @@ impl OutgoingSecurity {
         texts: &RawConfigs,
     ) -> Result<Self, ListenerSecurityError> {
         Ok(Self {
-            brokers: Self::to_brokers(config, texts)?,
-            controllers: Self::to_controllers(config, texts)?,
+            brokers: Self::for_brokers(config, texts)?,
+            controllers: Self::for_controllers(config, texts)?,
         })
     }
 
@@ -68,7 +68,7 @@ impl OutgoingSecurity {
     ///
     /// # Errors
     /// See [`Self::from_config`].
-    pub fn to_brokers(
+    pub fn for_brokers(
         config: &BrokerConfig,
         texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {
@@ -87,7 +87,7 @@ impl OutgoingSecurity {
     ///
     /// # Errors
     /// See [`Self::from_config`].
-    pub fn to_controllers(
+    pub fn for_controllers(
         config: &BrokerConfig,
         texts: &RawConfigs,
     ) -> Result<Security, ListenerSecurityError> {

@@ -14,7 +14,7 @@ use ottla_protocol::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
 use ottla_protocol::alter_partition_response::{self as wire, AlterPartitionResponse};
-use ottla_replica::{Changed, IsrRequest, IsrResponse};
+use ottla_replica::{IsrRequest, IsrResponse, UpdatedIsrState};
 use ottla_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
 };
@@ -206,7 +206,7 @@ fn parse_partition_response(response: &wire::PartitionData) -> Option<IsrRespons
     match ErrorCode::from_code(response.error_code)? {
         ErrorCode::None => {
             let isr = response.isr.iter().map(|node| NodeId::from_wire(*node));
-            Some(IsrResponse::Changed(Changed {
+            Some(IsrResponse::Changed(UpdatedIsrState {
                 leader_epoch: LeaderEpoch::from_wire(response.leader_epoch)?,
                 partition_epoch: PartitionEpoch::from_wire(response.partition_epoch)?,
                 isr: isr.collect::<Option<_>>()?,

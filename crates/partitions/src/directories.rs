@@ -38,7 +38,7 @@ mod sizes;
 mod truncation;
 
 pub use assignments::Assignment;
-pub(crate) use assignments::{lost_replicas, starved_replicas};
+pub(crate) use assignments::{lost_replicas, write_blocked_replicas};
 pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
 use data_dir::{DataDir, DataDirSetup};
 use delete::{PendingDeletion, Trash};
@@ -375,7 +375,9 @@ impl<S: Storage> LogDirectories<S> {
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
             }
-            if let Err(error) = log.write_clean_mark(CleanShutdown { broker_epoch: epoch }) {
+            if let Err(error) =
+                log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch })
+            {
                 tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
             }
         }

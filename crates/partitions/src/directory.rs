@@ -120,7 +120,7 @@ impl<S: Storage> DirectoryHandle<S> {
             tracing::error!(dir, %error, "the log directory failed and is offline");
             // Keep the journal for the next startup, because the partitions' files will no longer be synced.
             if let Some(journal) = self.flusher.journal() {
-                journal.keep();
+                journal.disable_file_reuse();
             }
             self.alarm.notify_one();
         }

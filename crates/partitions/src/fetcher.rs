@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::directories::LogDirectories;
-use crate::partition::{FollowError, FromLeader, Partition};
+use crate::partition::{FollowError, LeaderFetchResponse, Partition};
 use crate::purgatory::RequestWaiter;
 use crate::stats::BrokerTopicStats;
 use crate::throttles::{QuotaSide, ReplicationQuotas};
@@ -359,7 +359,7 @@ impl<S: Storage> FetcherTask<S> {
     /// Appends a fetch response to the logs and waits until the records are durable.
     async fn process_response(&mut self, response: FetchResponse) {
         match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => self.core.answered(response.session_id),
+            Some(ErrorCode::None) => self.core.advance_session(response.session_id),
             other => {
                 tracing::debug!(leader = %self.leader, ?other, "fetch response has an error; resetting the fetch session");
                 return self.core.restart();
@@ -428,7 +428,7 @@ impl<S: Storage> FetcherTask<S> {
             return FetchOutcome::Diverged(epoch.map(|epoch| EpochEnd { epoch, end }));
         }
         let records = data.records.as_ref().and_then(|records| records.as_bytes().cloned());
-        let fetched = FromLeader {
+        let fetched = LeaderFetchResponse {
             high_watermark: Offset::from_wire(data.high_watermark),
             log_start: Offset::from_wire(data.log_start_offset),
             records: records.unwrap_or_default(),
@@ -440,14 +440,14 @@ impl<S: Storage> FetcherTask<S> {
         &mut self,
         partition: &Arc<Partition<S>>,
         sent: &Position,
-        fetched: FromLeader,
+        fetched: LeaderFetchResponse,
     ) -> FetchOutcome {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let bytes = fetched.records.len();
         match partition.append_from_leader(sent, fetched.clone(), self.node.clock.wall()) {
             Ok(has_appended) => {
                 self.core.succeeded(key);
-                self.core.moved(key);
+                self.core.mark_position_changed(key);
                 self.metrics.record_bytes(bytes);
                 let is_reassignment = bytes > 0
                     && partition.is_adding_replica(&self.node.image.load(), self.node.id());
@@ -460,7 +460,7 @@ impl<S: Storage> FetcherTask<S> {
                 if has_appended { FetchOutcome::Appended } else { FetchOutcome::Nothing }
             }
             Err(FollowError::Moved) => {
-                self.core.moved(key);
+                self.core.mark_position_changed(key);
                 FetchOutcome::Nothing
             }
             Err(FollowError::Begins(first)) => FetchOutcome::RestartAt(first, fetched),
@@ -495,7 +495,7 @@ enum FetchOutcome {
     OutOfRange,
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
-    RestartAt(Offset, FromLeader),
+    RestartAt(Offset, LeaderFetchResponse),
 }
 
 /// Waits until all records of these partitions are as durable as configured.

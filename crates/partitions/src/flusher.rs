@@ -11,7 +11,7 @@ use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Pending, Storage};
+use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Storage, SyncPlan};
 use ottla_metrics::Histogram;
 use ottla_sys::threads::{self, Condvar, Mutex, Thread};
 
@@ -24,7 +24,7 @@ use syncers::Syncers;
 /// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Returns the unsynced records for the journal, if they total at most `max_bytes` and the journal can accept them.
-    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S>;
+    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S>;
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
@@ -228,9 +228,9 @@ impl<S: Storage> FlushWorker<S> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for partition in batch {
             match partition.prepare_journal_append(journal, max_bytes) {
-                Pending::Nothing => {}
-                Pending::Files => self.syncers.sync(partition),
-                Pending::Share(append) => {
+                SyncPlan::Nothing => {}
+                SyncPlan::Files => self.syncers.sync(partition),
+                SyncPlan::Share(append) => {
                     bytes += append.len();
                     entries.push((partition, append));
                     if MAX_COMMIT_BYTES <= bytes {

@@ -44,7 +44,7 @@ impl HousekeepingTask {
                     biased;
                     _ = stopped.changed() => return,
                     () = tokio::time::sleep_until(due) => Housekeeping::tick,
-                    () = housekeeping.components.directories.wait_for_alarm() => Housekeeping::handle_alarm,
+                    () = housekeeping.components.directories.wait_for_failure_or_shortage() => Housekeeping::handle_failures_and_shortages,
                 };
                 let (worker, is_tick) = (housekeeping.clone(), due <= Instant::now());
                 if let Err(error) = tokio::task::spawn_blocking(move || work(&worker)).await {
@@ -81,14 +81,14 @@ impl<S: Storage> Housekeeping<S> {
     /// Runs the tasks that are due. Call it once per second. Blocks on disk I/O.
     pub fn tick(&self) {
         self.components.handle_failures();
-        self.components.directories.relieve_shortages();
+        self.components.directories.recover_from_shortages();
         self.components.run(&mut self.schedule.lock());
     }
 
     /// Handles failed log directories and new shortages without waiting for the next tick.
-    pub fn handle_alarm(&self) {
+    pub fn handle_failures_and_shortages(&self) {
         self.components.handle_failures();
-        self.components.directories.hand_over_starved();
+        self.components.directories.report_write_blocked_replicas();
     }
 }
 

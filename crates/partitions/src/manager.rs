@@ -15,7 +15,7 @@ use crate::alter_partition::IsrChanges;
 use crate::cleaner::Cleaner;
 use crate::config::{PartitionConfigCache, replication};
 use crate::directories::{
-    ConfiguredDirectory, HostInfo, LogDirectories, lost_replicas, starved_replicas,
+    ConfiguredDirectory, HostInfo, LogDirectories, lost_replicas, write_blocked_replicas,
 };
 use crate::fetcher::ReplicaFetcherManager;
 use crate::housekeeping::{Housekeeping, HousekeepingComponents, HousekeepingTask};
@@ -71,7 +71,7 @@ pub struct NewFollowers {
 
 impl NewFollowers {
     /// Records that this broker has just become leader of a partition with followers.
-    pub fn expect(&self, now: MonoTime) {
+    pub fn record_became_leader(&self, now: MonoTime) {
         self.last_change.store(now.as_nanos(), Ordering::Release);
         self.changed.notify_waiters();
     }
@@ -215,18 +215,19 @@ impl<S: Storage> ReplicaManager<S> {
         // If a failed log is recovered here, ignore its previous state, so that it is added to a fetcher again.
         let before = before.filter(|_| !self.directories.recover_failed_log(partition));
         let replication = replication(state, self.node.id());
-        let starved = starved_replicas(state, image);
-        let is_starved = starved.contains(&self.node.id());
-        let has_changed = self.directories.set_reported_starved(partition.id(), is_starved);
+        let write_blocked = write_blocked_replicas(state, image);
+        let is_write_blocked = write_blocked.contains(&self.node.id());
+        let has_changed =
+            self.directories.set_reported_write_blocked(partition.id(), is_write_blocked);
         let is_lost =
             |state: &PartitionState| state.directory(self.node.id()) == Some(DirectoryId::LOST);
         let is_restored =
-            has_changed && !is_starved || before.is_some_and(is_lost) && !is_lost(state);
+            has_changed && !is_write_blocked || before.is_some_and(is_lost) && !is_lost(state);
         if is_restored && state.leader.is_none() {
             self.directories.resend_assignment(partition.id(), state);
         }
         partition.set_ineligible_followers(
-            starved.iter().copied().chain(lost_replicas(state)).collect(),
+            write_blocked.iter().copied().chain(lost_replicas(state)).collect(),
         );
         self.set_replication(partition, &replication);
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
@@ -259,7 +260,7 @@ impl<S: Storage> ReplicaManager<S> {
         });
         if new_epoch {
             if *leader == Some(*local_node) && assignment.replicas.len() > 1 {
-                self.new_followers.expect(self.node.clock.now());
+                self.new_followers.record_became_leader(self.node.clock.now());
             }
             self.fetchers.follow(partition, leader.filter(|leader| leader != local_node));
         }

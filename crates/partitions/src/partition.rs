@@ -41,7 +41,7 @@ pub(crate) use checkpoints::{CheckpointLimits, describe_log};
 pub(crate) use compaction::CompactionClaim;
 pub use housekeeping::PartitionStats;
 pub use offsets::{OffsetSpec, TimestampAndOffset};
-pub(crate) use ottla_replica::{Durability, FollowError, FromLeader};
+pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
 pub use range_read::RangeRead;
 pub use read::{FetchIsolation, ReadOutcome, ReadSpec, Reader};
 
@@ -303,7 +303,7 @@ impl<S: Storage> Partition<S> {
             let end = replica.log().end_offset();
             // Below min.insync.replicas the high watermark stalls, so check the followers' positions instead.
             let is_fetched =
-                replica.leader().is_some_and(|it| it.in_sync() <= 1 + it.readable(end).count());
+                replica.leader().is_some_and(|it| it.isr_size() <= 1 + it.readable(end).count());
             (replica.log().is_failed() || replica.high_watermark() == end || is_fetched)
                 .then_some(end)
         })?

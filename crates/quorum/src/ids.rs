@@ -143,8 +143,14 @@ impl IdTable {
     /// The raft id that a replica has, or would get if it joined now.
     ///
     /// `None` for an unknown replica without a directory id: it could be the same node with a different disk.
-    pub fn number_for(&self, key: ReplicaKey) -> Option<RaftId> {
+    pub fn raft_id_for(&self, key: ReplicaKey) -> Option<RaftId> {
         self.find(key).or_else(|| key.directory.map(|dir| RaftId::joined(key.node, dir)))
+    }
+
+    /// Deprecated alias of [`Self::raft_id_for`].
+    #[deprecated(since = "0.1.2", note = "renamed to `raft_id_for`")]
+    pub fn number_for(&self, key: ReplicaKey) -> Option<RaftId> {
+        self.raft_id_for(key)
     }
 
     pub(crate) fn initial_id(node: NodeId) -> RaftId {
@@ -206,17 +212,17 @@ mod tests {
         // Node 0 with a different disk is now a different replica.
         let other = ReplicaKey::new(NodeId(0), directory(10));
         assert_eq!(table.find(other), None);
-        assert!(table.number_for(other).unwrap().to_wire() >= 1 << 63);
+        assert!(table.raft_id_for(other).unwrap().to_wire() >= 1 << 63);
         // Node 1 was lost before the upgrade. Its new disk matches the old raft id until `forget_unknown` is called.
         let new = ReplicaKey::new(NodeId(1), directory(11));
-        assert_eq!(table.number_for(new).unwrap().to_wire(), 2);
+        assert_eq!(table.raft_id_for(new).unwrap().to_wire(), 2);
         assert!(table.forget_unknown() && !table.forget_unknown());
-        assert!(table.number_for(new).unwrap().to_wire() >= 1 << 63);
+        assert!(table.raft_id_for(new).unwrap().to_wire() >= 1 << 63);
     }
 
     #[test]
     fn zero_and_unknown_replicas_have_no_raft_id() {
         assert_eq!(RaftId::from_wire(0), None);
-        assert_eq!(IdTable::default().number_for(ReplicaKey::of_node(NodeId(3))), None);
+        assert_eq!(IdTable::default().raft_id_for(ReplicaKey::of_node(NodeId(3))), None);
     }
 }

@@ -230,7 +230,11 @@ impl Quorum {
     ///
     /// # Errors
     /// The hello message was rejected; nothing changed.
-    pub fn greeted(&mut self, now: crate::Now, hello: Bytes) -> Result<Option<Voter>, PeerError> {
+    pub fn handle_hello(
+        &mut self,
+        now: crate::Now,
+        hello: Bytes,
+    ) -> Result<Option<Voter>, PeerError> {
         self.now = now;
         let hello = PeerHello::parse(hello)?;
         if hello.cluster_id != self.config.cluster_id {
@@ -250,6 +254,12 @@ impl Quorum {
         Ok(Some(learner))
     }
 
+    /// Deprecated alias of [`Self::handle_hello`].
+    #[deprecated(since = "0.1.2", note = "renamed to `handle_hello`")]
+    pub fn greeted(&mut self, now: crate::Now, hello: Bytes) -> Result<Option<Voter>, PeerError> {
+        self.handle_hello(now, hello)
+    }
+
     // The raft id and key of a node that follows this leader as a learner.
     fn find_learner(&self, node: NodeId) -> Option<(RaftId, ReplicaKey)> {
         let learners = self.raw.raft.prs().conf().to_conf_state();
@@ -265,7 +275,7 @@ impl Quorum {
         if self.voters.is_voter(key) || learners >= LEARNERS_MAX {
             return;
         }
-        let Some(id) = key.directory.and_then(|_| self.state.ids.number_for(key)) else { return };
+        let Some(id) = key.directory.and_then(|_| self.state.ids.raft_id_for(key)) else { return };
         let Some(leading) = &mut self.leading else { return };
         let initial = PeerProgress { last_response: self.now.mono, last_caught_up: None };
         leading.peers.entry(id).or_insert(initial);
@@ -316,7 +326,7 @@ impl Quorum {
         if self.voters.get(node).is_some() {
             return Err(VoterChangeError::Duplicate(node));
         }
-        let id = voter.key.directory.and_then(|_| self.state.ids.number_for(voter.key));
+        let id = voter.key.directory.and_then(|_| self.state.ids.raft_id_for(voter.key));
         let id = id.ok_or(VoterChangeError::NotFound(voter.key))?;
         self.seen_peers.insert(id, voter.key);
         self.apply_conf_change(ConfChangeType::AddLearnerNode, id.to_wire());

@@ -190,7 +190,7 @@ impl Observer {
     ///
     /// # Errors
     /// The response contradicts committed records; only the epoch and its leader were updated.
-    pub fn answered(
+    pub fn handle_response(
         &mut self,
         response: MetadataFetchResponse,
     ) -> Result<ObserverAction, ObserverError> {
@@ -223,6 +223,15 @@ impl Observer {
                 Ok(ObserverAction::Append(self.drain_committed()))
             }
         }
+    }
+
+    /// Deprecated alias of [`Self::handle_response`].
+    #[deprecated(since = "0.1.2", note = "renamed to `handle_response`")]
+    pub fn answered(
+        &mut self,
+        response: MetadataFetchResponse,
+    ) -> Result<ObserverAction, ObserverError> {
+        self.handle_response(response)
     }
 
     fn handle_divergence(
@@ -359,7 +368,7 @@ mod tests {
     fn check(mut observer: Observer, responses: Vec<MetadataFetchResponse>, expected: &str) {
         let mut transcript = String::new();
         for response in responses {
-            let next = match observer.answered(response) {
+            let next = match observer.handle_response(response) {
                 Ok(ObserverAction::Append(batches)) => {
                     let ends: Vec<_> = batches.iter().map(|batch| batch.end.0).collect();
                     format!("append {ends:?}")

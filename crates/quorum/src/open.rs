@@ -204,7 +204,7 @@ fn with_snapshot_epoch(disk: &Disk) -> Disk {
 
 /// This node's raft id: the stored id, or the id derived from its key.
 pub(crate) fn local_raft_id(state: &StateFile, own: ReplicaKey) -> RaftId {
-    let id = state.ids.number_for(own);
+    let id = state.ids.raft_id_for(own);
     id.expect("a node knows its own directory id")
 }
 
@@ -378,7 +378,7 @@ fn update_id_table(opened: &mut OpenedState) {
         let read = batch.ok().and_then(|batch| control.observe(&batch).ok());
         let voters = read.and(control.voters).unwrap_or_default();
         for key in voters.keys().filter(|key| !known_keys.contains(key)) {
-            if opened.state.ids.number_for(key) == Some(id) {
+            if opened.state.ids.raft_id_for(key) == Some(id) {
                 opened.state.ids.learn(id, key);
                 opened.write_state = true;
             }

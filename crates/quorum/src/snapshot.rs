@@ -168,7 +168,7 @@ impl Snapshot {
         let mut batches = Vec::new();
         let mut iter = Batches::new(bytes);
         for batch in iter.by_ref() {
-            batches.extend(reader.batch(batch.map_err(|error| reader.damaged(error.into()))?)?);
+            batches.extend(reader.batch(batch.map_err(|error| reader.batch_error(error.into()))?)?);
         }
         if !iter.rest().is_empty() {
             return Err(SnapshotError::NoFooter);
@@ -208,12 +208,12 @@ impl SnapshotReader {
     /// The batch is corrupt, is not expected here, or follows the footer.
     pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
         let batch = Batch::parse_checked(batch.into_bytes());
-        let batch = batch.map_err(|error| self.damaged(error.into()))?;
+        let batch = batch.map_err(|error| self.batch_error(error.into()))?;
         if matches!(self.progress, ReadState::AfterFooter(_)) {
             return Err(SnapshotError::NoFooter);
         }
         let controls = self.control.observe(&batch);
-        for (_, record) in controls.map_err(|error| self.damaged(error))? {
+        for (_, record) in controls.map_err(|error| self.batch_error(error))? {
             self.progress = match (self.progress, record) {
                 (ReadState::BeforeHeader, Control::SnapshotHeader { last_timestamp }) => {
                     ReadState::AfterHeader(last_timestamp)
@@ -232,8 +232,14 @@ impl SnapshotReader {
     }
 
     /// Wraps an error from parsing the next batch, adding that batch's index.
-    pub fn damaged(&self, source: ControlError) -> SnapshotError {
+    pub fn batch_error(&self, source: ControlError) -> SnapshotError {
         SnapshotError::Batch { number: self.batch_index, source }
+    }
+
+    /// Deprecated alias of [`Self::batch_error`].
+    #[deprecated(since = "0.1.2", note = "renamed to `batch_error`")]
+    pub fn damaged(&self, source: ControlError) -> SnapshotError {
+        self.batch_error(source)
     }
 
     /// Append time of the newest record that the snapshot covers, once the header has been read.

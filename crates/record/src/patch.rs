@@ -27,9 +27,19 @@ pub struct Patch {
 
 impl Patch {
     /// Sets the offset and leader epoch; the checksum does not cover these fields.
-    pub fn place(header: &mut [u8; HEADER_LEN], base_offset: Offset, leader_epoch: LeaderEpoch) {
+    pub fn set_offset_and_epoch(
+        header: &mut [u8; HEADER_LEN],
+        base_offset: Offset,
+        leader_epoch: LeaderEpoch,
+    ) {
         put(header, BASE_OFFSET_AT, base_offset.to_wire().to_be_bytes());
         put(header, LEADER_EPOCH_AT, leader_epoch.to_wire().to_be_bytes());
+    }
+
+    /// Deprecated alias of [`Self::set_offset_and_epoch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `set_offset_and_epoch`")]
+    pub fn place(header: &mut [u8; HEADER_LEN], base_offset: Offset, leader_epoch: LeaderEpoch) {
+        Self::set_offset_and_epoch(header, base_offset, leader_epoch)
     }
 }
 
@@ -41,7 +51,7 @@ impl Batch {
     pub fn patched_header(&self, patch: &Patch) -> [u8; HEADER_LEN] {
         // Start from the raw bytes rather than the parsed fields, to preserve bits that this crate does not know.
         let mut out = self.bytes().first_chunk::<HEADER_LEN>().copied().unwrap_or([0; HEADER_LEN]);
-        Patch::place(&mut out, patch.base_offset, patch.leader_epoch);
+        Patch::set_offset_and_epoch(&mut out, patch.base_offset, patch.leader_epoch);
         let old = self.header();
         let max = patch.max_timestamp.unwrap_or(old.max_timestamp);
         if old.attributes.timestamp_type() != patch.timestamp_type || old.max_timestamp != max {

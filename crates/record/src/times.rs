@@ -105,7 +105,7 @@ impl BatchHeader {
     /// The header of the batch in `bytes`, with an implausible maximum timestamp replaced by the largest record
     /// timestamp. A log may contain such batches if an earlier leader stored the client's value unchecked.
     #[must_use]
-    pub fn with_true_time(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
+    pub fn with_corrected_max_timestamp(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
         if self.is_time_plausible() {
             return self;
         }
@@ -115,6 +115,13 @@ impl BatchHeader {
         // If the records cannot be read, the base timestamp is used.
         let newest = times.map_or(self.base_timestamp, |times| times.newest);
         Self { max_timestamp: newest, ..self }
+    }
+
+    /// Deprecated alias of [`Self::with_corrected_max_timestamp`].
+    #[deprecated(since = "0.1.2", note = "renamed to `with_corrected_max_timestamp`")]
+    #[must_use]
+    pub fn with_true_time(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
+        self.with_corrected_max_timestamp(bytes, limits)
     }
 }
 
@@ -153,12 +160,14 @@ mod tests {
             for newest in [0, -1, i64::MIN, NOW - 1, NOW + day + 1, i64::MAX] {
                 let batch = batch(codec, &times, newest);
                 assert!(!batch.header().is_time_plausible(), "{newest}");
-                let header = batch.header().with_true_time(batch.bytes(), &Default::default());
+                let header =
+                    batch.header().with_corrected_max_timestamp(batch.bytes(), &Default::default());
                 assert_eq!(header.max_timestamp, Timestamp(NOW + 30), "{codec:?}, {newest}");
             }
             for newest in [NOW, NOW + 30, NOW + day] {
                 let batch = batch(codec, &times, newest);
-                let header = batch.header().with_true_time(batch.bytes(), &Default::default());
+                let header =
+                    batch.header().with_corrected_max_timestamp(batch.bytes(), &Default::default());
                 assert_eq!(
                     header,
                     *batch.header(),

@@ -97,10 +97,16 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Records that a partition's position has changed, so that the next request includes it.
-    pub fn moved(&mut self, partition: K) {
+    pub fn mark_position_changed(&mut self, partition: K) {
         if self.followed.contains(&partition) {
             self.moved.insert(partition);
         }
+    }
+
+    /// Deprecated alias of [`Self::mark_position_changed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `mark_position_changed`")]
+    pub fn moved(&mut self, partition: K) {
+        self.mark_position_changed(partition)
     }
 
     /// Pauses a partition after an error. The backoff doubles with each consecutive failure, up to `max_backoff`.
@@ -189,12 +195,18 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Records the session id from the leader's response, which is 0 if there is no session.
-    pub fn answered(&mut self, session_id: i32) {
+    pub fn advance_session(&mut self, session_id: i32) {
         (self.session_id, self.session_epoch) = match (session_id, self.session_epoch) {
             (0, _) => (0, 0),
             (id, i32::MAX) => (id, 1),
             (id, epoch) => (id, epoch + 1),
         };
+    }
+
+    /// Deprecated alias of [`Self::advance_session`].
+    #[deprecated(since = "0.1.2", note = "renamed to `advance_session`")]
+    pub fn answered(&mut self, session_id: i32) {
+        self.advance_session(session_id)
     }
 
     /// Resets the session after a failed request or a session error. The next request lists all partitions, and carries
@@ -232,12 +244,12 @@ mod tests {
         assert_eq!(plan(&mut fetcher, 0, 0), None);
         (1..=3).for_each(|key| fetcher.follow(key));
         assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![1, 2, 3], vec![])));
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         assert_eq!(plan(&mut fetcher, 0, 0), Some((1, vec![], vec![])));
-        fetcher.answered(7);
-        fetcher.moved(2);
+        fetcher.advance_session(7);
+        fetcher.mark_position_changed(2);
         assert_eq!(plan(&mut fetcher, 0, 5), Some((2, vec![2], vec![])));
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         fetcher.leave(1);
         assert_eq!(plan(&mut fetcher, 0, 5), Some((3, vec![], vec![1])));
         fetcher.restart();
@@ -249,7 +261,7 @@ mod tests {
         let mut fetcher = Fetcher::default();
         (1..=2).for_each(|key| fetcher.follow(key));
         plan(&mut fetcher, 0, 0);
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         let max_backoff = Duration::from_millis(15);
         let fail = |fetcher: &mut Fetcher<u32>, now| {
             fetcher.failed(1, MonoTime::from_millis(now), max_backoff);
@@ -257,9 +269,9 @@ mod tests {
         };
         assert_eq!(fail(&mut fetcher, 100), 10);
         assert_eq!(plan(&mut fetcher, 109, 0), Some((1, vec![], vec![1])));
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         assert_eq!(plan(&mut fetcher, 110, 0), Some((2, vec![1], vec![])));
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         assert_eq!(fail(&mut fetcher, 110), 15);
         fetcher.succeeded(1);
         assert_eq!(fail(&mut fetcher, 200), 10);
@@ -271,7 +283,7 @@ mod tests {
         (1..=2).for_each(|key| fetcher.follow(key));
         fetcher.hold(1, MonoTime::from_millis(50));
         assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![2], vec![])));
-        fetcher.answered(7);
+        fetcher.advance_session(7);
         fetcher.hold(2, MonoTime::from_millis(40));
         assert_eq!(plan(&mut fetcher, 0, 0), None, "there is nothing to fetch");
         assert_eq!(fetcher.poll_timeout(), Some(MonoTime::from_millis(40)));
@@ -295,7 +307,7 @@ mod tests {
         (1..=2).for_each(|key| fetcher.follow(key));
         for _ in 0..2 {
             assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![1, 2], vec![])));
-            fetcher.answered(0);
+            fetcher.advance_session(0);
         }
         (1..=2).for_each(|key| fetcher.leave(key));
         assert_eq!(plan(&mut fetcher, 0, 0), None);

@@ -38,9 +38,19 @@ pub fn truncation(
 ///
 /// Without the epochs below that offset, the leader cannot tell whether the follower's records were ever committed. If
 /// they were kept, a crash that loses the follower's new log start offset would make them visible again.
-pub fn is_forgotten(log: &LogBounds, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
+pub fn ends_at_leader_log_start(
+    log: &LogBounds,
+    epoch: LeaderEpoch,
+    leader_log_start: Offset,
+) -> bool {
     let has_older_epoch = log.last_epoch.is_some_and(|last| last < epoch);
     has_older_epoch && log.start < log.end && log.end == leader_log_start
+}
+
+/// Deprecated alias of [`ends_at_leader_log_start`].
+#[deprecated(since = "0.1.2", note = "renamed to `ends_at_leader_log_start`")]
+pub fn is_forgotten(log: &LogBounds, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
+    ends_at_leader_log_start(log, epoch, leader_log_start)
 }
 
 #[cfg(test)]
@@ -80,7 +90,7 @@ mod tests {
         let check = |start, epoch, leader_log_start| {
             let last_epoch = Some(LeaderEpoch(3));
             let log = LogBounds { start: Offset(start), end: Offset(9), last_epoch };
-            is_forgotten(&log, LeaderEpoch(epoch), Offset(leader_log_start))
+            ends_at_leader_log_start(&log, LeaderEpoch(epoch), Offset(leader_log_start))
         };
         assert!(check(2, 4, 9));
         assert!(!check(2, 4, 8), "the leader still has the last record");

@@ -26,7 +26,7 @@ pub struct Assignment {
 
 /// The state that a follower reports in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FollowerFetch {
     /// The follower.
     pub node: NodeId,
     /// The follower's broker epoch, if the request includes it.
@@ -67,7 +67,7 @@ pub struct IsrRequest {
 
 /// A partition's state after the controller has changed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct UpdatedIsrState {
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// Version of the partition's state, incremented on every change.
@@ -82,7 +82,7 @@ pub struct Changed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrResponse {
     /// The controller applied the change, or the partition was already in this state.
-    Changed(Changed),
+    Changed(UpdatedIsrState),
     /// The controller rejected the change; a later fetch or check may request one again.
     Refused,
     /// This leader's metadata is stale; newer metadata will arrive.
@@ -258,8 +258,14 @@ impl Leader {
     }
 
     /// Size of the ISR committed by the controller.
-    pub fn in_sync(&self) -> usize {
+    pub fn isr_size(&self) -> usize {
         self.isr.len()
+    }
+
+    /// Deprecated alias of [`Self::isr_size`].
+    #[deprecated(since = "0.1.2", note = "renamed to `isr_size`")]
+    pub fn in_sync(&self) -> usize {
+        self.isr_size()
     }
 
     /// Number of replicas, including the leader.
@@ -284,9 +290,9 @@ impl Leader {
     ///
     /// # Errors
     /// Fails if the fetching broker has no replica.
-    pub fn fetched(
+    pub fn on_follower_fetch(
         &mut self,
-        fetched: &Fetched,
+        fetched: &FollowerFetch,
         log_end: Offset,
         now: MonoTime,
     ) -> Result<bool, UnknownReplica> {
@@ -309,27 +315,56 @@ impl Leader {
         Ok(start_moved)
     }
 
+    /// Deprecated alias of [`Self::on_follower_fetch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_follower_fetch`")]
+    pub fn fetched(
+        &mut self,
+        fetched: &FollowerFetch,
+        log_end: Offset,
+        now: MonoTime,
+    ) -> Result<bool, UnknownReplica> {
+        self.on_follower_fetch(fetched, log_end, now)
+    }
+
     /// Records that a follower was caught up at `when`, the time of its last fetch, if it had reached `log_end`. Call
     /// it on each append, with the previous log end offset: incremental fetches omit partitions that are idle.
-    pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
+    pub fn record_caught_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
         let follower = self.followers.iter_mut().find(|follower| follower.node == node);
         if let Some(follower) = follower.filter(|follower| follower.end == Some(log_end)) {
             follower.last_caught_up = follower.last_caught_up.max(Some(when));
         }
     }
 
+    /// Deprecated alias of [`Self::record_caught_up`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_caught_up`")]
+    pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
+        self.record_caught_up(node, log_end, when)
+    }
+
     /// Whether a caught-up follower may stop fetching this partition until it changes: the follower is in the ISR, and
     /// no change is pending.
-    pub fn is_settled(&self, node: NodeId) -> bool {
+    pub fn is_stable_isr_member(&self, node: NodeId) -> bool {
         self.isr.contains(&node) && self.pending.is_none() && !self.recovering
+    }
+
+    /// Deprecated alias of [`Self::is_stable_isr_member`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_stable_isr_member`")]
+    pub fn is_settled(&self, node: NodeId) -> bool {
+        self.is_stable_isr_member(node)
     }
 
     /// Records that a broker was fenced, is shutting down or was unregistered. It cannot join the ISR until it fetches
     /// again.
-    pub fn left(&mut self, node: NodeId) {
+    pub fn on_broker_inactive(&mut self, node: NodeId) {
         for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
             follower.eligible = false;
         }
+    }
+
+    /// Deprecated alias of [`Self::on_broker_inactive`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_broker_inactive`")]
+    pub fn left(&mut self, node: NodeId) {
+        self.on_broker_inactive(node)
     }
 
     /// The high watermark, if known: the lowest log end offset among the leader (`leader_end`, its durable offset) and
@@ -450,7 +485,7 @@ impl Leader {
 
     /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
     /// so it stays pending and is resent.
-    pub fn answered(&mut self, request: &IsrRequest, response: IsrResponse) {
+    pub fn on_isr_response(&mut self, request: &IsrRequest, response: IsrResponse) {
         if request.leader_epoch != self.epoch || request.partition_epoch != self.partition_epoch {
             return;
         }
@@ -469,6 +504,12 @@ impl Leader {
             IsrResponse::Refused => self.pending = None,
             IsrResponse::Changed(_) | IsrResponse::Stale => {}
         }
+    }
+
+    /// Deprecated alias of [`Self::on_isr_response`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_isr_response`")]
+    pub fn answered(&mut self, request: &IsrRequest, response: IsrResponse) {
+        self.on_isr_response(request, response)
     }
 }
 
@@ -491,7 +532,7 @@ mod tests {
     fn changed(epoch: u32, isr: &[u32]) -> IsrResponse {
         let Assignment { leader_epoch, partition_epoch, isr, recovering, .. } =
             assignment(epoch, isr);
-        IsrResponse::Changed(Changed { leader_epoch, partition_epoch, isr, recovering })
+        IsrResponse::Changed(UpdatedIsrState { leader_epoch, partition_epoch, isr, recovering })
     }
 
     fn at(seconds: u64) -> MonoTime {
@@ -503,14 +544,14 @@ mod tests {
     }
 
     fn fetch(leader: &mut Leader, node: u32, offset: u64, log_end: u64, seconds: u64) {
-        let fetched = Fetched {
+        let fetched = FollowerFetch {
             node: NodeId(node),
             broker_epoch: Some(BrokerEpoch(u64::from(node) * 100)),
             offset: Offset(offset),
             log_start: Offset(0),
             eligible: true,
         };
-        leader.fetched(&fetched, Offset(log_end), at(seconds)).unwrap();
+        leader.on_follower_fetch(&fetched, Offset(log_end), at(seconds)).unwrap();
     }
 
     #[test]
@@ -545,7 +586,7 @@ mod tests {
             "the pending ISR does not satisfy min ISR"
         );
         let request = leader.request().unwrap();
-        leader.answered(&request, changed(2, &[1, 2]));
+        leader.on_isr_response(&request, changed(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
     }
 
@@ -564,7 +605,7 @@ mod tests {
         // The replica holds back the high watermark from now on, although the controller may still reject the change.
         fetch(&mut leader, 2, 20, 20, 1);
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(12)));
-        leader.answered(&request, IsrResponse::Refused);
+        leader.on_isr_response(&request, IsrResponse::Refused);
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
     }
 
@@ -575,12 +616,12 @@ mod tests {
         assert!(leader.expand(Offset(12)));
         let request = leader.request();
         assert_eq!(leader.request(), request, "the same request is resent");
-        leader.answered(&request.unwrap(), IsrResponse::Stale);
+        leader.on_isr_response(&request.unwrap(), IsrResponse::Stale);
         assert!(leader.request().is_some());
         leader.update(&assignment(2, &[1, 2, 3]), at(1));
-        assert_eq!((leader.request(), leader.in_sync()), (None, 3));
+        assert_eq!((leader.request(), leader.isr_size()), (None, 3));
         leader.update(&assignment(1, &[1]), at(1));
-        assert_eq!(leader.in_sync(), 3, "older metadata changes nothing");
+        assert_eq!(leader.isr_size(), 3, "older metadata changes nothing");
     }
 
     #[test]
@@ -599,13 +640,13 @@ mod tests {
             None,
             "follower 3 holds back the high watermark until it is removed"
         );
-        leader.answered(&request, changed(2, &[1, 2]));
+        leader.on_isr_response(&request, changed(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
         // A caught-up follower need not fetch until new records are appended.
         assert!(!leader.shrink(Offset(20), &RULES, at(1000)));
         assert!(leader.shrink(Offset(21), &RULES, at(1000)));
         let request = leader.request().unwrap();
-        leader.answered(&request, changed(3, &[1]));
+        leader.on_isr_response(&request, changed(3, &[1]));
         assert!(
             !leader.expand(Offset(20)),
             "a follower must fetch again to rejoin, even with all committed records"
@@ -619,14 +660,14 @@ mod tests {
         let mut leader = new_leader(&[1, 2, 3]);
         fetch(&mut leader, 2, 10, 10, 1);
         fetch(&mut leader, 3, 9, 10, 1);
-        assert!(leader.is_settled(NodeId(2)));
+        assert!(leader.is_stable_isr_member(NodeId(2)));
         // A record is appended after minutes of inactivity; both followers fetched just before.
-        leader.kept_up(NodeId(2), Offset(10), at(299));
-        leader.kept_up(NodeId(3), Offset(10), at(299));
+        leader.record_caught_up(NodeId(2), Offset(10), at(299));
+        leader.record_caught_up(NodeId(3), Offset(10), at(299));
         assert!(leader.shrink(Offset(11), &RULES, at(300)), "follower 3 was behind the whole time");
         let isr: Vec<_> = leader.request().unwrap().isr.iter().map(|(node, _)| node.0).collect();
         assert_eq!(isr, [1, 2]);
-        assert!(!leader.is_settled(NodeId(2)), "an ISR change is pending");
+        assert!(!leader.is_stable_isr_member(NodeId(2)), "an ISR change is pending");
     }
 
     #[test]
@@ -647,7 +688,7 @@ mod tests {
         assert!(leader.expand(Offset(10)));
         assert_eq!(leader.request().unwrap().isr.len(), 1);
         let request = leader.request().unwrap();
-        leader.answered(&request, changed(2, &[1]));
+        leader.on_isr_response(&request, changed(2, &[1]));
         assert!(leader.expand(Offset(10)));
         assert_eq!(leader.request().unwrap().isr.len(), 2);
     }
@@ -662,7 +703,7 @@ mod tests {
             Some(Offset(20)),
             "follower 3 is joining"
         );
-        leader.left(NodeId(3));
+        leader.on_broker_inactive(NodeId(3));
         assert_eq!(leader.high_watermark(Offset(30), &RULES), Some(Offset(30)));
     }
 
@@ -684,13 +725,16 @@ mod tests {
 
     #[test]
     fn fetch_from_unknown_replica_is_rejected() {
-        let unknown = Fetched {
+        let unknown = FollowerFetch {
             node: NodeId(9),
             broker_epoch: None,
             offset: Offset(0),
             log_start: Offset(0),
             eligible: true,
         };
-        assert_eq!(new_leader(&[1]).fetched(&unknown, Offset(0), at(0)), Err(UnknownReplica));
+        assert_eq!(
+            new_leader(&[1]).on_follower_fetch(&unknown, Offset(0), at(0)),
+            Err(UnknownReplica)
+        );
     }
 }

@@ -23,20 +23,30 @@ mod replica;
 mod role;
 
 pub use fetcher::{FetchPlan, Fetcher, Position};
-pub use follower::{EpochEnd, is_forgotten, truncation};
+pub use follower::{EpochEnd, ends_at_leader_log_start, truncation};
 pub use leader::{
-    Assignment, Changed, Fetched, IsrRequest, IsrResponse, Leader, Rules, UnknownReplica,
+    Assignment, FollowerFetch, IsrRequest, IsrResponse, Leader, Rules, UnknownReplica,
+    UpdatedIsrState,
 };
 pub use replica::{
-    Changes, FollowError, FromLeader, PositionCheck, Replica, Settings, TooFewInSync,
+    Changes, FollowError, LeaderFetchResponse, NotEnoughReplicas, PositionCheck, Replica, Settings,
     TruncateError, Truncated,
 };
 pub use role::{Durability, LogBounds, Replication, Role, RoleChange, check_epoch, diverges};
 
 // Old names from earlier releases. Unlike type aliases, re-exports keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `FollowerFetch`")]
+#[doc(hidden)]
+pub use FollowerFetch as Fetched;
 #[deprecated(since = "0.1.2", note = "renamed to `IsrResponse`")]
 #[doc(hidden)]
 pub use IsrResponse as IsrAnswer;
+#[deprecated(since = "0.1.2", note = "renamed to `LeaderFetchResponse`")]
+#[doc(hidden)]
+pub use LeaderFetchResponse as FromLeader;
+#[deprecated(since = "0.1.2", note = "renamed to `NotEnoughReplicas`")]
+#[doc(hidden)]
+pub use NotEnoughReplicas as TooFewInSync;
 #[deprecated(since = "0.1.2", note = "renamed to `PositionCheck`")]
 #[doc(hidden)]
 pub use PositionCheck as Standing;
@@ -46,6 +56,11 @@ pub use RoleChange as Turn;
 #[deprecated(since = "0.1.2", note = "renamed to `TruncateError`")]
 #[doc(hidden)]
 pub use TruncateError as CutError;
+#[deprecated(since = "0.1.2", note = "renamed to `UpdatedIsrState`")]
+#[doc(hidden)]
+pub use UpdatedIsrState as Changed;
+#[expect(deprecated, reason = "a released name")]
+pub use follower::is_forgotten;
 
 /// Deprecated alias of [`LogBounds`].
 #[deprecated(since = "0.1.2", note = "renamed to `LogBounds`")]

@@ -16,8 +16,8 @@ use ottla_types::{LeaderEpoch, MonoTime, Offset};
 use crate::role::{LogBounds, Replication, Role, RoleChange, diverges};
 use crate::{Durability, EpochEnd, Leader, Rules};
 
-pub use following::{FollowError, FromLeader, TruncateError, Truncated};
-pub use leading::TooFewInSync;
+pub use following::{FollowError, LeaderFetchResponse, TruncateError, Truncated};
+pub use leading::NotEnoughReplicas;
 
 /// The settings that determine when a replica's records are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,7 +162,7 @@ impl<S: Storage> Replica<S> {
         if self.has_too_many_unsynced() {
             flushed
         } else {
-            self.settings.durability.covered(flushed, end)
+            self.settings.durability.durable_end(flushed, end)
         }
     }
 
@@ -188,7 +188,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Validates a reader's fetch offset and, if given, the epoch of its last record against the log.
-    pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> PositionCheck {
+    pub fn check_fetch_position(&self, offset: Offset, last: Option<LeaderEpoch>) -> PositionCheck {
         if let Some(last) = last {
             match self.end_of_epoch(last) {
                 None => return PositionCheck::Outside,
@@ -200,6 +200,12 @@ impl<S: Storage> Replica<S> {
         }
         let log = self.log.log_start_offset()..=self.log.end_offset();
         if log.contains(&offset) { PositionCheck::Within } else { PositionCheck::Outside }
+    }
+
+    /// Deprecated alias of [`Self::check_fetch_position`].
+    #[deprecated(since = "0.1.2", note = "renamed to `check_fetch_position`")]
+    pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> PositionCheck {
+        self.check_fetch_position(offset, last)
     }
 
     /// The log's largest epoch at or below `requested`, and its end offset, if there is one.
@@ -293,9 +299,15 @@ impl<S: Storage> Replica<S> {
 
     /// Handles a journal commit of the records in `share`. Returns `None` if it did not make them durable, for example
     /// because the log was truncated or moved; the log's files must then be synced.
-    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
-        let durable = self.log.complete_share(share).is_ok_and(|to| share.end() <= to);
+    pub fn complete_journal_append(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
+        let durable = self.log.complete_journal_append(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance())
+    }
+
+    /// Deprecated alias of [`Self::complete_journal_append`].
+    #[deprecated(since = "0.1.2", note = "renamed to `complete_journal_append`")]
+    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
+        self.complete_journal_append(share)
     }
 
     /// Syncs and closes the log for a clean shutdown.
@@ -344,12 +356,18 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Errors
     /// Fails on a disk error or a corrupt batch header.
-    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
+    pub fn rebuild_leader_epochs(&mut self) -> Result<(), LogError> {
         let rebuilt = self.log.rebuild_leader_epochs();
         if let Role::Leader(leader) = &self.role {
             self.log.start_epoch(leader.epoch());
         }
         rebuilt
+    }
+
+    /// Deprecated alias of [`Self::rebuild_leader_epochs`].
+    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_leader_epochs`")]
+    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
+        self.rebuild_leader_epochs()
     }
 
     fn log_bounds(&self) -> LogBounds {

@@ -36,11 +36,17 @@ pub enum Durability {
 
 impl Durability {
     /// The end offset of the durable records, in a log that ends at `end` and is synced up to `flushed`.
-    pub fn covered(self, flushed: Offset, end: Offset) -> Offset {
+    pub fn durable_end(self, flushed: Offset, end: Offset) -> Offset {
         match self {
             Self::Fsync => flushed,
             Self::Os => end,
         }
+    }
+
+    /// Deprecated alias of [`Self::durable_end`].
+    #[deprecated(since = "0.1.2", note = "renamed to `durable_end`")]
+    pub fn covered(self, flushed: Offset, end: Offset) -> Offset {
+        self.durable_end(flushed, end)
     }
 }
 
@@ -131,11 +137,17 @@ impl Role {
     }
 
     /// The leader, if any, and the leader epoch. Returns `None` if this broker is the leader.
-    pub fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
+    pub fn remote_leader(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
         match self {
             Self::Leader(_) => None,
             Self::Follower { epoch, leader, .. } => Some((*leader, *epoch)),
         }
+    }
+
+    /// Deprecated alias of [`Self::remote_leader`].
+    #[deprecated(since = "0.1.2", note = "renamed to `remote_leader`")]
+    pub fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
+        self.remote_leader()
     }
 
     /// Number of committed records that this replica is missing.
@@ -148,12 +160,18 @@ impl Role {
 
     /// Whether a replication quota may throttle the follower. A follower in the ISR is never throttled, because it
     /// could drop out.
-    pub fn may_hold_up(&self, follower: NodeId) -> bool {
+    pub fn may_throttle(&self, follower: NodeId) -> bool {
         match self {
             Self::Leader(leader) => !leader.is_in_sync(follower),
             // A follower does not know the ISR, so it considers itself in sync if it has all committed records.
             Self::Follower { lag, .. } => *lag != Some(0),
         }
+    }
+
+    /// Deprecated alias of [`Self::may_throttle`].
+    #[deprecated(since = "0.1.2", note = "renamed to `may_throttle`")]
+    pub fn may_hold_up(&self, follower: NodeId) -> bool {
+        self.may_throttle(follower)
     }
 
     /// Whether no other broker has a replica.
@@ -190,9 +208,15 @@ impl Role {
 
     /// Whether the response to a fetch is still valid: this broker is still a follower in the same epoch, and its log
     /// end offset has not changed.
-    pub fn awaits(&self, sent: &Position, end: Offset) -> bool {
+    pub fn is_fetch_current(&self, sent: &Position, end: Offset) -> bool {
         let follows = matches!(self, Self::Follower { epoch, alone: false, .. } if *epoch == sent.leader_epoch);
         follows && sent.offset == end
+    }
+
+    /// Deprecated alias of [`Self::is_fetch_current`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_fetch_current`")]
+    pub fn awaits(&self, sent: &Position, end: Offset) -> bool {
+        self.is_fetch_current(sent, end)
     }
 }
 

@@ -9,8 +9,8 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{AppendOrigin, LogConfig, PartitionLog};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_replica::{
-    Assignment, Changes, Durability, EpochEnd, Fetched, FollowError, FromLeader, PositionCheck,
-    Replica, Replication, RoleChange, Rules, Settings, TruncateError,
+    Assignment, Changes, Durability, EpochEnd, FollowError, FollowerFetch, LeaderFetchResponse,
+    PositionCheck, Replica, Replication, RoleChange, Rules, Settings, TruncateError,
 };
 use ottla_types::{
     LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch, Timestamp, TopicPartition, WallTime,
@@ -62,8 +62,8 @@ fn sync(replica: &mut Replica<SimStorage>) -> Changes {
 
 fn fetch(replica: &mut Replica<SimStorage>, node: u32, offset: u64) -> Changes {
     let (node, offset, log_start) = (NodeId(node), Offset(offset), Offset(0));
-    let fetched = Fetched { node, broker_epoch: None, offset, log_start, eligible: true };
-    replica.fetched(&fetched, MonoTime::from_millis(1)).unwrap()
+    let fetched = FollowerFetch { node, broker_epoch: None, offset, log_start, eligible: true };
+    replica.on_follower_fetch(&fetched, MonoTime::from_millis(1)).unwrap()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn follower_truncates_only_after_resetting_its_recovery_point() {
     assert_eq!(to, Offset(0));
     assert_eq!(follower.recovery_point(), Offset(4));
     assert!(matches!(follower.truncate(&sent, to, NOW), Err(TruncateError::Moved)));
-    follower.distrust_recovery_point();
+    follower.begin_truncation();
     assert_eq!(follower.recovery_point(), Offset(0));
     let truncated = follower.truncate(&sent, to, NOW).unwrap();
     assert_eq!((truncated.before, truncated.end, truncated.lost), (Offset(4), Offset(0), 0));
@@ -118,7 +118,7 @@ fn follower_truncates_only_after_resetting_its_recovery_point() {
 #[test]
 fn follower_applies_records_high_watermark_and_log_start() {
     let mut follower = replica(&led_by(Some(2), 1, &[1, 2]));
-    let fetched = FromLeader {
+    let fetched = LeaderFetchResponse {
         high_watermark: Some(Offset(9)),
         log_start: Some(Offset(2)),
         records: batch(1, 4).build().unwrap(),
@@ -137,9 +137,10 @@ fn leader_reports_diverging_epoch() {
     let _ = append(&mut leader, 3);
     let _ = leader.apply_metadata(&led_by(Some(1), 4, &[1, 2]), MonoTime::ZERO);
     let _ = append(&mut leader, 1);
-    let check = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
+    let check =
+        |offset, epoch| leader.check_fetch_position(Offset(offset), Some(LeaderEpoch(epoch)));
     let epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };
     assert_eq!(check(3, 1), PositionCheck::Within);
     assert_eq!(check(5, 2), PositionCheck::Diverging(epoch_end));
-    assert_eq!(leader.standing(Offset(5), None), PositionCheck::Outside);
+    assert_eq!(leader.check_fetch_position(Offset(5), None), PositionCheck::Outside);
 }

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use ottla_replica::{
-    Assignment, Changed, EpochEnd, Fetched, IsrRequest, IsrResponse, Leader, Position, Rules,
-    truncation,
+    Assignment, EpochEnd, FollowerFetch, IsrRequest, IsrResponse, Leader, Position, Rules,
+    UpdatedIsrState, truncation,
 };
 use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{BrokerEpoch, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch};
@@ -254,7 +254,7 @@ impl World {
                 if let (Role::Leader(leader), true) =
                     (&mut node.role, node.incarnation == incarnation)
                 {
-                    leader.answered(&request, response);
+                    leader.on_isr_response(&request, response);
                 }
             }
         }
@@ -279,14 +279,14 @@ impl World {
         if node.log.end() < at.offset {
             return None;
         }
-        let fetched = Fetched {
+        let fetched = FollowerFetch {
             node: from,
             broker_epoch: Some(BrokerEpoch(0)),
             offset: at.offset,
             log_start: at.log_start,
             eligible,
         };
-        leader.fetched(&fetched, node.log.end(), now).ok()?;
+        leader.on_follower_fetch(&fetched, node.log.end(), now).ok()?;
         if let Some(to) = leader.high_watermark(node.log.end(), &rules) {
             node.high_watermark = node.high_watermark.max(to);
         }
@@ -345,7 +345,7 @@ impl World {
         let mut state = state.clone();
         state.isr = request.isr.iter().map(|(node, _)| *node).collect();
         state.partition_epoch += 1;
-        let changed = Changed {
+        let changed = UpdatedIsrState {
             leader_epoch: request.leader_epoch,
             partition_epoch: PartitionEpoch(state.partition_epoch),
             isr: state.isr.clone(),
@@ -516,7 +516,7 @@ fn apply_role(node: &mut Node, state: &ControllerState, now: MonoTime) {
         }
     }
     if let Role::Leader(leader) = &mut node.role {
-        state.fenced.iter().for_each(|fenced| leader.left(*fenced));
+        state.fenced.iter().for_each(|fenced| leader.on_broker_inactive(*fenced));
     }
 }
 

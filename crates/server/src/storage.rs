@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_broker::storage::{self, FirstVoters, FormatOptions};
+use ottla_broker::storage::{self, FormatOptions, InitialVoterSource};
 use ottla_cli::{
     BinaryCommand, Cli, Exit, Failure, FormatRequest, InitialVoters, Render, StorageFormatArgs,
     StorageFormatter, StorageInfoArgs, Terminal, Text, read_settings,
@@ -47,7 +47,7 @@ fn format_options(
         ),
     };
     let levels: BTreeMap<String, i16> = args.feature_levels()?.into_iter().collect();
-    let dynamic = voters != FirstVoters::Static;
+    let dynamic = voters != InitialVoterSource::Static;
     let mut bootstrap = Bootstrap::new(release, &levels, dynamic)
         .map_err(|error| Failure::usage(error.to_string()))?;
     for user in read_credentials(&args.add_scram)? {
@@ -135,7 +135,8 @@ pub(crate) fn format_static(
     let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to create the bootstrap metadata: {error}"))
     })?;
-    let voters = if config.roles.controller { FirstVoters::Static } else { FirstVoters::None };
+    let voters =
+        if config.roles.controller { InitialVoterSource::Static } else { InitialVoterSource::None };
     let found = || {
         storage::read_meta_properties(&config)
             .into_iter()
@@ -151,7 +152,10 @@ pub(crate) fn format_static(
     Ok(cluster_id)
 }
 
-fn initial_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FirstVoters, Failure> {
+fn initial_voters(
+    args: &StorageFormatArgs,
+    config: &BrokerConfig,
+) -> Result<InitialVoterSource, Failure> {
     let is_static = !config.quorum.voters.is_empty();
     let has_voter_flag =
         args.standalone || args.initial_controllers.is_some() || args.no_initial_controllers;
@@ -167,17 +171,17 @@ fn initial_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<Fir
                 "--standalone requires a controller, but this node does not have the controller role",
             ));
         }
-        return Ok(FirstVoters::Standalone);
+        return Ok(InitialVoterSource::Standalone);
     }
     if let Some(text) = &args.initial_controllers {
         let voters = storage::parse_voters(text, config).map_err(Failure::usage)?;
-        return Ok(FirstVoters::Initial(voters));
+        return Ok(InitialVoterSource::Initial(voters));
     }
     if args.no_initial_controllers || !config.roles.controller {
-        return Ok(FirstVoters::None);
+        return Ok(InitialVoterSource::None);
     }
     if is_static {
-        return Ok(FirstVoters::Static);
+        return Ok(InitialVoterSource::Static);
     }
     Err(Failure::usage("controller.quorum.voters is not set, and no argument specifies the initial voters")
         .with_hint(
@@ -198,12 +202,12 @@ impl StorageFormatter for LocalDisk {
     fn format(&self, directory: &str, request: &FormatRequest) -> Result<(), String> {
         let config = &request.config;
         let voters = match &request.voters {
-            InitialVoters::Static => FirstVoters::Static,
-            InitialVoters::Standalone => FirstVoters::Standalone,
+            InitialVoters::Static => InitialVoterSource::Static,
+            InitialVoters::Standalone => InitialVoterSource::Standalone,
             InitialVoters::Initial(text) => {
-                FirstVoters::Initial(storage::parse_voters(text, config)?)
+                InitialVoterSource::Initial(storage::parse_voters(text, config)?)
             }
-            InitialVoters::None => FirstVoters::None,
+            InitialVoters::None => InitialVoterSource::None,
         };
         let options = FormatOptions::new(&request.cluster_id, voters, request.bootstrap.clone());
         let opened = LogDirectory::open(Arc::new(FsStorage::default()), Path::new(directory));

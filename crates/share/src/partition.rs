@@ -167,7 +167,11 @@ impl SharePartition {
 
     /// The offset range to read from the log to deliver up to `records` records; it may extend past the log end offset.
     /// Returns `None` if the in-flight limit is reached and no record is available for redelivery.
-    pub fn wanted(&self, rules: &SharePartitionConfig, records: u32) -> Option<Range<Offset>> {
+    pub fn range_to_read(
+        &self,
+        rules: &SharePartitionConfig,
+        records: u32,
+    ) -> Option<Range<Offset>> {
         let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
         let redeliverable = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
         let (mut remaining, mut wanted) = (u64::from(records), None::<Range<Offset>>);
@@ -182,13 +186,19 @@ impl SharePartition {
         wanted
     }
 
+    /// Deprecated alias of [`Self::range_to_read`].
+    #[deprecated(since = "0.1.2", note = "renamed to `range_to_read`")]
+    pub fn wanted(&self, rules: &SharePartitionConfig, records: u32) -> Option<Range<Offset>> {
+        self.range_to_read(rules, records)
+    }
+
     fn deliverable(&self) -> impl Iterator<Item = (Offset, &Span)> {
         let all = self.spans.by_start.iter().map(|(first, span)| (*first, span));
         all.filter(|(_, it)| it.is_acquirable() && it.revision <= self.saved)
     }
 
-    /// Acquires records for a member. The caller has read the offset range from [`Self::wanted`] in complete batches,
-    /// the last of which ends at `read_to`.
+    /// Acquires records for a member. The caller has read the offset range from [`Self::range_to_read`] in complete
+    /// batches, the last of which ends at `read_to`.
     pub fn acquire(
         &mut self,
         now: MonoTime,
@@ -243,7 +253,7 @@ impl SharePartition {
     }
 
     /// Archives records that must not be delivered, because compaction removed them or their transaction was aborted.
-    pub fn pass_over(&mut self, offsets: Range<Offset>) {
+    pub fn archive_undeliverable(&mut self, offsets: Range<Offset>) {
         self.spans.grow(offsets.end);
         let changed = self.bump_revision();
         for span in self.spans.split_range(offsets).filter(|it| it.is_acquirable()) {
@@ -252,12 +262,24 @@ impl SharePartition {
         self.spans.advance(self.spans.start);
     }
 
+    /// Deprecated alias of [`Self::archive_undeliverable`].
+    #[deprecated(since = "0.1.2", note = "renamed to `archive_undeliverable`")]
+    pub fn pass_over(&mut self, offsets: Range<Offset>) {
+        self.archive_undeliverable(offsets)
+    }
+
     /// Advances the start offset to the log start offset, dropping the records that retention has deleted.
-    pub fn log_starts_at(&mut self, start: Offset) {
+    pub fn advance_to_log_start(&mut self, start: Offset) {
         if self.spans.start < start {
             self.bump_revision();
             self.spans.advance(start);
         }
+    }
+
+    /// Deprecated alias of [`Self::advance_to_log_start`].
+    #[deprecated(since = "0.1.2", note = "renamed to `advance_to_log_start`")]
+    pub fn log_starts_at(&mut self, start: Offset) {
+        self.advance_to_log_start(start)
     }
 
     /// Applies a member's acknowledgements atomically. The response may be sent once the returned revision is
@@ -369,7 +391,7 @@ impl SharePartition {
     ///
     /// # Errors
     /// Fails if one of the records is not in flight, or is already acknowledged, archiving or archived.
-    pub fn overrule(
+    pub fn admin_acknowledge(
         &mut self,
         rules: &SharePartitionConfig,
         offsets: Range<Offset>,
@@ -390,6 +412,17 @@ impl SharePartition {
         }
         self.spans.advance(self.spans.start);
         Ok(changed)
+    }
+
+    /// Deprecated alias of [`Self::admin_acknowledge`].
+    #[deprecated(since = "0.1.2", note = "renamed to `admin_acknowledge`")]
+    pub fn overrule(
+        &mut self,
+        rules: &SharePartitionConfig,
+        offsets: Range<Offset>,
+        rejects: bool,
+    ) -> Result<Revision, ShareError> {
+        self.admin_acknowledge(rules, offsets, rejects)
     }
 
     /// The records that are ready for the dead-letter queue: their archiving state is persisted, so they are never

@@ -305,13 +305,13 @@ impl Machine for ShareShard {
             change.into_iter().for_each(|change| self.append(key.clone(), change));
             stored
         });
-        if let Some((token, response)) = self.journal.after_all((token, response)) {
+        if let Some((token, response)) = self.journal.wait_for_uncommitted((token, response)) {
             self.reply(token, response);
         }
     }
 
     fn handle_timeout(&mut self, now: Now) {
-        for (token, _) in self.journal.give_up(now.mono) {
+        for (token, _) in self.journal.take_timed_out(now.mono) {
             self.reply(token, Err(ShareError::Unavailable));
         }
         if self.prune_at.is_some_and(|at| at <= now.mono) {
@@ -321,7 +321,7 @@ impl Machine for ShareShard {
     }
 
     fn poll_timeout(&self) -> Option<MonoTime> {
-        self.journal.give_up_at().into_iter().chain(self.prune_at).min()
+        self.journal.next_deadline().into_iter().chain(self.prune_at).min()
     }
 
     fn poll(&mut self) -> Option<Step<Self>> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_group::{GroupId, StateWork};
+use ottla_group::{GroupId, ShareStatePartitions};
 use ottla_log::storage::CrashMode;
 use ottla_metadata::controller::{Response, Token};
 use ottla_metadata::{BrokerRegistration, ClusterImage, ImageDelta};
@@ -128,7 +128,7 @@ pub(crate) enum Step {
     InitializeShareState {
         node_index: usize,
         group: GroupId,
-        work: StateWork,
+        work: ShareStatePartitions,
     },
 }
 

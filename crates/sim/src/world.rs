@@ -521,7 +521,8 @@ impl World {
         let Some(leader) = self.leader() else { return Ok(()) };
         let (now, voter) = (self.now(), Voter::new(self.key(node_index), Vec::new()));
         let handshake = PeerHello::new("sim", &voter).encode();
-        let result = self.running(leader).map(|running| running.quorum.greeted(now, handshake));
+        let result =
+            self.running(leader).map(|running| running.quorum.handle_hello(now, handshake));
         assert!(result.is_some_and(|result| result.is_ok()), "the leader rejected the handshake");
         self.process_effects(leader, Effects::default())
     }

@@ -132,7 +132,7 @@ fn unsynced_segment(
     synced: &SimStorage,
 ) -> Result<Option<String>, Box<dyn Error>> {
     let directory = LogDirectory::open(Arc::new(written), path)?;
-    if directory.take_clean_mark()?.is_none() {
+    if directory.take_clean_shutdown_marker()?.is_none() {
         return Ok(None);
     }
     let is_log = |kind: &_| matches!(kind, PartitionDirKind::Live(_) | PartitionDirKind::Future(_));

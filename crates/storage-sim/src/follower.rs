@@ -10,7 +10,7 @@ use ottla_partitions::{
     FetchIsolation, OffsetSpec, Partition, ReadOutcome, ReadSpec, Reader, Truncation,
     wait_until_durable,
 };
-use ottla_replica::{EpochEnd, Fetched, FollowError, FromLeader, Position};
+use ottla_replica::{EpochEnd, FollowError, FollowerFetch, LeaderFetchResponse, Position};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::disk::Disk;
@@ -134,7 +134,7 @@ impl Fetch<'_> {
             .filter(|it| it.is_active())
             .map(|it| it.epoch);
         let eligible = registered.is_some() && registered == broker_epoch;
-        let fetched = Fetched {
+        let fetched = FollowerFetch {
             node: local_node.id(),
             broker_epoch,
             offset: at.offset,
@@ -165,7 +165,7 @@ impl Fetch<'_> {
             });
             return to.is_some_and(|to| self.truncate(partition, sent, Truncation::To(to)));
         }
-        let fetched = FromLeader {
+        let fetched = LeaderFetchResponse {
             high_watermark: Some(read.high_watermark),
             log_start: Some(read.log_start),
             records: read.records.as_bytes().cloned().unwrap_or_default(),

@@ -124,7 +124,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
     for (topic, index) in lost.filter_map(|it| Some((image.topic_by_id(it.topic)?, it.partition))) {
         let name = TopicPartition::new(topic.name.clone(), index);
         let is_trusted = (topic.partitions.get(&index))
-            .is_none_or(|it| it.counts_on(id) || it.last_known_elr.contains(&id));
+            .is_none_or(|it| it.is_leader_or_in_isr_or_elr(id) || it.last_known_elr.contains(&id));
         let excused = world.with(|state| {
             state.history.has_lost_replicas = true;
             let history = state.history.partition_mut((topic.id, index));

@@ -13,7 +13,7 @@ use ottla_metadata::controller::{
 use ottla_metadata::features::supported_features;
 use ottla_metadata::{Endpoint, LeaderRecovery, SecurityProtocol};
 use ottla_partitions::{Assignment, Partition};
-use ottla_replica::{Changed, IsrRequest, IsrResponse};
+use ottla_replica::{IsrRequest, IsrResponse, UpdatedIsrState};
 use ottla_types::{BrokerEpoch, ErrorCode, Offset};
 
 use crate::controller::CLUSTER_ID;
@@ -184,7 +184,7 @@ fn send_isr_change(
         return None;
     };
     match results.pop()?.2 {
-        Ok(altered) => Some(IsrResponse::Changed(Changed {
+        Ok(altered) => Some(IsrResponse::Changed(UpdatedIsrState {
             leader_epoch: altered.leader_epoch,
             partition_epoch: altered.partition_epoch,
             isr: altered.isr,

@@ -185,7 +185,10 @@ fn open(
         if process.is_alive() {
             invariants::check_opened_directory(world, process.id, &log);
         }
-        found.push((path, Ok(OpenedDirectory { clean_marker: log.take_clean_mark()?, log })));
+        found.push((
+            path,
+            Ok(OpenedDirectory { clean_marker: log.take_clean_shutdown_marker()?, log }),
+        ));
     }
     anyhow::ensure!(found.iter().any(|(_, dir)| dir.is_ok()), "all log directories have failed");
     let identity = NodeIdentity {
@@ -300,8 +303,11 @@ fn run_housekeeping(Broker { process, replicas }: &Broker) {
         if due <= now() {
             housekeeping.tick();
             due = now() + Duration::from_secs(1);
-        } else if process.wait_for(due - now(), replicas.directories.wait_for_alarm()).is_some() {
-            housekeeping.handle_alarm();
+        } else if process
+            .wait_for(due - now(), replicas.directories.wait_for_failure_or_shortage())
+            .is_some()
+        {
+            housekeeping.handle_failures_and_shortages();
         }
     }
 }

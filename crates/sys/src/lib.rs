@@ -31,7 +31,7 @@ pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_defau
 pub use lock::lock_exclusive;
 pub use map::MappedFile;
 pub use memory::{memory_max, release_free_memory};
-pub use port::{NearEnd, PortHolder, connected_process, port_holder};
+pub use port::{ConnectionOwner, PortHolder, connected_process, port_holder};
 pub use process::{
     OpenFiles, ProcessUsage, is_near_open_files_max, open_files, open_files_max, process_usage,
     raise_open_files_max,
@@ -50,3 +50,7 @@ pub use ProcessSignal as Notice;
 pub fn notify(pid: u32, notice: ProcessSignal) -> std::io::Result<()> {
     send_signal(pid, notice)
 }
+
+#[deprecated(since = "0.1.2", note = "renamed to `ConnectionOwner`")]
+#[doc(hidden)]
+pub use ConnectionOwner as NearEnd;

@@ -31,7 +31,7 @@ pub fn port_holder(port: u16) -> io::Result<Option<PortHolder>> {
 
 /// The owner of the local end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NearEnd {
+pub enum ConnectionOwner {
     /// The candidate process with this pid.
     Of(u32),
     /// A process that is not one of the candidates.
@@ -50,7 +50,7 @@ pub fn connected_process(
     near: SocketAddrV4,
     far: SocketAddrV4,
     candidates: &[u32],
-) -> io::Result<NearEnd> {
+) -> io::Result<ConnectionOwner> {
     let connections = fs::read_to_string("/proc/net/tcp")?;
     // The kernel prints an address as a number in the machine's byte order.
     let format_address = |address: SocketAddrV4| {
@@ -62,9 +62,9 @@ pub fn connected_process(
         let is_match = fields.next()? == near && fields.next()? == far;
         is_match.then(|| fields.nth(6)?.parse().ok()).flatten()
     });
-    let Some(inode) = inode else { return Ok(NearEnd::Unlisted) };
+    let Some(inode) = inode else { return Ok(ConnectionOwner::Unlisted) };
     let holder = candidates.iter().copied().find(|pid| has_socket(*pid, inode));
-    Ok(holder.map_or(NearEnd::Foreign, NearEnd::Of))
+    Ok(holder.map_or(ConnectionOwner::Foreign, ConnectionOwner::Of))
 }
 
 /// Parses the user id and inode from a line of `/proc/net/tcp`, if it describes a socket that listens on this port.
@@ -122,11 +122,17 @@ mod tests {
         };
         let (from, to) = (v4(near.local_addr().unwrap()), v4(near.peer_addr().unwrap()));
         let own_pid = std::process::id();
-        assert_eq!(connected_process(from, to, &[1, own_pid]).unwrap(), NearEnd::Of(own_pid));
-        assert_eq!(connected_process(from, to, &[]).unwrap(), NearEnd::Foreign);
+        assert_eq!(
+            connected_process(from, to, &[1, own_pid]).unwrap(),
+            ConnectionOwner::Of(own_pid)
+        );
+        assert_eq!(connected_process(from, to, &[]).unwrap(), ConnectionOwner::Foreign);
         // Another connection may have the same local port, to another address.
         let elsewhere = SocketAddrV4::new(*to.ip(), 1);
-        assert_eq!(connected_process(from, elsewhere, &[own_pid]).unwrap(), NearEnd::Unlisted);
+        assert_eq!(
+            connected_process(from, elsewhere, &[own_pid]).unwrap(),
+            ConnectionOwner::Unlisted
+        );
     }
 
     #[test]

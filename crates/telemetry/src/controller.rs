@@ -31,7 +31,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, metric) in metrics {
         register_gauge(telemetry, definition, &[], move |s| {
-            count(metric(&s.node.image.load().figures()))
+            count(metric(&s.node.image.load().stats()))
         });
     }
     register_gauge(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied);

@@ -204,7 +204,7 @@ fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
             let clients = telemetry.client_metrics.render(format, telemetry.node.clock.now());
             let broker_text: TextChunks = match &*rules {
                 Some(rules) => Box::new(iter::once(rules.render(registry, now, format))),
-                None => Box::new(format.pieces(registry, now)),
+                None => Box::new(format.render_chunks(registry, now)),
             };
             Body::new(ChunkedBody(Box::new(iter::once(clients).chain(broker_text))))
         });

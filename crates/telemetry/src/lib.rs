@@ -186,8 +186,9 @@ fn register_table(
 ) {
     let weak = Arc::downgrade(telemetry);
     let registry = &telemetry.node.metrics;
-    registry
-        .listed(definitions, move || weak.upgrade().map_or_else(Columns::default, |s| read(&s)));
+    registry.register_gauge_table(definitions, move || {
+        weak.upgrade().map_or_else(Columns::default, |s| read(&s))
+    });
 }
 
 /// The version of this build, as reported by `app-info`.

@@ -70,7 +70,7 @@ pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
     let reasons = [
         (has(Shortage::Space), "a log directory is full: records are rejected"),
         (
-            directories.has_full_links(),
+            directories.has_full_symlink_targets(),
             "the disk that a partition's symbolic link points to is full",
         ),
         (has(Shortage::Descriptors), "out of file descriptors"),

@@ -38,7 +38,7 @@ impl CertificateInfo {
 }
 
 /// Parses a DER certificate, such as one that a client presented; returns `None` if it is malformed.
-pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
+pub fn parse_certificate_info(certificate: &[u8]) -> Option<CertificateInfo> {
     let parsed = X509::from_der(certificate).ok()?;
     Some(CertificateInfo {
         name: name::rfc2253(parsed.subject_name())?,
@@ -47,6 +47,12 @@ pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
         expires: wall_time(parsed.not_after())?,
         hosts: hosts(&parsed),
     })
+}
+
+/// Deprecated alias of [`parse_certificate_info`].
+#[deprecated(since = "0.1.2", note = "renamed to `parse_certificate_info`")]
+pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
+    parse_certificate_info(certificate)
 }
 
 /// The subject's distinguished name, from which Kafka derives the principal; `None` if the certificate is malformed.

@@ -69,7 +69,7 @@ impl Crl {
     /// Whether a cache must keep this CRL in addition to the newly `fetched` ones, so that a stale mirror cannot undo a
     /// revocation. True if this CRL has been verified and has not expired, and no fetched CRL of the same CA and scope
     /// is at least as new.
-    pub fn outlasts(&self, fetched: &[Self], now: WallTime) -> bool {
+    pub fn must_stay_cached(&self, fetched: &[Self], now: WallTime) -> bool {
         let Some((key, scope)) = self.verified.get() else { return false };
         let replaces = |new: &Self| {
             is_same_name(new.list.issuer_name(), self.list.issuer_name())

@@ -34,7 +34,7 @@ mod test_der;
 mod trust;
 mod verifier;
 
-pub use certificate::{CertificateInfo, RENEWAL_DAYS, certificate_facts, distinguished_name};
+pub use certificate::{CertificateInfo, RENEWAL_DAYS, distinguished_name, parse_certificate_info};
 pub use config::{cipher_suite_name, protocol_name};
 pub use crl::Crl;
 pub use default_trust::set_default_trust_store;
@@ -54,3 +54,5 @@ pub use CertificateInfo as CertificateFacts;
 #[deprecated(since = "0.1.2", note = "renamed to `IssuedCertificate`")]
 #[doc(hidden)]
 pub use IssuedCertificate as Issued;
+#[expect(deprecated, reason = "a released name")]
+pub use certificate::certificate_facts;

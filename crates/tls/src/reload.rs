@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::certificate::{CertificateInfo, alternative_names, certificate_facts, subject};
+use crate::certificate::{CertificateInfo, alternative_names, parse_certificate_info, subject};
 use crate::config::{self, Curves};
 use crate::crl::Crl;
 use crate::error::TlsError;
@@ -105,7 +105,7 @@ impl<C> Reloadable<C> {
     pub fn certificate(&self) -> Option<CertificateInfo> {
         let loaded = self.loaded.lock();
         let keys = &loaded.1.identity.as_ref()?.keys;
-        let all = keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));
+        let all = keys.iter().filter_map(|key| parse_certificate_info(key.cert.first()?));
         all.min_by_key(|facts| facts.expires)
     }
 
@@ -320,7 +320,7 @@ fn check_same_identity(
         let names = alternative_names(after).zip(alternative_names(before));
         if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
             let [old, new] = [before, after].map(|leaf| {
-                let facts = leaf.to_der().ok().and_then(|der| certificate_facts(&der));
+                let facts = leaf.to_der().ok().and_then(|der| parse_certificate_info(&der));
                 facts.map(|it| it.hosts.join(", ")).unwrap_or_default()
             });
             return reject(format!(

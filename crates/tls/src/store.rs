@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
-use crate::certificate::{certificate_facts, subject};
+use crate::certificate::{parse_certificate_info, subject};
 use crate::crl::Crl;
 use crate::error::{StoreError, TlsError};
 use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
@@ -239,7 +239,7 @@ fn certified_key(
 impl Identity {
     /// Fails if the leaf certificate of any key has expired.
     pub(crate) fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
-        let mut all = self.keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));
+        let mut all = self.keys.iter().filter_map(|key| parse_certificate_info(key.cert.first()?));
         let Some(leaf) = all.find(|leaf| leaf.expires < now) else { return Ok(()) };
         let (place, name, expired) = (self.place.clone(), leaf.name, leaf.expires);
         Err(TlsError::Expired { place, name, expired, now })

@@ -261,10 +261,10 @@ fn verified_crl_is_replaced_only_by_a_usable_crl_that_is_not_older() {
         ("only-cas.pem", true),
         ("other-partition.pem", true),
     ] {
-        assert_eq!(crls.first().unwrap().outlasts(&parse(name), NOW), is_kept, "{name}");
+        assert_eq!(crls.first().unwrap().must_stay_cached(&parse(name), NOW), is_kept, "{name}");
     }
     assert!(
-        !parse("root.pem").first().unwrap().outlasts(&[], NOW),
+        !parse("root.pem").first().unwrap().must_stay_cached(&[], NOW),
         "an unverified CRL must not be kept"
     );
 }

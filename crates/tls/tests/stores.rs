@@ -6,7 +6,7 @@ mod shared;
 
 use ottla_tls::rustls::pki_types::CertificateDer;
 use ottla_tls::rustls::pki_types::pem::PemObject;
-use ottla_tls::{ServerTls, StoreType, TlsSettings, certificate_facts};
+use ottla_tls::{ServerTls, StoreType, TlsSettings, parse_certificate_info};
 use proptest::prelude::*;
 use shared::{NOW, pem_key_store, store_path};
 
@@ -186,13 +186,13 @@ fn broker_must_trust_its_own_certificate() {
 fn corrupt_certificates_never_panic() {
     for name in ["server.pem", "version-1.pem"] {
         let original = CertificateDer::from_pem_file(store_path(name)).unwrap();
-        assert!(certificate_facts(&original).is_some());
+        assert!(parse_certificate_info(&original).is_some());
         for at in 0..original.len() {
-            assert_eq!(certificate_facts(&original[..at]), None);
+            assert_eq!(parse_certificate_info(&original[..at]), None);
             for bit in 0..8 {
                 let mut corrupt = original.to_vec();
                 corrupt[at] ^= 1 << bit;
-                let _ = certificate_facts(&corrupt);
+                let _ = parse_certificate_info(&corrupt);
             }
         }
     }
@@ -201,7 +201,7 @@ fn corrupt_certificates_never_panic() {
 proptest! {
     #[test]
     fn random_bytes_do_not_parse_as_a_certificate(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        assert_eq!(certificate_facts(&bytes), None);
+        assert_eq!(parse_certificate_info(&bytes), None);
     }
 }
 

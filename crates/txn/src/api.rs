@@ -105,9 +105,9 @@ pub enum Response {
     /// The response to [`Request::EndTxn`]: the producer id and epoch for the next transaction.
     EndTxn(Result<ProducerIdAndEpoch, TxnError>),
     /// The response to [`Request::Describe`].
-    Describe(Result<Box<Described>, TxnError>),
+    Describe(Result<Box<DescribedTransaction>, TxnError>),
     /// The response to [`Request::List`].
-    List(Result<Vec<Listed>, TxnError>),
+    List(Result<Vec<ListedTransaction>, TxnError>),
 }
 
 impl Response {
@@ -203,7 +203,7 @@ pub struct ListFilter {
 
 /// An entry in a ListTransactions response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Listed {
+pub struct ListedTransaction {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id.
@@ -214,7 +214,7 @@ pub struct Listed {
 
 /// The description of a transactional id (API key 65).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Described {
+pub struct DescribedTransaction {
     /// The producer id and epoch.
     pub producer: ProducerIdAndEpoch,
     /// State of the transaction.
@@ -245,9 +245,10 @@ pub enum Output {
         /// The records; never empty.
         records: Vec<Record>,
     },
-    /// Write transaction markers, retrying indefinitely, and report each partition with [`crate::TxnShard::marked`].
+    /// Write transaction markers, retrying indefinitely, and report each partition with
+    /// [`crate::TxnShard::on_markers_written`].
     Mark(Markers),
-    /// Allocate a new producer id and pass it to [`crate::TxnShard::producer_id`]; requests are waiting for it.
+    /// Allocate a new producer id and pass it to [`crate::TxnShard::provide_producer_id`]; requests are waiting for it.
     WantProducerId,
 }
 

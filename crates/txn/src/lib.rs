@@ -8,8 +8,8 @@
 //! How to drive it:
 //! 1. Call [`TxnShard::new`], then [`TxnShard::replay`] for every record in the partition, then [`TxnShard::loaded`].
 //! 2. Call [`TxnShard::handle`] for requests, [`TxnShard::handle_timeout`] at the deadline from
-//!    [`TxnShard::poll_timeout`], [`TxnShard::high_watermark`] when it advances, and [`TxnShard::marked`] when markers
-//!    have been written.
+//!    [`TxnShard::poll_timeout`], [`TxnShard::high_watermark`] when it advances, and [`TxnShard::on_markers_written`]
+//!    when markers have been written.
 //! 3. After each of these, call [`TxnShard::poll_output`] until it returns `None`. Perform an [`Output::Append`]
 //!    immediately, and report the result with [`TxnShard::appended`] or [`TxnShard::append_failed`] before any other
 //!    call.
@@ -50,3 +50,11 @@ pub const SCHEMA: &str = include_str!("../schemas/transaction-coordinator.schema
 /// Deprecated alias of [`ProducerIdAndEpoch`].
 #[deprecated(since = "0.1.2", note = "renamed to `ProducerIdAndEpoch`")]
 pub type Credentials = ProducerIdAndEpoch;
+
+#[deprecated(since = "0.1.2", note = "renamed to `ListedTransaction`")]
+#[doc(hidden)]
+pub use ListedTransaction as Listed;
+
+#[deprecated(since = "0.1.2", note = "renamed to `DescribedTransaction`")]
+#[doc(hidden)]
+pub use DescribedTransaction as Described;

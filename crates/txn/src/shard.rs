@@ -221,7 +221,7 @@ impl TxnShard {
         let markers_overdue = stage.is_some_and(|stage| {
             matches!(stage, Stage::Ending(ending) if ending.updated.plus(timeout) <= now.wall)
         });
-        match markers_overdue || self.journal.waits_for(now.mono, timeout) {
+        match markers_overdue || self.journal.is_commit_overdue(now.mono, timeout) {
             true => TxnError::CoordinatorNotAvailable,
             false => TxnError::ConcurrentTransactions,
         }
@@ -239,11 +239,17 @@ impl TxnShard {
     }
 
     /// Provides a new producer id, as requested by [`Output::WantProducerId`].
-    pub fn producer_id(&mut self, now: Now, id: ProducerId) {
+    pub fn provide_producer_id(&mut self, now: Now, id: ProducerId) {
         self.spare = SpareProducerId { id: Some(id), is_needed: false, is_requested: false };
         for (token, request) in std::mem::take(&mut self.awaiting_producer_id) {
             self.handle(now, request, token);
         }
+    }
+
+    /// Deprecated alias of [`Self::provide_producer_id`].
+    #[deprecated(since = "0.1.2", note = "renamed to `provide_producer_id`")]
+    pub fn producer_id(&mut self, now: Now, id: ProducerId) {
+        self.provide_producer_id(now, id)
     }
 
     /// Reports that no producer id is currently available; requests waiting for one fail with a retriable error.

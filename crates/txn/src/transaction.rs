@@ -5,7 +5,7 @@
 //! ```text
 //!   Idle --begin--> Open --end--> Ending --complete--> Idle
 //!   Idle --initialise--> Idle
-//!   Idle --end_nothing--> Ending   (version 2: the client aborts without knowing whether a transaction is open)
+//!   Idle --abort_without_transaction--> Ending (version 2: the client does not know whether one is open)
 //! ```
 
 use std::collections::BTreeSet;
@@ -135,10 +135,20 @@ impl Transaction<Idle> {
 
     /// Aborts without an open transaction and bumps the epoch, for a client that does not know whether its transaction
     /// had begun (KIP-890).
-    pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
+    pub fn abort_without_transaction(
+        &self,
+        next_id: Option<ProducerId>,
+        now: WallTime,
+    ) -> Transaction<Ending> {
         let state = Ending { outcome: Outcome::Abort, partitions: BTreeSet::new(), started: now };
         let producer = Producer { next_id, ..self.producer.bumped(true) };
         Transaction { version: TransactionVersion::V2, ..self.transition(producer, now, state) }
+    }
+
+    /// Deprecated alias of [`Self::abort_without_transaction`].
+    #[deprecated(since = "0.1.2", note = "renamed to `abort_without_transaction`")]
+    pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
+        self.abort_without_transaction(next_id, now)
     }
 }
 
@@ -156,8 +166,14 @@ impl Transaction<Open> {
     }
 
     /// Whether the transaction has timed out.
-    pub fn is_late(&self, now: WallTime) -> bool {
+    pub fn has_timed_out(&self, now: WallTime) -> bool {
         self.timeout < NEVER && self.state.started.plus(self.timeout) < now
+    }
+
+    /// Deprecated alias of [`Self::has_timed_out`].
+    #[deprecated(since = "0.1.2", note = "renamed to `has_timed_out`")]
+    pub fn is_late(&self, now: WallTime) -> bool {
+        self.has_timed_out(now)
     }
 
     /// Commits or aborts at the client's request. In version 2 the marker already carries the next epoch, so that late

@@ -83,7 +83,7 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "the share coordinator responds before the commit",
         file: "share/src/shard.rs",
-        find: "self.journal.after_all((token, response))",
+        find: "self.journal.wait_for_uncommitted((token, response))",
         replace: "Some((token, response))",
         test: "it",
     },

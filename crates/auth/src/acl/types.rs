@@ -73,8 +73,14 @@ macro_rules! names {
             /// # Errors
             ///
             /// Fails if the code is unknown.
-            pub fn wanted(code: i8) -> Result<Option<Self>, UnknownName> {
+            pub fn from_filter_code(code: i8) -> Result<Option<Self>, UnknownName> {
                 if code == ANY { Ok(None) } else { Self::from_code(code).map(Some) }
+            }
+
+            /// Deprecated alias of [`Self::from_filter_code`].
+            #[deprecated(since = "0.1.2", note = "renamed to `from_filter_code`")]
+            pub fn wanted(code: i8) -> Result<Option<Self>, UnknownName> {
+                Self::from_filter_code(code)
             }
         }
 
@@ -202,14 +208,14 @@ mod tests {
 
     #[test]
     fn filter_codes_are_invalid_in_acls() {
-        assert_eq!(ResourceType::wanted(1), Ok(None));
-        assert_eq!(ResourceType::wanted(2), Ok(Some(ResourceType::Topic)));
+        assert_eq!(ResourceType::from_filter_code(1), Ok(None));
+        assert_eq!(ResourceType::from_filter_code(2), Ok(Some(ResourceType::Topic)));
         assert_eq!(
             ResourceType::from_code(1).unwrap_err().to_string(),
             "unknown resource type `1`"
         );
-        assert!(Permission::wanted(0).is_err());
-        assert!(Operation::wanted(16).is_err());
+        assert!(Permission::from_filter_code(0).is_err());
+        assert!(Operation::from_filter_code(16).is_err());
         assert!("reading".parse::<Operation>().is_err());
     }
 }

@@ -74,7 +74,7 @@ pub fn granted_token(response: &[u8]) -> Result<Secret, OAuthError> {
 }
 
 /// Extracts the reason from a provider's error response (RFC 6749, section 5.2), if the format is recognized.
-pub fn grant_refusal(response: &[u8]) -> Option<String> {
+pub fn parse_token_error(response: &[u8]) -> Option<String> {
     let response: Value = serde_json::from_slice(response).ok()?;
     let text = |name: &str| response.get(name).and_then(Value::as_str).map(sanitize);
     let error = text("error").or_else(|| text("errorCode"))?;
@@ -83,6 +83,12 @@ pub fn grant_refusal(response: &[u8]) -> Option<String> {
         Some(description) => format!("{error}: {description}"),
         None => error,
     })
+}
+
+/// Deprecated alias of [`parse_token_error`].
+#[deprecated(since = "0.1.2", note = "renamed to `parse_token_error`")]
+pub fn grant_refusal(response: &[u8]) -> Option<String> {
+    parse_token_error(response)
 }
 
 #[cfg(test)]
@@ -118,7 +124,7 @@ mod tests {
             let error = granted_token(response.as_bytes()).unwrap_err().to_string();
             assert!(!error.contains("hush"), "{error}");
         }
-        let reason = |response: &str| grant_refusal(response.as_bytes());
+        let reason = |response: &str| parse_token_error(response.as_bytes());
         assert_eq!(reason(r#"{"error":"invalid_client"}"#).as_deref(), Some("invalid_client"));
         assert_eq!(
             reason(r#"{"errorCode":"E1","errorSummary":"no\nway"}"#).as_deref(),

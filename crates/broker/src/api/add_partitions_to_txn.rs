@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, outcomes};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, partition_errors};
 use ottla_metadata::ClusterImage;
 use ottla_node_context::NodeContext;
 use ottla_protocol::ApiKey;
@@ -66,7 +66,7 @@ pub(crate) fn handle(
     reply_all(pending, move |responses| {
         let results = resolved.into_iter().zip(responses);
         let mut results = results.map(|((transaction, partitions), response)| {
-            let outcomes = partitions.map(|partitions| outcomes(&partitions, response));
+            let outcomes = partitions.map(|partitions| partition_errors(&partitions, response));
             transaction_result(version, &transaction, |partition| match &outcomes {
                 Ok(outcomes) => partition.and_then(|partition| outcomes.get(&partition).copied()),
                 Err(failed) => Some(match partition {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ottla_codec::Str;
 use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
-    ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupId, Refused, Request, Response,
+    ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupId, Request, RequestRejection,
+    Response,
 };
 use ottla_node_context::NodeContext;
 use ottla_protocol::consumer_group_describe_request::ConsumerGroupDescribeRequest;
@@ -54,7 +55,9 @@ pub(crate) fn handle(
                     group_error(&id, code.code(), Some(UNAUTHORIZED_TOPICS_MESSAGE.to_owned()))
                 }
             },
-            Err(Refused { error, message }) => group_error(&id, group_code(Some(error)), message),
+            Err(RequestRejection { error, message }) => {
+                group_error(&id, group_code(Some(error)), message)
+            }
         }));
         ConsumerGroupDescribeResponse { groups, ..Default::default() }
     })
@@ -74,7 +77,9 @@ fn check_topics(ctx: &RequestContext, group: &DescribedConsumerGroup) -> Result<
     names.into_iter().try_for_each(|name| ctx.check_topic(name))
 }
 
-fn into_groups(response: Response) -> Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)> {
+fn into_groups(
+    response: Response,
+) -> Vec<(GroupId, Result<DescribedConsumerGroup, RequestRejection>)> {
     let Response::ConsumerGroupDescribe(groups) = response else {
         unreachable!("expected a ConsumerGroupDescribe response")
     };

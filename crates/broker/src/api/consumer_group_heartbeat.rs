@@ -7,8 +7,8 @@ use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
-    Assignor, ConsumerGroupHeartbeat, Epoch, GroupId, HeartbeatKind, Refused, Request, Response,
-    TopicView,
+    Assignor, ConsumerGroupHeartbeat, Epoch, GroupId, HeartbeatKind, Request, RequestRejection,
+    Response, TopicView,
 };
 use ottla_node_context::NodeContext;
 use ottla_partitions::Rejection;
@@ -164,7 +164,9 @@ fn to_response(response: Response) -> ConsumerGroupHeartbeatResponse {
         unreachable!("expected a ConsumerGroupHeartbeat response")
     };
     let heartbeat = match result {
-        Err(Refused { error, message }) => return error_response(group_code(Some(error)), message),
+        Err(RequestRejection { error, message }) => {
+            return error_response(group_code(Some(error)), message);
+        }
         Ok(heartbeat) => heartbeat,
     };
     let topic = |(topic, partitions): (TopicId, Vec<PartitionIndex>)| TopicPartitions {

@@ -9,7 +9,7 @@ use ottla_protocol::DescribeTransactionsRequest;
 use ottla_protocol::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use ottla_txn::{Described, Request, Response, TxnError};
+use ottla_txn::{DescribedTransaction, Request, Response, TxnError};
 use ottla_types::{TopicName, WallTime};
 
 use crate::coordinator_reply::reply_all;
@@ -42,7 +42,7 @@ pub(crate) fn handle(
     })
 }
 
-fn transaction_state(result: Result<Box<Described>, TxnError>) -> TransactionState {
+fn transaction_state(result: Result<Box<DescribedTransaction>, TxnError>) -> TransactionState {
     let described = match result {
         Ok(described) => described,
         Err(error) => {

@@ -21,7 +21,7 @@ use ottla_partitions::{
 };
 use ottla_protocol::fetch_request::FetchRequest;
 use ottla_protocol::fetch_response::FetchResponse;
-use ottla_replica::Fetched;
+use ottla_replica::FollowerFetch;
 use ottla_telemetry::{ExpiredOperation, RequestSender};
 use ottla_types::{BrokerEpoch, ErrorCode, MonoTime, NodeId, Offset, TopicId};
 
@@ -57,8 +57,9 @@ pub(crate) fn handle(
     let max_bytes =
         clamp_size(request.max_bytes, max_response_bytes(&parts.node, &parts.quotas, ctx, replica));
     let mut fetch = PendingFetch {
-        changed: replica
-            .map(|it| context.changed().unwrap_or_else(|| ChangedPartitions::new(it.node, now))),
+        changed: replica.map(|it| {
+            context.changed_partitions().unwrap_or_else(|| ChangedPartitions::new(it.node, now))
+        }),
         parts: parts.clone(),
         ctx: ctx.clone(),
         context,
@@ -160,8 +161,8 @@ impl FetchingReplica {
         Some(Self { node, epoch, may_join_isr })
     }
 
-    fn fetch_state(self, params: &FetchParams) -> Option<Fetched> {
-        Some(Fetched {
+    fn fetch_state(self, params: &FetchParams) -> Option<FollowerFetch> {
+        Some(FollowerFetch {
             node: self.node,
             broker_epoch: self.epoch,
             offset: Offset::from_wire(params.fetch_offset)?,

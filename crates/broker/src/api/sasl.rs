@@ -182,7 +182,9 @@ fn wait_for_key_refresh(
     let listener_auth =
         parts.authentication.sasl(&connection.listener).filter(|_| is_first_oauth_message)?;
     let message = OAuthMessage::parse(message).ok()?;
-    listener_auth.issuer()?.wait_for_new_keys(message.token.expose(), parts.node.clock.both())
+    listener_auth
+        .issuer()?
+        .wait_for_new_keys(message.token.expose(), parts.node.clock.mono_and_wall())
 }
 
 /// Maximum number of user name characters logged for a failed authentication.
@@ -266,7 +268,7 @@ fn step(
         return Err(AuthFailure::new(text.clone(), &text));
     };
     let (image, nonce) = (parts.node.image.load(), ottla_sys::random_bytes());
-    let now = parts.node.clock.both();
+    let now = parts.node.clock.mono_and_wall();
     let context =
         authentication.exchange_context((&listener_auth, mechanism), &image, nonce, now.wall);
     let user = exchange.claimed_user(message);

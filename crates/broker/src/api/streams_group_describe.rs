@@ -111,7 +111,7 @@ fn member_to_wire(member: StreamsMember) -> described::Member {
 
 fn assignment_to_wire(tasks: &Tasks) -> described::Assignment {
     let ids = |(subtopology_id, partitions)| described::TaskIds { subtopology_id, partitions };
-    let [active_tasks, standby_tasks, warmup_tasks] =
-        TaskRole::ALL.map(|role| role.among(tasks).into_iter().map(ids).collect());
+    let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL
+        .map(|role| role.partitions_by_subtopology(tasks).into_iter().map(ids).collect());
     described::Assignment { active_tasks, standby_tasks, warmup_tasks }
 }

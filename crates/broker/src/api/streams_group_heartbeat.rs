@@ -262,10 +262,9 @@ fn to_response(
 ) -> StreamsGroupHeartbeatResponse {
     let ids = |(subtopology_id, partitions)| wire_response::TaskIds { subtopology_id, partitions };
     let list = |role: TaskRole| {
-        assigned
-            .tasks
-            .as_ref()
-            .map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
+        assigned.tasks.as_ref().map(|tasks: &Tasks| {
+            role.partitions_by_subtopology(tasks).into_iter().map(ids).collect()
+        })
     };
     let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(list);
     // The detail may contain client-supplied strings, and must fit in a protocol string.

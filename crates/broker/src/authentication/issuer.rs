@@ -60,7 +60,7 @@ impl Issuer {
             tracing::warn!(%listener, "{key} is not set: this listener may accept tokens that the identity provider issued for \
                  another purpose");
         }
-        if endpoint.is_exposed() {
+        if endpoint.is_remote_plaintext() {
             tracing::warn!(%listener, from = %endpoint, "the JWKS is fetched without TLS: an attacker on the network could substitute their own keys");
         }
         let interval = if endpoint.is_file() {

@@ -61,7 +61,7 @@ pub(crate) const fn error_code(kind: ResourceType) -> ErrorCode {
 /// The permissions that an API requires; `None` if it has no row, in which case everything is denied.
 ///
 /// The rows are split across three functions, so the compiler cannot detect a missing one; the test below does.
-pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Requirement]> {
+pub(crate) const fn required_permissions(api: ApiKey) -> Option<&'static [Requirement]> {
     match data_apis(api) {
         Some(needs) => Some(needs),
         None => match coordination_apis(api) {
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn no_row_ends_with_try_next() {
         for api in ApiKey::all() {
-            let last = needs(api).unwrap().last();
+            let last = required_permissions(api).unwrap().last();
             assert!(last.is_none_or(|last| last.on_denial != TryNext), "{api}");
         }
     }

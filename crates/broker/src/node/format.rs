@@ -10,7 +10,7 @@ use ottla_partitions::{ConfiguredDirectory, OpenedDirectory};
 use ottla_types::{Blame, DirectoryId};
 
 use super::StartError;
-use crate::storage::{self, FirstVoters, FormatOptions, StorageError};
+use crate::storage::{self, FormatOptions, InitialVoterSource, StorageError};
 
 /// Returns the directories' cluster id and the id of the metadata log directory.
 pub(super) fn identify_directories(
@@ -58,7 +58,9 @@ pub(super) fn format_if_new(
     let Some(mut options) = options else { return Ok(()) };
     options.cluster_id = match existing_id.as_deref().or(cluster_id) {
         Some(id) => id.to_owned(),
-        None if options.voters == FirstVoters::Standalone || storage::may_format_itself(config) => {
+        None if options.voters == InitialVoterSource::Standalone
+            || storage::may_format_itself(config) =>
+        {
             storage::random_uuid().to_string()
         }
         None => return Ok(()),
@@ -77,11 +79,11 @@ fn default_format_options(
 ) -> Result<Option<FormatOptions>, StartError> {
     let dynamic = config.quorum.voters.is_empty();
     let voters = match storage::may_format_itself(config) {
-        true if dynamic => FirstVoters::Standalone,
+        true if dynamic => InitialVoterSource::Standalone,
         false if !has_cluster_id => return Ok(None),
         false if dynamic && config.roles.controller => return Ok(None),
-        false if dynamic => FirstVoters::None,
-        _ => FirstVoters::Static,
+        false if dynamic => InitialVoterSource::None,
+        _ => InitialVoterSource::Static,
     };
     let bootstrap =
         Bootstrap::new(None, &Default::default(), dynamic).map_err(StorageError::from)?;
@@ -95,7 +97,7 @@ pub(super) fn take_clean_shutdown_markers(
     directories
         .into_iter()
         .map(|log| {
-            let marker = log.take_clean_mark()?;
+            let marker = log.take_clean_shutdown_marker()?;
             Ok(OpenedDirectory { log, clean_marker: marker })
         })
         .collect()
@@ -111,7 +113,7 @@ pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], er
     }
     for directory in directories {
         if let Some(Err(error)) =
-            directory.clean_marker.map(|marker| directory.log.write_clean_mark(marker))
+            directory.clean_marker.map(|marker| directory.log.write_clean_shutdown_marker(marker))
         {
             tracing::warn!(%error, "failed to restore the clean-shutdown marker; the next startup will run log recovery");
         }

@@ -166,7 +166,7 @@ pub(super) fn serve(parts: &Arc<NodeParts>, listeners: Vec<BoundListener>) -> Se
     options.budget = parts.telemetry.requests.budget.clone();
     options.stats = parts.telemetry.requests.net.clone();
     let dispatcher = Arc::new(Dispatcher::new(parts.clone()));
-    Server::start_within(listeners, dispatcher, options, &parts.connections)
+    Server::start_with_limits(listeners, dispatcher, options, &parts.connections)
 }
 
 fn to_usize(bytes: u64) -> usize {

@@ -55,7 +55,7 @@ pub(super) fn open_metadata(
     crate::file_permissions::restrict_metadata_files(root);
     let id = directory.log.meta().and_then(|meta| meta.directory_id);
     let replica_key = ReplicaKey::new(config.node_id, id.unwrap_or_default());
-    let now = clock.both();
+    let now = clock.mono_and_wall();
     let log = LogConfig {
         segment_bytes: config.controller.segment_bytes.into(),
         segment_age_max: config.controller.segment_age,
@@ -239,7 +239,8 @@ pub(super) fn maintain_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
     let (reserve, dir) =
         (directory.log.reserve().clone(), directory.log.path().display().to_string());
     tokio::spawn(async move {
-        let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) = (Reserve::establish, false);
+        let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) =
+            (Reserve::allocate_at_startup, false);
         loop {
             let task_reserve = reserve.clone();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || action(&task_reserve)).await

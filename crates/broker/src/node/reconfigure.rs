@@ -131,8 +131,8 @@ fn reject_ineffective_configs(
     let is_changed = |(name, text): &(&String, &String)| current.texts().get(*name) != Some(text);
     for (name, _) in layers.texts().iter().filter(is_changed).filter(|it| is_security_config(it.0))
     {
-        let Some(reason) = layers.why_inert(name, config) else { continue };
-        if !Layers::tolerates_inert(name, config) {
+        let Some(reason) = layers.ineffective_reason(name, config) else { continue };
+        if !Layers::allows_ineffective_config(name, config) {
             return Err(format!("{name} would have no effect: {reason}"));
         }
         tracing::warn!("{name} has no effect: {reason}");
@@ -283,8 +283,8 @@ fn outgoing_security(
         check().map_err(|error| format!("listener {listener}: {}", with_causes(&error)))?;
     }
     let security = match destination {
-        Destination::Brokers => OutgoingSecurity::to_brokers(config, texts),
-        Destination::Controllers => OutgoingSecurity::to_controllers(config, texts),
+        Destination::Brokers => OutgoingSecurity::for_brokers(config, texts),
+        Destination::Controllers => OutgoingSecurity::for_controllers(config, texts),
     };
     security.map_err(|error| error.to_string())
 }

@@ -230,7 +230,7 @@ async fn api_versions(admin: &Admin, terminal: Terminal) -> Result<(), Failure> 
         None => format!("key {key}"),
     };
     let mut apis: Vec<Api> = connection
-        .offered()
+        .api_versions()
         .api_keys
         .iter()
         .map(|api| Api {

@@ -211,8 +211,8 @@ impl RecordSource {
     /// Why some partitions cannot be read at the moment; others may still be readable.
     fn stall_reason(&self) -> Option<Waiting> {
         match self {
-            Self::Standalone(consumer) => consumer.hindered(),
-            Self::GroupMember(member) => member.hindered(),
+            Self::Standalone(consumer) => consumer.fetch_stall(),
+            Self::GroupMember(member) => member.fetch_stall(),
         }
     }
 

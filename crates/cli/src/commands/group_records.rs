@@ -119,7 +119,8 @@ pub(super) async fn release_or_archive(
         ),
     };
     terminal.confirm_with_warning(*yes, Some(warning), &question)?;
-    if let Err(error) = admin.overrule_record(group, (topic, index, Offset(*offset)), archive).await
+    if let Err(error) =
+        admin.release_or_archive_record(group, (topic, index, Offset(*offset)), archive).await
     {
         return Err(match error.code() {
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {

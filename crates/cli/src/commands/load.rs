@@ -201,7 +201,7 @@ fn print_summary(
     if is_stdout_taken {
         terminal.info(&results.text);
     }
-    match summary.ending() {
+    match summary.outcome() {
         RunOutcome::Passed => printed.map(|()| Exit::Ok),
         RunOutcome::Crossed => {
             let names = Vec::from_iter(summary.failed_thresholds()).join(", ");

@@ -292,7 +292,7 @@ impl Admin {
     /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<Vec<Feature>, ClientError> {
         let connection = self.client.bootstrap().await?;
-        let api_versions = connection.offered();
+        let api_versions = connection.api_versions();
         let mut features: BTreeMap<&str, Feature> = BTreeMap::new();
         let empty =
             |name: &str| Feature { name: name.to_owned(), supported: None, finalized: None };

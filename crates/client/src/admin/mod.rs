@@ -108,7 +108,7 @@ impl Admin {
         request: &Q,
         code: impl Fn(&Q::Response) -> i16,
     ) -> Result<(Q::Response, bool), ClientError> {
-        self.retry_idempotent(what, || self.client.any(request), code).await
+        self.retry_idempotent(what, || self.client.send_to_any_broker(request), code).await
     }
 
     /// The value for a request's `timeout_ms` field: how long the broker may work on the operation.

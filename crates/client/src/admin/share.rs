@@ -186,7 +186,7 @@ impl Admin {
     ///
     /// # Errors
     /// See [`Self::records_in_flight`]. Also fails if the record is not in flight.
-    pub async fn overrule_record(
+    pub async fn release_or_archive_record(
         &self,
         id: &str,
         (topic, index, offset): (&str, PartitionIndex, Offset),
@@ -219,6 +219,17 @@ impl Admin {
         Ok(all.try_for_each(|it| {
             BrokerError::check(it.error_code, it.error_message.as_deref(), what)
         })?)
+    }
+
+    /// Deprecated alias of [`Self::release_or_archive_record`].
+    #[deprecated(since = "0.1.2", note = "renamed to `release_or_archive_record`")]
+    pub async fn overrule_record(
+        &self,
+        id: &str,
+        (topic, index, offset): (&str, PartitionIndex, Offset),
+        archive: bool,
+    ) -> Result<(), ClientError> {
+        self.release_or_archive_record(id, (topic, index, offset), archive).await
     }
 
     /// Sets the start offsets of an empty share group, and discards its delivery state for those partitions.

@@ -73,7 +73,7 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
                 validate_only,
             };
-            let error = match retrier.run(self.client.any(&request)).await {
+            let error = match retrier.run(self.client.send_to_any_broker(&request)).await {
                 Ok(response) => {
                     for topic in remaining {
                         let mut result = creation_result(&response, &topic.name);

@@ -146,7 +146,7 @@ impl Producer {
         let identity = self.shared.request_producer_id(None).await?;
         if let Some(coordinator) = &self.shared.coordinator {
             let connection = coordinator.connection().await?;
-            let mut features = connection.offered().finalized_features.iter();
+            let mut features = connection.api_versions().finalized_features.iter();
             self.shared.state().adds_partitions =
                 !features.any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
         }

@@ -83,13 +83,13 @@ async fn leaderless_partition_blocks_no_other_and_new_partitions_are_consumed() 
         while seen.len() < 3 {
             let records = consumer.poll(Duration::from_millis(20)).await.unwrap();
             seen.extend(records.iter().map(|record| record.partition.0));
-            blocked = blocked.take().or_else(|| consumer.hindered());
+            blocked = blocked.take().or_else(|| consumer.fetch_stall());
         }
     })
     .await;
     assert_eq!(seen, [1, 0, 2]);
     assert!(blocked.unwrap().to_string().contains("LEADER_NOT_AVAILABLE"));
-    assert_eq!(consumer.hindered(), None);
+    assert_eq!(consumer.fetch_stall(), None);
 }
 
 /// Applies `change` to the first topic of an encoded Metadata response.
@@ -151,7 +151,7 @@ async fn failing_offset_lookup_blocks_no_other_partition() {
     }
     let mut seen = Vec::new();
     with_timeout(async {
-        while seen.is_empty() || consumer.hindered().is_none() {
+        while seen.is_empty() || consumer.fetch_stall().is_none() {
             seen.extend(consumer.poll(Duration::from_millis(20)).await.unwrap());
         }
     })

@@ -205,7 +205,7 @@ impl ListenerKeys<'_> {
     /// The value of `listener.name.X.KEY`, or of `KEY`.
     fn value(&self, name: &str) -> Value {
         let listener_key = format!("listener.name.{}.{name}", self.listener);
-        let raw = self.r.texts().get(&listener_key);
+        let raw = self.r.raw_values().get(&listener_key);
         let parsed = raw.and_then(|text| table::broker_key(name)?.parse(text).ok());
         parsed.unwrap_or_else(|| self.r.value(name))
     }
@@ -251,7 +251,7 @@ impl ListenerKeys<'_> {
         let (listener, mechanism) = (&self.listener, mechanism.to_lowercase());
         let mechanism_key = format!("listener.name.{listener}.{mechanism}.{name}");
         let names = [mechanism_key, format!("listener.name.{listener}.{name}"), name.to_owned()];
-        names.iter().find_map(|name| self.r.texts().get(name)).map(String::as_str)
+        names.iter().find_map(|name| self.r.raw_values().get(name)).map(String::as_str)
     }
 }
 
@@ -260,7 +260,7 @@ impl ListenerSecurity {
         let mut tls = TlsConfig::read(keys);
         // KIP-684: a SASL listener ignores `ssl.client.auth` unless the key has that listener's prefix.
         let own = format!("listener.name.{}.ssl.client.auth", keys.listener);
-        if protocol.has_sasl() && !keys.r.texts().contains_key(&own) {
+        if protocol.has_sasl() && !keys.r.raw_values().contains_key(&own) {
             tls.client_auth = ClientAuth::None;
         }
         Self { protocol, tls, sasl: SaslConfig::read(keys) }
@@ -337,12 +337,12 @@ impl SaslConfig {
 fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
     let is_oauth_key =
         |name: &str| name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.");
-    let names = keys.r.texts().keys().map(|name| table::listener_base(name).unwrap_or(name));
+    let names = keys.r.raw_values().keys().map(|name| table::listener_base(name).unwrap_or(name));
     let found = names.filter(|name| is_oauth_key(name)).filter_map(|name| {
         let text = keys.mechanism_value("OAUTHBEARER", name)?.trim();
         (!text.is_empty()).then(|| (name.to_owned(), Secret::from(text)))
     });
-    let fetches = RevocationConfig::of_listener(keys.r.texts(), &keys.listener).fetches;
+    let fetches = RevocationConfig::of_listener(keys.r.raw_values(), &keys.listener).fetches;
     found.chain(fetches.then(|| (RevocationConfig::FETCH_KEY.to_owned(), "true".into()))).collect()
 }
 
@@ -395,7 +395,8 @@ impl AuthorizerConfig {
     fn read(r: &Reader<'_>) -> Option<Self> {
         r.text("authorizer.class.name").filter(|class| !class.trim().is_empty())?;
         // These two keys are not in the config table, because in Kafka the authorizer defines them, not the broker.
-        let text = |name: &str| r.texts().get(name).map(String::as_str).unwrap_or_default().trim();
+        let text =
+            |name: &str| r.raw_values().get(name).map(String::as_str).unwrap_or_default().trim();
         let users = text("super.users").split(';').map(str::trim).filter(|user| !user.is_empty());
         Some(Self {
             super_users: users.map(str::to_owned).collect(),

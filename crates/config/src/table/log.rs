@@ -124,9 +124,9 @@ pub(super) const KEYS: &[Key] = &[
     long("log.cleaner.max.compaction.lag.ms").or("9223372036854775807").at_least(1).cluster_wide()
         .doc("The age of an uncompacted record at which its log becomes eligible for compaction, regardless of the \
              cleanable ratio."),
-    long("log.local.retention.ms").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
+    long("log.local.retention.ms").or("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
-    long("log.local.retention.bytes").or("-2").at_least(-2).cluster_wide().not_yet("tiered storage")
+    long("log.local.retention.bytes").or("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
         .doc("The local size of a tiered partition above which local segments are deleted; -2 uses retention.bytes."),
     int("producer.id.expiration.ms").or("86400000").at_least(1).low().cluster_wide()
         .doc("The idle time after which a partition forgets a producer id, unless it has an open transaction."),

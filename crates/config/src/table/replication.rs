@@ -24,7 +24,7 @@ pub(super) const KEYS: &[Key] = &[
     int("replica.socket.timeout.ms").or("30000").high()
         .doc("The timeout for a follower's requests to a leader."),
     int("replica.socket.receive.buffer.bytes").or("65536").high()
-        .not_yet("sizing the socket buffers of followers")
+        .not_implemented("sizing the socket buffers of followers")
         .doc("The SO_RCVBUF size of a follower's connection to a leader."),
     long("replica.high.watermark.checkpoint.interval.ms").or("5000").high()
         .doc("The interval at which each log directory's high watermarks are checkpointed."),
@@ -32,6 +32,6 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Set to org.apache.kafka.common.replica.RackAwareReplicaSelector to let consumers fetch in their rack. \
              Other values are ignored."),
     boolean("follower.fetch.last.tiered.offset.enable").or("false").cluster_wide()
-        .not_yet("tiered storage")
+        .not_implemented("tiered storage")
         .doc("Whether a new follower starts replicating at the last tiered offset."),
 ];

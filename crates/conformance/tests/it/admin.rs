@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[test]
 fn topics_are_created_described_expanded_and_deleted() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::with(NodeOptions::default().with("num.partitions", "3"))?;
+    let mut setup = Setup::start_with(NodeOptions::default().with("num.partitions", "3"))?;
     let created = setup.call(json!({"do": "createTopics", "topic": "defaults"}))?;
     assert_eq!(
         (&created["partitions"], &created["factor"]),
@@ -117,7 +117,7 @@ fn invalid_requests_return_kafka_errors() -> Result<()> {
 #[test]
 fn configs_have_values_sources_and_synonyms() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::with(NodeOptions::default().with("log.retention.hours", "48"))?;
+    let mut setup = Setup::start_with(NodeOptions::default().with("log.retention.hours", "48"))?;
     setup.create_topic("t", 1)?;
     let describe = json!({"do": "describeConfigs", "type": "TOPIC", "name": "t"});
     let configs = setup.call(describe.clone())?;
@@ -351,7 +351,7 @@ fn log_dirs_are_described() -> Result<()> {
         dir.path().join("one").display().to_string(),
         dir.path().join("two").display().to_string(),
     ];
-    let mut setup = Setup::with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
+    let mut setup = Setup::start_with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
     setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 100, "size": 100}}))?;
     let replica_dirs = |setup: &mut Setup| -> Result<Vec<String>> {

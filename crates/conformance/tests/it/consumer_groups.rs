@@ -20,7 +20,7 @@ fn start(session_ms: &str) -> Result<Setup> {
         ("group.consumer.assignment.interval.ms", "0"),
     ];
     let options = overrides.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with(k, v));
-    Setup::with(options)
+    Setup::start_with(options)
 }
 
 /// Starts a member of group `g`. `subscription` is a list of topics or a pattern.

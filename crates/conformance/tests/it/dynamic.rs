@@ -62,7 +62,7 @@ fn lowering_retention_deletes_segments() -> Result<()> {
         .with("log.retention.check.interval.ms", "500")
         .with("log.initial.task.delay.ms", "500")
         .with("log.segment.delete.delay.ms", "100");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     let configs = json!({"segment.bytes": "1048576"});
     setup.call(
         json!({"do": "createTopics", "topic": "short", "partitions": 1, "configs": configs}),

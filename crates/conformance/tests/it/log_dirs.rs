@@ -40,7 +40,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     ensure_java!();
     let root = TempDir::new("dirs")?;
     let dirs = ["one", "two"].map(|dir| root.path().join(dir).display().to_string());
-    let mut setup = Setup::with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
+    let mut setup = Setup::start_with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
     setup.create_topic("crash", 1)?;
     let config = json!({
         "acks": "all",

@@ -44,7 +44,8 @@ fn known_workload_is_counted_exactly() -> Result<()> {
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut setup = Setup::with(NodeOptions::default().with("ottla.http.listener", &address))?;
+    let mut setup =
+        Setup::start_with(NodeOptions::default().with("ottla.http.listener", &address))?;
     setup.create_topic("counted", 2)?;
     setup.create_topic("other", 1)?;
     let config = json!({"linger.ms": "5", "batch.size": "16384", "compression.type": "none"});
@@ -119,7 +120,8 @@ fn group_metrics_track_the_group_lifecycle() -> Result<()> {
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut setup = Setup::with(NodeOptions::default().with("ottla.http.listener", &address))?;
+    let mut setup =
+        Setup::start_with(NodeOptions::default().with("ottla.http.listener", &address))?;
     setup.create_topic("t", 3)?;
     let generate = json!({"count": 30, "size": 10, "partitions": 3});
     setup.call(json!({"do": "produce", "topic": "t", "generate": generate}))?;

@@ -69,7 +69,7 @@ fn check(policy: &Policy) -> Result<()> {
         .with("group.consumer.min.heartbeat.interval.ms", "300")
         .with("group.consumer.assignment.interval.ms", "0")
         .with("group.initial.rebalance.delay.ms", "100");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     setup.create_topic("t", 4)?;
     consumer_joins_classic_group(&mut setup, policy)?;
     classic_member_joins_consumer_group(&mut setup, policy)

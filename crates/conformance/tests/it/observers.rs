@@ -216,7 +216,7 @@ fn kafka_broker_bootstraps_from_a_snapshot() -> Result<()> {
     ensure_java!();
     let dynamic = short_metadata_retention().with("controller.quorum.voters", "");
     for options in [short_metadata_retention(), dynamic] {
-        let mut ottla = Setup::with(options)?;
+        let mut ottla = Setup::start_with(options)?;
         ottla.create_topic("before", 3)?;
         grow_until_first_segment_is_deleted(&mut ottla.driver, &ottla.node)?;
         let kafka = start_kafka_broker(&ottla.node)?;

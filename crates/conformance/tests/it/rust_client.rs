@@ -297,7 +297,7 @@ fn run_all_steps(kind: NodeKind) -> Result<()> {
             .0
             .bootstrap()
             .await?
-            .offered()
+            .api_versions()
             .finalized_features
             .iter()
             .any(is_new)

@@ -115,7 +115,7 @@ fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
         ["share.coordinator.state.topic.num.partitions", "offsets.topic.num.partitions"];
     let options =
         partition_count_keys.iter().fold(NodeOptions::default(), |all, key| all.with(key, "1"));
-    let mut setup = Setup::with(
+    let mut setup = Setup::start_with(
         options
             .with("group.share.heartbeat.interval.ms", "200")
             .with("group.share.min.heartbeat.interval.ms", "200"),

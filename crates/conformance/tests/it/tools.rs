@@ -292,7 +292,7 @@ fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     // Take a snapshot after every 100 bytes of metadata records.
     let options =
         NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "100");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     setup.create_topic("in-the-image", 2)?;
     let dir = setup.node.data_dir().join("__cluster_metadata-0");
     let snapshots = || -> Vec<PathBuf> {

@@ -210,7 +210,7 @@ fn ottla_consumer_waits_for_pending_transactional_offsets() -> Result<()> {
 fn ottla_txn_lists_and_aborts_open_and_hanging_transactions() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default().with("transaction.partition.verification.enable", "false");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     setup.create_topic("open", 1)?;
     setup.create_topic("hangs", 1)?;
     transact(&mut setup, "open", "busy", json!([["leave open", "1"]]))?;
@@ -249,7 +249,7 @@ fn timed_out_transaction_is_aborted() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
         .with("transaction.abort.timed.out.transaction.cleanup.interval.ms", "200");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     setup.create_topic("slow", 1)?;
     let config = json!({"config": {"transactional.id": "s", "transaction.timeout.ms": "1000"}});
     let send = json!({"topic": "slow", "value": "x"});

@@ -103,7 +103,7 @@ impl<K: CoordinatorKind> Shard<K> {
     /// Delivers a non-request event to the state machine, unless the shard is closed.
     pub(crate) fn update(self: &Arc<Self>, event: impl FnOnce(&mut K::Machine, Now)) {
         self.apply(Admission::default(), |state, now| {
-            state.driver.tell(|machine| event(machine, now));
+            state.driver.deliver_event(|machine| event(machine, now));
         });
     }
 
@@ -120,7 +120,7 @@ impl<K: CoordinatorKind> Shard<K> {
     /// Advances to a later leader epoch of this broker. Returns false if another broker may have been the leader in
     /// between.
     pub(super) fn advance_epoch(&self, epoch: LeaderEpoch) -> bool {
-        self.state.lock().driver.leads_in(epoch)
+        self.state.lock().driver.advance_leader_epoch(epoch)
     }
 
     pub(super) fn is_closed(&self) -> bool {

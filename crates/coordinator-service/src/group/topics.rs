@@ -63,7 +63,8 @@ pub(super) fn consumer_time_overrides(
     broker: &ConsumerGroups,
 ) -> BTreeMap<GroupId, ConsumerTimes> {
     let times = configured_groups(image).map(|(group, group_config)| {
-        let group_config = |key: &str, bounded: &Bounded| bounded.or_own(group_config(key));
+        let group_config =
+            |key: &str, bounded: &Bounded| bounded.effective_value(group_config(key));
         let times = ConsumerTimes {
             session_timeout: group_config("consumer.session.timeout.ms", &broker.session_timeout),
             heartbeat_interval: group_config(
@@ -102,13 +103,15 @@ pub(super) fn streams_settings<'a>(
     let number = |key| group_config(key).and_then(|text| text.trim().parse::<u32>().ok());
     let mut settings = StreamsSettings::default();
     settings.times = ConsumerTimes {
-        session_timeout: broker.session_timeout.or_own(group_config("streams.session.timeout.ms")),
+        session_timeout: broker
+            .session_timeout
+            .effective_value(group_config("streams.session.timeout.ms")),
         heartbeat_interval: broker
             .heartbeat_interval
-            .or_own(group_config("streams.heartbeat.interval.ms")),
+            .effective_value(group_config("streams.heartbeat.interval.ms")),
         assignment_interval: broker
             .assignment_interval
-            .or_own(group_config("streams.assignment.interval.ms")),
+            .effective_value(group_config("streams.assignment.interval.ms")),
     };
     let delay = number("streams.initial.rebalance.delay.ms");
     settings.initial_delay =
@@ -121,6 +124,6 @@ pub(super) fn streams_settings<'a>(
         group_config("streams.acceptable.recovery.lag").and_then(|text| text.trim().parse().ok());
     settings.recovery_lag = lag.unwrap_or(broker.recovery_lag);
     settings.offsets_interval =
-        broker.offsets_interval.or_own(group_config("streams.task.offset.interval.ms"));
+        broker.offsets_interval.effective_value(group_config("streams.task.offset.interval.ms"));
     settings
 }

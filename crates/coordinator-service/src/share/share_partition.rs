@@ -122,7 +122,8 @@ impl SharePartitionHandle {
     /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.record_fetch();
-        let next = self.with_core(|core| core.wanted(&share_partition_config(config), 1))??;
+        let next =
+            self.with_core(|core| core.range_to_read(&share_partition_config(config), 1))??;
         // Limit the read-ahead: a member typically acquires only a few hundred records, even if `max_bytes` is large.
         self.partition.uncached_range(next.start, max_bytes.min(MAX_READ_AHEAD))
     }
@@ -152,10 +153,10 @@ impl SharePartitionHandle {
         let mut delivery = Delivery::default();
         // If every round only skips offsets, nothing is delivered. The task wakes the fetch after persisting them.
         for _ in 0..MAX_READ_ROUNDS {
-            let Some(range) = core.wanted(&rules, request.max_records) else { break };
+            let Some(range) = core.range_to_read(&rules, request.max_records) else { break };
             let slice = read(range.clone())?;
-            core.log_starts_at(slice.log_start);
-            slice.absent.iter().for_each(|absent| core.pass_over(absent.clone()));
+            core.advance_to_log_start(slice.log_start);
+            slice.absent.iter().for_each(|absent| core.archive_undeliverable(absent.clone()));
             let is_short = slice.end < range.end && slice.records.len() < request.min_bytes;
             if !is_short && !slice.records.is_empty() {
                 delivery.acquired = core.acquire(
@@ -244,7 +245,8 @@ impl SharePartitionHandle {
         let mut state = self.state.lock();
         let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotInFlight))?;
         self.wakeup.notify_one();
-        core.overrule(&share_partition_config(config), offsets, reject).map_err(share_rejection)
+        core.admin_acknowledge(&share_partition_config(config), offsets, reject)
+            .map_err(share_rejection)
     }
 
     /// Waits until the share coordinator has persisted `revision`.

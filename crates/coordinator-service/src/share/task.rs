@@ -112,7 +112,7 @@ impl SharePartitionTask {
 
     fn wake_if_deliverable(&self, rules: &SharePartitionConfig) {
         let mut state = self.handle.state.lock();
-        let next = state.active().ok().flatten().and_then(|core| core.wanted(rules, 1));
+        let next = state.active().ok().flatten().and_then(|core| core.range_to_read(rules, 1));
         if next.is_some_and(|next| next.start < self.handle.partition.high_watermark()) {
             state.wake_waiters();
         }

@@ -73,7 +73,7 @@ impl CoordinatorKind for TransactionContext {
                 shard.spawn(async move {
                     let id = task_shard.context().producer_ids.take_or_fetch().await.ok();
                     task_shard.update(|transactions, now| match id {
-                        Some(id) => transactions.producer_id(now, id),
+                        Some(id) => transactions.provide_producer_id(now, id),
                         None => transactions.no_producer_id(),
                     });
                 });

@@ -37,7 +37,7 @@ impl PendingMarkers {
         if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
             let Markers { id, producer, .. } = &self.markers;
             shard.update(|transactions, now| {
-                transactions.marked(now, id, *producer, partitions);
+                transactions.on_markers_written(now, id, *producer, partitions);
             });
         }
     }

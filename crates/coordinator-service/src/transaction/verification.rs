@@ -82,7 +82,7 @@ impl PartitionVerification {
         if coordinator == node.id() {
             let local_response = verifier.transactions.submit(self.local_request()).wait().await;
             return match local_response {
-                Some(local_response) => outcomes(&self.partitions, local_response),
+                Some(local_response) => partition_errors(&self.partitions, local_response),
                 None => self.error_for_all_partitions(ErrorCode::NotCoordinator),
             };
         }
@@ -176,7 +176,10 @@ impl PartitionVerification {
 }
 
 /// Converts a shard's response into an error code for each of `partitions`.
-pub fn outcomes(partitions: &BTreeSet<TopicPartition>, response: Response) -> PartitionErrors {
+pub fn partition_errors(
+    partitions: &BTreeSet<TopicPartition>,
+    response: Response,
+) -> PartitionErrors {
     let all = |code| partitions.iter().map(|partition| (partition.clone(), code)).collect();
     match response {
         Response::AddPartitions(Ok(())) => all(ErrorCode::None),

@@ -94,12 +94,12 @@ impl Machine for NumberStore {
     }
 
     fn handle_timeout(&mut self, now: Now) {
-        let expired = self.journal.give_up(now.mono).into_iter();
+        let expired = self.journal.take_timed_out(now.mono).into_iter();
         self.replies.extend(expired.map(|(token, _)| (token, Err(Rejection::TimedOut))));
     }
 
     fn poll_timeout(&self) -> Option<MonoTime> {
-        self.journal.give_up_at()
+        self.journal.next_deadline()
     }
 
     fn poll(&mut self) -> Option<Step<Self>> {
@@ -294,7 +294,7 @@ fn close_rejects_pending_requests() {
     assert_eq!(run(&mut driver, &mut log), [(1, closed), (2, closed)]);
     log.commit();
     driver.replayed(log.replay(), log.end());
-    driver.tell(|_| panic!("a closed state machine receives no events"));
+    driver.deliver_event(|_| panic!("a closed state machine receives no events"));
     assert_eq!(run(&mut driver, &mut log), []);
     assert_eq!(driver.phase(), Phase::Closed);
 }
@@ -302,8 +302,8 @@ fn close_rejects_pending_requests() {
 #[test]
 fn skipped_epoch_signals_possible_other_leader() {
     let mut driver: Driver<NumberStore, u32> = Driver::new(NumberStore::new(), LeaderEpoch(1));
-    assert!(driver.leads_in(LeaderEpoch(2)));
-    assert!(driver.leads_in(LeaderEpoch(1)), "a stale image is ignored");
-    assert!(!driver.leads_in(LeaderEpoch(4)));
+    assert!(driver.advance_leader_epoch(LeaderEpoch(2)));
+    assert!(driver.advance_leader_epoch(LeaderEpoch(1)), "a stale image is ignored");
+    assert!(!driver.advance_leader_epoch(LeaderEpoch(4)));
     assert_eq!(driver.epoch(), LeaderEpoch(4));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::heartbeat::{Refused, TargetUpdate, check_group_size, check_instance};
+use super::heartbeat::{RequestRejection, TargetUpdate, check_group_size, check_instance};
 use super::member::{
     AssignedPartitions, ClassicMetadata, CurrentAssignment, Member, MemberState, Partitions,
     Subscription,
@@ -45,7 +45,7 @@ impl ConsumerGroup {
         let mut rest = self.members.iter().filter(|(id, _)| !leaving.contains(*id));
         let remaining =
             self.members.len() - leaving.iter().filter(|id| self.member(id).is_some()).count();
-        config.consumer_migration.downgrades()
+        config.consumer_migration.allows_downgrade()
             && 0 < remaining
             && remaining <= config.group_size_max
             && rest.all(|(_, member)| member.subscription.classic.is_some())
@@ -94,7 +94,7 @@ impl ConsumerGroup {
 
     fn can_downgrade_without(&self, config: &GroupConfig, replaced: &BTreeSet<MemberId>) -> bool {
         let mut rest = self.members.iter().filter(|(id, _)| !replaced.contains(*id));
-        config.consumer_migration.downgrades()
+        config.consumer_migration.allows_downgrade()
             && rest.all(|(_, member)| member.subscription.classic.is_some())
     }
 
@@ -352,15 +352,15 @@ pub(crate) fn convert_classic_group(
     classic: &ClassicGroup,
     config: &GroupConfig,
     topics: &dyn Topics,
-) -> Result<ConvertedGroup, Refused> {
+) -> Result<ConvertedGroup, RequestRejection> {
     let upgrade_error = |reason: &str| {
         let text = format!(
             "Cannot upgrade classic group {} to consumer group because {reason}.",
             classic.id
         );
-        Refused::new(GroupError::GroupIdNotFound, text)
+        RequestRejection::new(GroupError::GroupIdNotFound, text)
     };
-    if !config.consumer_migration.upgrades() {
+    if !config.consumer_migration.allows_upgrade() {
         return Err(upgrade_error("online upgrade is disabled"));
     }
     if !classic.uses_consumer_protocol_type() {

@@ -26,20 +26,20 @@ const METADATA_REFRESH_INTERVAL: Duration = Duration::from_millis(2_147_483_647)
 
 /// The error code and error message of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RequestRejection {
     /// The error.
     pub error: GroupError,
     /// The error message; `None` where Kafka sends none.
     pub message: Option<String>,
 }
 
-impl Refused {
+impl RequestRejection {
     pub(crate) fn new(error: GroupError, message: impl Into<String>) -> Self {
         Self { error, message: Some(message.into()) }
     }
 }
 
-impl From<GroupError> for Refused {
+impl From<GroupError> for RequestRejection {
     fn from(error: GroupError) -> Self {
         Self { error, message: None }
     }
@@ -50,7 +50,7 @@ pub(crate) fn check_heartbeat(
     group: &ConsumerGroup,
     config: &GroupConfig,
     heartbeat: &ConsumerGroupHeartbeat,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRejection> {
     match heartbeat.beat {
         HeartbeatKind::Leave | HeartbeatKind::LeaveForNow => return check_leave(group, heartbeat),
         HeartbeatKind::Join | HeartbeatKind::Stay(_) => {}
@@ -62,7 +62,7 @@ pub(crate) fn check_heartbeat(
     if is_unknown_state && heartbeat.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
         let text = "The consumer group member is in a unknown state. The member must abandon all \
                     its partitions and rejoin.";
-        return Err(Refused::new(GroupError::FencedMemberEpoch, text));
+        return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
     let before = member.and_then(|member| member.subscription.regex.as_deref()).unwrap_or("");
     match heartbeat.regex.as_deref() {
@@ -71,7 +71,7 @@ pub(crate) fn check_heartbeat(
                 let text = format!(
                     "SubscribedTopicRegex `{new}` is not a valid regular expression: {reason}."
                 );
-                Refused::new(GroupError::InvalidRegularExpression, text)
+                RequestRejection::new(GroupError::InvalidRegularExpression, text)
             })
         }
         _ => Ok(()),
@@ -83,7 +83,7 @@ pub(super) fn check_group_size(
     config: &GroupConfig,
     id: &MemberId,
     instance: Option<&InstanceId>,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRejection> {
     let known_instance = instance.is_some_and(|instance| group.static_member(instance).is_some());
     let is_full = config.consumer_group_size_max <= group.members().len();
     if is_full && !known_instance && group.member(id).is_none() {
@@ -91,7 +91,7 @@ pub(super) fn check_group_size(
             "The consumer group has reached its maximum capacity of {} members.",
             config.consumer_group_size_max
         );
-        return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
+        return Err(RequestRejection::new(GroupError::GroupMaxSizeReached, text));
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ pub(super) fn check_group_size(
 fn check_member<'a>(
     group: &'a ConsumerGroup,
     heartbeat: &ConsumerGroupHeartbeat,
-) -> Result<Option<&'a Member>, Refused> {
+) -> Result<Option<&'a Member>, RequestRejection> {
     let id = &heartbeat.member;
     match (&heartbeat.instance, heartbeat.beat) {
         (None, HeartbeatKind::Join) => Ok(group.member(id)),
@@ -118,7 +118,7 @@ fn check_member<'a>(
                         "Static member {id} with instance id {instance} cannot join the group \
                          because the instance id is owned by {holder} member."
                     );
-                    return Err(Refused::new(GroupError::UnreleasedInstanceId, text));
+                    return Err(RequestRejection::new(GroupError::UnreleasedInstanceId, text));
                 }
                 Ok(Some(member))
             }
@@ -132,7 +132,10 @@ fn check_member<'a>(
     }
 }
 
-fn check_leave(group: &ConsumerGroup, heartbeat: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
+fn check_leave(
+    group: &ConsumerGroup,
+    heartbeat: &ConsumerGroupHeartbeat,
+) -> Result<(), RequestRejection> {
     match &heartbeat.instance {
         Some(instance) => check_instance(group, instance, &heartbeat.member).map(drop),
         None if group.member(&heartbeat.member).is_some() => Ok(()),
@@ -144,23 +147,23 @@ pub(super) fn check_instance<'a>(
     group: &'a ConsumerGroup,
     instance: &InstanceId,
     id: &MemberId,
-) -> Result<&'a Member, Refused> {
+) -> Result<&'a Member, RequestRejection> {
     let Some((holder, member)) = group.static_member(instance) else {
         let text = format!("Instance id {instance} is unknown.");
-        return Err(Refused::new(GroupError::UnknownMemberId, text));
+        return Err(RequestRejection::new(GroupError::UnknownMemberId, text));
     };
     if holder != id {
         let text = format!(
             "Static member {id} with instance id {instance} was fenced by member {holder}."
         );
-        return Err(Refused::new(GroupError::FencedInstanceId, text));
+        return Err(RequestRejection::new(GroupError::FencedInstanceId, text));
     }
     Ok(member)
 }
 
-fn unknown_member_error(group: &ConsumerGroup, id: &MemberId) -> Refused {
+fn unknown_member_error(group: &ConsumerGroup, id: &MemberId) -> RequestRejection {
     let text = format!("Member {id} is not a member of group {}.", group.id);
-    Refused::new(GroupError::UnknownMemberId, text)
+    RequestRejection::new(GroupError::UnknownMemberId, text)
 }
 
 /// Validates the member epoch. The previous epoch is accepted, since the last response may have been lost, but only if
@@ -169,7 +172,7 @@ fn check_epoch(
     current: &CurrentAssignment,
     epoch: Epoch,
     heartbeat: &ConsumerGroupHeartbeat,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRejection> {
     let current_epoch = current.epoch;
     let comparison = match epoch.cmp(&current_epoch) {
         std::cmp::Ordering::Equal => return Ok(()),
@@ -187,7 +190,7 @@ fn check_epoch(
         "The consumer group member has a {comparison} member epoch ({epoch}) than the one known by the \
          group coordinator ({current_epoch}). The member must abandon all its partitions and rejoin."
     );
-    Err(Refused::new(GroupError::FencedMemberEpoch, text))
+    Err(RequestRejection::new(GroupError::FencedMemberEpoch, text))
 }
 
 fn is_subset(owned: &[(TopicId, Vec<PartitionIndex>)], held: &AssignedPartitions) -> bool {

@@ -116,7 +116,7 @@ impl Default for CurrentAssignment {
 
 impl CurrentAssignment {
     /// The placeholder for a member whose current assignment is tombstoned but whose subscription is not yet.
-    pub(crate) fn left() -> Self {
+    pub(crate) fn departed_placeholder() -> Self {
         Self { epoch: Epoch::LEFT, previous_epoch: Epoch::LEFT, ..Self::default() }
     }
 

@@ -81,7 +81,7 @@ fn resolve_patterns(
     let resolve_pattern = |pattern: &Arc<str>| {
         // An expression in the log was valid when it was written; if it no longer compiles, it matches nothing.
         let Ok(regex) = regex::compile(pattern) else { return BTreeSet::new() };
-        let found = names.iter().filter(|name| regex.is_match(name) && view.sees(name));
+        let found = names.iter().filter(|name| regex.is_match(name) && view.is_authorized(name));
         found.cloned().collect()
     };
     patterns.iter().map(|pattern| (pattern.clone(), resolve_pattern(pattern))).collect()

@@ -63,14 +63,14 @@ impl GroupShard {
 
     /// Fails the requests that timed out waiting for a commit. Their records stay in the log.
     pub(super) fn fail_timed_out_commits(&mut self, now: Now) {
-        for done in self.fx.journal.give_up(now.mono) {
+        for done in self.fx.journal.take_timed_out(now.mono) {
             self.run_completion(now, done, Err(GroupError::CoordinatorNotAvailable));
         }
         self.schedule_commit_timeout();
     }
 
     fn schedule_commit_timeout(&mut self) {
-        match self.fx.journal.give_up_at() {
+        match self.fx.journal.next_deadline() {
             Some(at) => self.fx.timers.schedule(at, Timer::Commit),
             None => self.fx.timers.cancel(&TimerKey::Commit),
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::GroupShard;
 use crate::api::{
-    ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, HeartbeatKind, Refused, Response,
-    TopicView,
+    ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, HeartbeatKind, RequestRejection,
+    Response, TopicView,
 };
 use crate::consumer::{ConsumerGroup, ConvertedGroup, check_heartbeat, convert_classic_group};
 use crate::editor::EditableGroup;
@@ -68,9 +68,9 @@ impl GroupShard {
     fn check_consumer_heartbeat(
         &self,
         heartbeat: &ConsumerGroupHeartbeat,
-    ) -> Result<Option<ConvertedGroup>, Refused> {
+    ) -> Result<Option<ConvertedGroup>, RequestRejection> {
         let id = &heartbeat.group;
-        let not_found = |text: String| Refused::new(GroupError::GroupIdNotFound, text);
+        let not_found = |text: String| RequestRejection::new(GroupError::GroupIdNotFound, text);
         let joining = heartbeat.beat == HeartbeatKind::Join;
         let (group, members) = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
@@ -108,7 +108,10 @@ impl GroupShard {
         self.fx.reply_when_committed(token, Response::ConsumerGroupDescribe(described));
     }
 
-    fn describe_consumer_group(&self, id: &GroupId) -> Result<DescribedConsumerGroup, Refused> {
+    fn describe_consumer_group(
+        &self,
+        id: &GroupId,
+    ) -> Result<DescribedConsumerGroup, RequestRejection> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId.into());
         }
@@ -119,7 +122,7 @@ impl GroupShard {
             Some(_) => format!("Group {id} is not a consumer group."),
             None => format!("Group {id} not found."),
         };
-        Err(Refused::new(GroupError::GroupIdNotFound, text))
+        Err(RequestRejection::new(GroupError::GroupIdNotFound, text))
     }
 
     /// Installs new topic metadata. `changed` lists the topics that were created, deleted or modified; `created` is

@@ -5,7 +5,7 @@ use super::GroupShard;
 use crate::api::{
     GroupError, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult, OffsetValue, Response,
 };
-use crate::offsets::View;
+use crate::offsets::ReadIsolation;
 use crate::registry::Group;
 use crate::state::State;
 use crate::types::{GroupId, Token, Topic};
@@ -13,7 +13,8 @@ use ottla_types::{PartitionIndex, TopicId, Uuid};
 
 impl GroupShard {
     pub(super) fn fetch_offsets(&mut self, request: OffsetFetch, token: Token) {
-        let view = if request.require_stable { View::Newest } else { View::Committed };
+        let view =
+            if request.require_stable { ReadIsolation::Newest } else { ReadIsolation::Committed };
         let (member, epoch) = (request.member.as_ref(), request.member_epoch);
         let checked = match self.groups.get(&request.group) {
             Some(Group::Consumer(group)) => group.check_fetch(member, epoch),
@@ -41,10 +42,10 @@ impl GroupShard {
         }
     }
 
-    fn group_exists_in(&self, view: View, id: &GroupId) -> bool {
+    fn group_exists_in(&self, view: ReadIsolation, id: &GroupId) -> bool {
         let group = match view {
-            View::Newest => self.groups.get(id),
-            View::Committed => self.groups.committed(id),
+            ReadIsolation::Newest => self.groups.get(id),
+            ReadIsolation::Committed => self.groups.committed(id),
         };
         match group {
             None => false,
@@ -53,7 +54,7 @@ impl GroupShard {
         }
     }
 
-    fn fetch_all(&self, view: View, group: &GroupId) -> Vec<OffsetFetchTopicResult> {
+    fn fetch_all(&self, view: ReadIsolation, group: &GroupId) -> Vec<OffsetFetchTopicResult> {
         let all = self.offsets.group_offsets(view, group);
         let topic = |(topic, partitions): (Topic, std::collections::BTreeMap<_, _>)| {
             let partition = |(index, value): (PartitionIndex, &OffsetValue)| {
@@ -68,7 +69,7 @@ impl GroupShard {
 
     fn fetch_topic(
         &self,
-        view: View,
+        view: ReadIsolation,
         group_exists: bool,
         group: &GroupId,
         requested: OffsetFetchTopic,
@@ -87,13 +88,13 @@ impl GroupShard {
 
     fn check_stable<'a>(
         &self,
-        view: View,
+        view: ReadIsolation,
         group: &GroupId,
         topic: &Topic,
         partition: PartitionIndex,
         value: Option<&'a OffsetValue>,
     ) -> Result<Option<&'a OffsetValue>, GroupError> {
-        if view == View::Newest && self.offsets.is_pending(group, topic, partition) {
+        if view == ReadIsolation::Newest && self.offsets.is_pending(group, topic, partition) {
             return Err(GroupError::UnstableOffsetCommit);
         }
         Ok(value)

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use ottla_coordinator::{Machine, Phase, Step, marker_in};
+use ottla_coordinator::{Machine, Phase, Step, marker_is_commit};
 use ottla_record::{Batch, BatchError, DecompressLimits};
 use ottla_types::{MonoTime, Offset};
 
@@ -22,7 +22,7 @@ impl Machine for GroupShard {
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError> {
         let header = batch.header();
         if header.attributes.is_control() {
-            if let Some((producer, committed)) = header.producer_id.zip(marker_in(batch)?) {
+            if let Some((producer, committed)) = header.producer_id.zip(marker_is_commit(batch)?) {
                 self.replay_marker(producer, committed);
             }
             return Ok(());

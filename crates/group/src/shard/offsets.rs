@@ -13,7 +13,7 @@ use crate::api::{
 };
 use crate::classic::ClassicGroup;
 use crate::journal::{Completion, Op};
-use crate::offsets::{OffsetKey, View};
+use crate::offsets::{OffsetKey, ReadIsolation};
 use crate::records;
 use crate::registry::Group;
 use crate::state::State;
@@ -228,7 +228,7 @@ impl GroupShard {
         records: &mut Vec<Record>,
         ops: &mut Vec<Op>,
     ) {
-        let stored = self.offsets.get(View::Newest, group, topic, partition).is_some();
+        let stored = self.offsets.get(ReadIsolation::Newest, group, topic, partition).is_some();
         if stored || self.offsets.is_pending(group, topic, partition) {
             records.push(records::offset_tombstone(group, topic, partition));
             self.offsets.write(group, topic, partition, None);
@@ -263,7 +263,7 @@ impl GroupShard {
         }
         for (key, value) in self.offsets.pending() {
             let (group, topic, partition) = key;
-            let stored = self.offsets.get(View::Newest, group, topic, *partition);
+            let stored = self.offsets.get(ReadIsolation::Newest, group, topic, *partition);
             if is_for_deleted_topic(topic, value)
                 && stored.is_none_or(|it| is_for_deleted_topic(topic, it))
             {

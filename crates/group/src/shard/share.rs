@@ -1,7 +1,9 @@
 //! Share group requests and timers. The group logic is in [`crate::share`].
 
 use super::GroupShard;
-use crate::api::{GroupError, Refused, Response, ShareRequest, ShareResponse, StateWork};
+use crate::api::{
+    GroupError, RequestRejection, Response, ShareRequest, ShareResponse, ShareStatePartitions,
+};
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
 use crate::registry::Group;
@@ -45,33 +47,38 @@ impl GroupShard {
             ShareRequest::Describe => {
                 ShareResponse::Described(Box::new(edit.group.describe(&*edit.topics.image)))
             }
-            ShareRequest::Partitions => ShareResponse::Work(StateWork {
+            ShareRequest::Partitions => ShareResponse::Work(ShareStatePartitions {
                 epoch: edit.group.epoch(),
                 partitions: edit.group.initialized(),
             }),
             ShareRequest::Reset(partitions) => ShareResponse::Work(edit.reset(partitions)),
             ShareRequest::Initialized { asked: requested, done } => {
                 edit.mark_initialized(&requested, &done);
-                ShareResponse::Work(StateWork::default())
+                ShareResponse::Work(ShareStatePartitions::default())
             }
             ShareRequest::CompleteInitialization { work, done } => {
                 let partitions = edit.complete_initialization(work, done);
-                ShareResponse::Work(StateWork { epoch: edit.group.epoch(), partitions })
+                ShareResponse::Work(ShareStatePartitions { epoch: edit.group.epoch(), partitions })
             }
             ShareRequest::Delete(topic_ids) => {
                 ShareResponse::Work(edit.begin_deleting(topic_ids.as_deref()))
             }
             ShareRequest::Deleted(deleted_topics) => {
                 edit.mark_deleted(&deleted_topics);
-                ShareResponse::Work(StateWork::default())
+                ShareResponse::Work(ShareStatePartitions::default())
             }
         };
         edit.finish(Some((token, Response::Share(Ok(response)))));
     }
 
     /// Validates a request. If the group does not exist, the request must be one that creates it.
-    fn check_share_request(&self, id: &GroupId, request: &ShareRequest) -> Result<(), Refused> {
-        let not_found = |text: String| Err(Refused::new(GroupError::GroupIdNotFound, text));
+    fn check_share_request(
+        &self,
+        id: &GroupId,
+        request: &ShareRequest,
+    ) -> Result<(), RequestRejection> {
+        let not_found =
+            |text: String| Err(RequestRejection::new(GroupError::GroupIdNotFound, text));
         let creates = match request {
             ShareRequest::Heartbeat(heartbeat) => heartbeat.epoch == Epoch(0),
             other => matches!(other, ShareRequest::Reset(_)),

@@ -2,7 +2,7 @@
 
 use super::GroupShard;
 use crate::api::{
-    GroupError, Refused, Response, StreamsHeartbeat, StreamsRequest, StreamsResponse,
+    GroupError, RequestRejection, Response, StreamsHeartbeat, StreamsRequest, StreamsResponse,
 };
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
@@ -102,10 +102,10 @@ impl GroupShard {
     }
 }
 
-fn not_found(id: &GroupId, other: Option<&Group>) -> Refused {
+fn not_found(id: &GroupId, other: Option<&Group>) -> RequestRejection {
     let text = match other {
         Some(_) => format!("Group {id} is not a streams group."),
         None => format!("Group {id} not found."),
     };
-    Refused::new(GroupError::GroupIdNotFound, text)
+    RequestRejection::new(GroupError::GroupIdNotFound, text)
 }

@@ -11,7 +11,8 @@ use super::{
     Change, Current, Member, Metadata, ShareGroup, Target, TargetEpoch, assignor, to_wire,
 };
 use crate::api::{
-    ConsumerGroupHeartbeatResponse, GroupError, PartitionSet, Refused, ShareHeartbeat, StateWork,
+    ConsumerGroupHeartbeatResponse, GroupError, PartitionSet, RequestRejection, ShareHeartbeat,
+    ShareStatePartitions,
 };
 use crate::config::GroupConfig;
 use crate::editor::GroupEditor;
@@ -27,18 +28,18 @@ pub(crate) fn check_heartbeat(
     group: &ShareGroup,
     config: &GroupConfig,
     heartbeat: &ShareHeartbeat,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRejection> {
     let (id, member, max_size) = (&group.id, &heartbeat.member, config.share_group_size_max);
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
-            return Err(Refused::new(GroupError::UnknownMemberId, text));
+            return Err(RequestRejection::new(GroupError::UnknownMemberId, text));
         }
         if max_size <= group.members.len() {
             let text = format!(
                 "Share group {id} has reached its maximum of {max_size} members (group.share.max.size)."
             );
-            return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
+            return Err(RequestRejection::new(GroupError::GroupMaxSizeReached, text));
         }
     }
     // The previous epoch is accepted too, because the response with the current epoch may have been lost.
@@ -51,7 +52,7 @@ pub(crate) fn check_heartbeat(
             "Member {member} sent the invalid member epoch {} and must rejoin.",
             heartbeat.epoch
         );
-        return Err(Refused::new(GroupError::FencedMemberEpoch, text));
+        return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
     Ok(())
 }
@@ -61,9 +62,9 @@ impl GroupEditor<'_, ShareGroup> {
     pub(crate) fn handle_heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
-    ) -> (ConsumerGroupHeartbeatResponse, StateWork) {
+    ) -> (ConsumerGroupHeartbeatResponse, ShareStatePartitions) {
         let (member, times) =
-            (heartbeat.member.clone(), *self.fx.config.share_times(&self.group.id));
+            (heartbeat.member.clone(), *self.fx.config.share_timeouts(&self.group.id));
         if heartbeat.epoch == Epoch::LEFT {
             self.remove(&member);
             let response = ConsumerGroupHeartbeatResponse {
@@ -72,11 +73,12 @@ impl GroupEditor<'_, ShareGroup> {
                 interval: None,
                 assignment: None,
             };
-            return (response, StateWork::default());
+            return (response, ShareStatePartitions::default());
         }
         let (before, subscription_changed) =
             (self.group.assigned_to(&member), self.update_subscription(heartbeat));
-        let (version, mut work) = (Some(self.topics.image.version()), StateWork::default());
+        let (version, mut work) =
+            (Some(self.topics.image.version()), ShareStatePartitions::default());
         let mut is_up_to_date = self.group.up_to_date_version == version;
         if !is_up_to_date {
             let names = self.group.subscribed_topics();

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use ottla_types::{PartitionIndex, TopicId};
 
 use super::{Change, Partitions, ShareGroup, to_partition_set, to_wire};
-use crate::api::{PartitionSet, StateWork};
+use crate::api::{PartitionSet, ShareStatePartitions};
 use crate::editor::GroupEditor;
 use crate::generated::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
@@ -97,15 +97,15 @@ impl GroupEditor<'_, ShareGroup> {
         })));
     }
 
-    fn issue_state_work(&mut self, partitions: PartitionSet) -> StateWork {
+    fn issue_state_work(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
         if !partitions.is_empty() {
             self.group.work_retry_deadline =
                 Some(self.now.mono.after(self.fx.config.share_initialize_retry_interval));
         }
-        StateWork { epoch: self.group.epoch(), partitions }
+        ShareStatePartitions { epoch: self.group.epoch(), partitions }
     }
 
-    pub(super) fn begin_initializing(&mut self, partitions: PartitionSet) -> StateWork {
+    pub(super) fn begin_initializing(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
         self.update_state_partitions(|state| {
             add(&mut state.initializing, &partitions);
             state.deleting.retain(|id| !partitions.contains_key(id));
@@ -117,7 +117,7 @@ impl GroupEditor<'_, ShareGroup> {
     }
 
     /// Reinitializes `partitions` in a new group epoch, which fences partition leaders that still have the old state.
-    pub(crate) fn reset(&mut self, partitions: PartitionSet) -> StateWork {
+    pub(crate) fn reset(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
         self.bump_epoch(self.group.metadata_hash());
         self.begin_initializing(partitions)
     }
@@ -125,7 +125,7 @@ impl GroupEditor<'_, ShareGroup> {
     /// Marks `done` as initialized, except for the partitions that a later initialization supersedes. Returns those.
     pub(crate) fn complete_initialization(
         &mut self,
-        work: StateWork,
+        work: ShareStatePartitions,
         mut done: PartitionSet,
     ) -> PartitionSet {
         let (mut requested, superseded) =
@@ -152,7 +152,7 @@ impl GroupEditor<'_, ShareGroup> {
         });
     }
 
-    pub(crate) fn begin_deleting(&mut self, topic_ids: Option<&[TopicId]>) -> StateWork {
+    pub(crate) fn begin_deleting(&mut self, topic_ids: Option<&[TopicId]>) -> ShareStatePartitions {
         let (mut partitions, topics) = (PartitionSet::new(), self.topics.image.clone());
         self.update_state_partitions(|state| {
             let tracked =

@@ -209,8 +209,14 @@ mod tests {
         survivors[0].1.retain(|it| it.0 == TaskRole::Active || it.1.partition == 5);
         survivors[1].1.retain(|it| it.0 == TaskRole::Active || it.1.partition == 2);
         let after = run_assignor(&[(6, true)], &survivors, 0);
-        assert_eq!(TaskRole::Active.among(&after[0])[&Str::from("0")], [0, 3, 5]);
-        assert_eq!(TaskRole::Active.among(&after[1])[&Str::from("0")], [1, 2, 4]);
+        assert_eq!(
+            TaskRole::Active.partitions_by_subtopology(&after[0])[&Str::from("0")],
+            [0, 3, 5]
+        );
+        assert_eq!(
+            TaskRole::Active.partitions_by_subtopology(&after[1])[&Str::from("0")],
+            [1, 2, 4]
+        );
     }
 
     proptest! {

@@ -85,7 +85,8 @@ impl StreamsGroup {
         role: TaskRole,
         topics: &dyn Topics,
     ) -> Vec<(Str, Vec<i32>)> {
-        let (tasks, mut all) = (role.among(current.assigned.keys()), Vec::new());
+        let (tasks, mut all) =
+            (role.partitions_by_subtopology(current.assigned.keys()), Vec::new());
         for subtopology in self.subtopologies() {
             let Some(task_partitions) = tasks.get(&subtopology.subtopology_id) else { continue };
             all.extend(input_topics(subtopology).map(|topic| {

@@ -12,7 +12,8 @@ use super::reconcile::MemberState;
 use super::topology::{ResolvedTopology, topologies_equal, validate};
 use super::{Change, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
 use crate::api::{
-    GroupError, Refused, StreamsAssignment, StreamsHeartbeat, StreamsResponse, StreamsStatus, Tasks,
+    GroupError, RequestRejection, StreamsAssignment, StreamsHeartbeat, StreamsResponse,
+    StreamsStatus, Tasks,
 };
 use crate::config::{GroupConfig, StreamsSettings};
 use crate::editor::GroupEditor;
@@ -27,7 +28,7 @@ use crate::types::{Epoch, MemberId, Now};
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A rejected heartbeat: `Ok` holds an `InvalidRequest` or `InvalidTopology` response, and `Err` a [`GroupError`].
-pub(crate) type Rejection = Result<StreamsResponse, Refused>;
+pub(crate) type Rejection = Result<StreamsResponse, RequestRejection>;
 
 /// Validates a heartbeat and returns the resolved topology that the group will use; empty if the member is leaving.
 pub(crate) fn check_heartbeat(
@@ -80,18 +81,18 @@ fn check_member(
     group: &StreamsGroup,
     config: &GroupConfig,
     heartbeat: &StreamsHeartbeat,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRejection> {
     let (id, member, max_size) = (&group.id, &heartbeat.member, config.streams_group_size_max);
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
-            return Err(Refused::new(GroupError::UnknownMemberId, text));
+            return Err(RequestRejection::new(GroupError::UnknownMemberId, text));
         }
         if max_size <= group.members.len() {
             let text = format!(
                 "Streams group {id} has reached its maximum of {max_size} members (group.streams.max.size)."
             );
-            return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
+            return Err(RequestRejection::new(GroupError::GroupMaxSizeReached, text));
         }
     }
     let is_valid_epoch = group.current_assignments.get(member).is_some_and(|it| {
@@ -106,7 +107,7 @@ fn check_member(
             "Member {member} sent the invalid member epoch {}. It must abandon all its tasks and rejoin.",
             heartbeat.epoch
         );
-        return Err(Refused::new(GroupError::FencedMemberEpoch, text));
+        return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
     Ok(())
 }

@@ -36,8 +36,8 @@ pub(super) fn write(group: &GroupId, change: &Change) -> Record {
 
 fn write_target(tasks: &Tasks) -> Bytes {
     let ids = |(subtopology_id, partitions)| target::TaskIds { subtopology_id, partitions };
-    let [active_tasks, standby_tasks, warmup_tasks] =
-        TaskRole::ALL.map(|role| role.among(tasks).into_iter().map(ids).collect());
+    let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL
+        .map(|role| role.partitions_by_subtopology(tasks).into_iter().map(ids).collect());
     encode_value(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
 }
 
@@ -59,11 +59,13 @@ fn write_current(current: &CurrentAssignment) -> Bytes {
 
 fn encode_tasks(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
     TaskRole::ALL.map(|role| {
-        let all = role.among(held.keys()).into_iter().map(|(subtopology_id, partitions)| {
-            let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);
-            let assignment_epochs = Some(epochs.collect()).filter(|_| role == TaskRole::Active);
-            current::TaskIds { subtopology_id, partitions, assignment_epochs }
-        });
+        let all = role.partitions_by_subtopology(held.keys()).into_iter().map(
+            |(subtopology_id, partitions)| {
+                let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);
+                let assignment_epochs = Some(epochs.collect()).filter(|_| role == TaskRole::Active);
+                current::TaskIds { subtopology_id, partitions, assignment_epochs }
+            },
+        );
         all.collect()
     })
 }

@@ -12,8 +12,8 @@ use ottla_group::generated::{
 };
 use ottla_group::{
     Assignor, ConsumerAssignment, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse,
-    DescribedConsumerGroup, Epoch, GroupId, HeartbeatKind, Record, Refused, Request, Topic,
-    TopicInfo, TopicView, Topics,
+    DescribedConsumerGroup, Epoch, GroupId, HeartbeatKind, Record, Request, RequestRejection,
+    Topic, TopicInfo, TopicView, Topics,
 };
 use ottla_types::{PartitionIndex, TopicId, Uuid};
 
@@ -122,7 +122,9 @@ pub(crate) fn heartbeat(line: &Line) -> ConsumerGroupHeartbeat {
     }
 }
 
-pub(crate) fn format_heartbeat(result: &Result<ConsumerGroupHeartbeatResponse, Refused>) -> String {
+pub(crate) fn format_heartbeat(
+    result: &Result<ConsumerGroupHeartbeatResponse, RequestRejection>,
+) -> String {
     match result {
         Err(rejected) => {
             format!("beat {:?} ({})", rejected.error, rejected.message.as_deref().unwrap_or("-"))
@@ -149,7 +151,7 @@ fn format_partitions(id: TopicId, all: &[PartitionIndex]) -> String {
 }
 
 pub(crate) fn format_group(
-    (id, described): &(GroupId, Result<DescribedConsumerGroup, Refused>),
+    (id, described): &(GroupId, Result<DescribedConsumerGroup, RequestRejection>),
 ) -> String {
     let group = match described {
         Err(rejected) => {

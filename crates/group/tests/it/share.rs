@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_group::{
     ConsumerGroupHeartbeatResponse, Epoch, GroupConfig, GroupError, PartitionSet, Request,
-    Response, ShareHeartbeat, ShareRequest, ShareResponse, StateWork,
+    Response, ShareHeartbeat, ShareRequest, ShareResponse, ShareStatePartitions,
 };
 use ottla_types::PartitionIndex;
 
@@ -42,7 +42,7 @@ impl Harness {
         &mut self,
         member: &str,
         epoch: i32,
-    ) -> Result<(ConsumerGroupHeartbeatResponse, StateWork), GroupError> {
+    ) -> Result<(ConsumerGroupHeartbeatResponse, ShareStatePartitions), GroupError> {
         let (client_id, client_host) = Default::default();
         let heartbeat = ShareHeartbeat {
             member: member.into(),
@@ -60,7 +60,7 @@ impl Harness {
         Ok((response, work))
     }
 
-    fn request_work(&mut self, request: ShareRequest) -> Result<StateWork, GroupError> {
+    fn request_work(&mut self, request: ShareRequest) -> Result<ShareStatePartitions, GroupError> {
         let ShareResponse::Work(work) = self.send_share_request(request)? else {
             panic!("expected a work response")
         };
@@ -68,7 +68,7 @@ impl Harness {
     }
 
     /// Reports that `work` succeeded for all its partitions. Returns those that a later initialization supersedes.
-    fn complete(&mut self, work: &StateWork) -> Result<PartitionSet, GroupError> {
+    fn complete(&mut self, work: &ShareStatePartitions) -> Result<PartitionSet, GroupError> {
         let (work, done) = (work.clone(), work.partitions.clone());
         Ok(self.request_work(ShareRequest::CompleteInitialization { work, done })?.partitions)
     }
@@ -161,7 +161,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
         );
         assert_eq!(
             harness.heartbeat("a", 2).unwrap().1,
-            StateWork::default(),
+            ShareStatePartitions::default(),
             "no third initialization should start"
         );
         assert_eq!(harness.complete(&second), Ok(PartitionSet::new()));

@@ -265,14 +265,16 @@ fn stateful_tasks_move_after_new_owner_catches_up() {
     world.settle();
     world.members.insert(1, Member::new(1, true));
     let subtopologies_by_role = |world: &World| {
-        TaskRole::ALL.map(|role| Vec::from_iter(role.among(&world.members[&1].assigned)).len())
+        TaskRole::ALL.map(|role| {
+            Vec::from_iter(role.partitions_by_subtopology(&world.members[&1].assigned)).len()
+        })
     };
     for _ in 0..10 {
         world.harness.advance_time(1000);
         world.members.entry(0).and_modify(Member::catch_up);
         (0..2).for_each(|id| world.heartbeat(id, false));
     }
-    let warming = TaskRole::Warmup.among(&world.members[&1].assigned);
+    let warming = TaskRole::Warmup.partitions_by_subtopology(&world.members[&1].assigned);
     assert_eq!(
         (subtopologies_by_role(&world), &warming[&Str::from("1")][..]),
         ([1, 0, 1], &[4, 5][..]),

@@ -106,7 +106,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     check_options(&options).map_err(EarlyExit::Usage)?;
     execute(&options).await.map_err(|exit| {
         exit.catch(|message, _| {
-            EarlyExit::stdout(format!("Error while executing ACL command: {message}"))
+            EarlyExit::fail_with_stdout(format!("Error while executing ACL command: {message}"))
         })
     })
 }
@@ -129,9 +129,9 @@ fn check_options(options: &Options) -> Result<(), String> {
     )?;
     let add_remove_options =
         ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
-    options.exclude("list", &add_remove_options)?;
+    options.check_mutually_exclusive("list", &add_remove_options)?;
     for role in ["producer", "consumer"] {
-        options.exclude(role, &["operation", "deny-principal", "deny-host"])?;
+        options.check_mutually_exclusive(role, &["operation", "deny-principal", "deny-host"])?;
     }
     fail_if(
         has("principal") && !has("list"),

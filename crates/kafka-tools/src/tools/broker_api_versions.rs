@@ -30,7 +30,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         let rack = node.rack.as_deref().unwrap_or("null");
         let id = node.id;
         let versions = match client.node(id).await {
-            Ok(connection) => format_api_versions(connection.offered()),
+            Ok(connection) => format_api_versions(connection.api_versions()),
             Err(error) => format!("ERROR: {error}"),
         };
         print_line(&format!(

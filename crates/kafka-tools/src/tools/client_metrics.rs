@@ -59,7 +59,9 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         }
     };
     let report_error = |message, _| {
-        EarlyExit::stdout(format!("Error while executing client metrics command : {message}"))
+        EarlyExit::fail_with_stdout(format!(
+            "Error while executing client metrics command : {message}"
+        ))
     };
     command.await.map_err(|exit| exit.catch(report_error))
 }
@@ -74,10 +76,10 @@ fn check_options(options: &Options) -> ToolResult<()> {
     if !options.has("bootstrap-server") {
         return invalid("--bootstrap-server must be specified.");
     }
-    options.exclude("list", &["name"]).map_err(EarlyExit::Usage)?;
+    options.check_mutually_exclusive("list", &["name"]).map_err(EarlyExit::Usage)?;
     for action in ["delete", "describe", "list"] {
         options
-            .exclude(action, &["generate-name", "interval", "match", "metrics"])
+            .check_mutually_exclusive(action, &["generate-name", "interval", "match", "metrics"])
             .map_err(EarlyExit::Usage)?;
     }
     if options.has("alter") && options.count(&["name", "generate-name"]) != 1 {

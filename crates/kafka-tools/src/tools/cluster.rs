@@ -57,11 +57,11 @@ const GRAMMAR: Grammar = Grammar {
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
-        ParseError::Help(text) => EarlyExit::stdout(text.trim_end()),
+        ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
         invalid => GRAMMAR.exit(invalid),
     })?;
     if args.has("config") && args.has("command-config") {
-        return Err(EarlyExit::stderr(
+        return Err(EarlyExit::fail_with_stderr(
             "--config and --command-config cannot be specified together.",
         ));
     }
@@ -89,7 +89,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 /// Reports an exception on stderr as `class: message`.
 fn report_with_class(exit: EarlyExit) -> EarlyExit {
-    exit.catch(|_, full| EarlyExit::stderr(full))
+    exit.catch(|_, full| EarlyExit::fail_with_stderr(full))
 }
 
 async fn unregister(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
@@ -106,7 +106,7 @@ async fn unregister(admin: &Admin, args: &ParsedArgs, controllers: bool) -> Tool
     let result: ToolResult<()> = result.await;
     match result {
         Ok(()) => print_line(&format!("Broker {raw_id} is no longer registered.")),
-        Err(exit) if exit.is(ErrorCode::UnsupportedVersion) => {
+        Err(exit) if exit.has_error_code(ErrorCode::UnsupportedVersion) => {
             print_line("The target cluster does not support the broker unregistration API.");
         }
         Err(exit) => return Err(report_with_class(exit)),
@@ -123,7 +123,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
     }
     let mut nodes = match nodes(admin, controllers).await {
         Ok(nodes) => nodes,
-        Err(exit) if exit.is(ErrorCode::UnsupportedVersion) => {
+        Err(exit) if exit.has_error_code(ErrorCode::UnsupportedVersion) => {
             return Err(exit.catch(|message, _| EarlyExit::success(message)));
         }
         Err(exit) => return Err(report_with_class(exit)),

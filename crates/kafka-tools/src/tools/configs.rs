@@ -105,11 +105,11 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             let illegal = "java.lang.IllegalArgumentException";
             let message_only = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
             if message_only.contains(&class.as_str()) || class.starts_with("joptsimple.") {
-                return EarlyExit::stderr(message);
+                return EarlyExit::fail_with_stderr(message);
             }
             let args = redact_secrets(arguments);
             let head = format!("Error while executing config command with args '{args}'");
-            EarlyExit::stderr(format!("{head}\n{class}: {message}"))
+            EarlyExit::fail_with_stderr(format!("{head}\n{class}: {message}"))
         }
         other => other,
     })
@@ -266,7 +266,7 @@ fn parse_entities(options: &Options) -> ToolResult<Entities> {
         return Err(EarlyExit::Usage(text.to_owned()));
     }
     let incompatible = ["alter", "add-config", "delete-config"];
-    options.exclude("describe", &incompatible).map_err(EarlyExit::Usage)?;
+    options.check_mutually_exclusive("describe", &incompatible).map_err(EarlyExit::Usage)?;
     let mut entities = Entities { types: Entities::types(options), names: Vec::new() };
     check_types(options, &entities)?;
     check_flags(options)?;

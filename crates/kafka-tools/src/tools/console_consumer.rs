@@ -117,7 +117,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
     result.map_err(|exit| {
         exit.catch(|_, full| {
-            EarlyExit::stderr(format!("Unknown error when running consumer: {full}"))
+            EarlyExit::fail_with_stderr(format!("Unknown error when running consumer: {full}"))
         })
     })
 }
@@ -152,7 +152,7 @@ impl ConsumerSettings {
         let group = group_id(options, &properties, partition.is_some())?;
         let reset = offset_reset(options, &properties)?;
         if properties.get("group.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("classic")) {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "group.protocol: this tool supports only the classic protocol",
             ));
         }
@@ -164,7 +164,7 @@ impl ConsumerSettings {
             "read_committed" => true,
             "read_uncommitted" => false,
             other => {
-                return Err(EarlyExit::stderr(format!(
+                return Err(EarlyExit::fail_with_stderr(format!(
                     "Unknown error when running consumer: org.apache.kafka.common.config.ConfigException: \
                      Invalid value {other} for configuration isolation.level: String must be one of: \
                      read_committed, read_uncommitted"
@@ -273,7 +273,7 @@ fn offset_reset(options: &Options, properties: &Properties) -> ToolResult<Option
     let beginning = options.has("from-beginning");
     match properties.get("auto.offset.reset") {
         Some(from_config) if beginning && from_config != "earliest" => {
-            Err(EarlyExit::stderr(format!(
+            Err(EarlyExit::fail_with_stderr(format!(
                 "Can't simultaneously specify --from-beginning and 'auto.offset.reset={from_config}', please \
              remove one option"
             )))
@@ -281,7 +281,7 @@ fn offset_reset(options: &Options, properties: &Properties) -> ToolResult<Option
         Some("earliest") => Ok(Some(OffsetSpec::Earliest)),
         Some("latest") => Ok(Some(OffsetSpec::Latest)),
         Some("none") => Ok(None),
-        Some(other) => Err(EarlyExit::stderr(format!(
+        Some(other) => Err(EarlyExit::fail_with_stderr(format!(
             "Unknown error when running consumer: org.apache.kafka.common.config.ConfigException: \
              Invalid value {other} for configuration auto.offset.reset"
         ))),

@@ -85,7 +85,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     )?;
     let setup = ProducerSettings::new(&options)?;
     // From here on, Kafka's tool prints exceptions with their class name.
-    produce(setup).await.map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(full)))
+    produce(setup).await.map_err(|exit| exit.catch(|_, full| EarlyExit::fail_with_stderr(full)))
 }
 
 struct ProducerSettings {
@@ -141,7 +141,9 @@ impl ProducerSettings {
         reader.extend(&options.values("property"));
         let class = options.value("line-reader")?.unwrap_or(LINE_READER);
         if class != LINE_READER {
-            return Err(EarlyExit::stderr(format!("java.lang.ClassNotFoundException: {class}")));
+            return Err(EarlyExit::fail_with_stderr(format!(
+                "java.lang.ClassNotFoundException: {class}"
+            )));
         }
         Ok(Self {
             topic: options.value("topic")?.unwrap_or_default().to_owned(),
@@ -300,11 +302,14 @@ impl RecordSender {
                 match tokio::time::timeout(MAX_ACK_WAIT, delivery).await {
                     Ok(Ok(Err(error))) => {
                         let text = format!("java.util.concurrent.ExecutionException: {error}");
-                        return Err(EarlyExit::stderr(format!("{text} (line {})", self.line)));
+                        return Err(EarlyExit::fail_with_stderr(format!(
+                            "{text} (line {})",
+                            self.line
+                        )));
                     }
                     Ok(Ok(Ok(_))) => self.stats.delivered += 1,
                     Ok(Err(_)) | Err(_) => {
-                        return Err(EarlyExit::stderr(format!(
+                        return Err(EarlyExit::fail_with_stderr(format!(
                             "the record on input line {} was not acknowledged",
                             self.line
                         )));
@@ -341,7 +346,9 @@ impl RecordSender {
         match result {
             Ok(()) if stats.failed == 0 => Ok(()),
             // Kafka's tool exits with 0 here, which hides lost records from scripts.
-            Ok(()) => Err(EarlyExit::stderr(format!("{summary}, {} did not", stats.failed))),
+            Ok(()) => {
+                Err(EarlyExit::fail_with_stderr(format!("{summary}, {} did not", stats.failed)))
+            }
             Err(exit) => {
                 if 1 < line {
                     print_error(&format!("{summary}, then:"));

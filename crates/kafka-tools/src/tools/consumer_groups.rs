@@ -198,9 +198,9 @@ fn check_combinations(options: &Options) -> Result<(), String> {
         }
         at_most_one(options, &RESET_SCENARIOS)?;
     }
-    options.exclude("group", &["all-groups"])?;
-    options.exclude("group", &["list"])?;
-    options.exclude("topic", &["list", "describe"])
+    options.check_mutually_exclusive("group", &["all-groups"])?;
+    options.check_mutually_exclusive("group", &["list"])?;
+    options.check_mutually_exclusive("topic", &["list", "describe"])
 }
 
 pub(super) fn check_describe(options: &Options) -> Result<(), String> {
@@ -219,7 +219,10 @@ pub(super) fn check_describe(options: &Options) -> Result<(), String> {
 /// Fails if more than one of these options is given.
 pub(super) fn at_most_one(options: &Options, names: &[&str]) -> Result<(), String> {
     names.iter().try_for_each(|name| {
-        options.exclude(name, &Vec::from_iter(names.iter().copied().filter(|other| other != name)))
+        options.check_mutually_exclusive(
+            name,
+            &Vec::from_iter(names.iter().copied().filter(|other| other != name)),
+        )
     })
 }
 

@@ -160,7 +160,7 @@ fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
             "Exactly one of the following arguments is required: [{one}], [{other}]"
         )));
     }
-    options.exclude("consumer.config", &["command-config"])?;
+    options.check_mutually_exclusive("consumer.config", &["command-config"])?;
     for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")]
         .iter()
         .filter(|it| options.has(it.0))

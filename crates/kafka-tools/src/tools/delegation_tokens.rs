@@ -82,7 +82,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     options.require(&["bootstrap-server", "command-config"]).map_err(EarlyExit::Usage)?;
     options
         .require(required)
-        .and_then(|()| options.exclude(action, disallowed))
+        .and_then(|()| options.check_mutually_exclusive(action, disallowed))
         .map_err(EarlyExit::Usage)?;
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let admin = admin(
@@ -117,7 +117,8 @@ async fn create(client: &Client, options: &Options) -> ToolResult<()> {
         request.owner_principal_type = Some(owner.kind().into());
         request.owner_principal_name = Some(owner.name().into());
     }
-    let token = client.any(&request).await.map_err(EarlyExit::execution_exception)?;
+    let token =
+        client.send_to_any_broker(&request).await.map_err(EarlyExit::execution_exception)?;
     check_token_error(token.error_code)?;
     print_line(&format!("Created delegation token with tokenId : {}\n", token.token_id));
     print_table([[
@@ -151,7 +152,7 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
     // Without owners, send null to list all tokens. Kafka's tool sends an empty list, which matches none.
     let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
     let response = client
-        .any(&DescribeDelegationTokenRequest { owners })
+        .send_to_any_broker(&DescribeDelegationTokenRequest { owners })
         .await
         .map_err(EarlyExit::execution_exception)?;
     check_token_error(response.error_code)?;
@@ -188,10 +189,10 @@ async fn renew_or_expire(client: &Client, options: &Options, action: &str) -> To
     let hmac = hmac.map_err(|_| EarlyExit::illegal_argument("--hmac is not valid base64"))?.into();
     let response = if action == "renew" {
         let request = RenewDelegationTokenRequest { hmac, renew_period_ms: period };
-        client.any(&request).await.map(|it| (it.error_code, it.expiry_timestamp_ms))
+        client.send_to_any_broker(&request).await.map(|it| (it.error_code, it.expiry_timestamp_ms))
     } else {
         let request = ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: period };
-        client.any(&request).await.map(|it| (it.error_code, it.expiry_timestamp_ms))
+        client.send_to_any_broker(&request).await.map(|it| (it.error_code, it.expiry_timestamp_ms))
     };
     let (code, expiry_ms) = response.map_err(EarlyExit::execution_exception)?;
     check_token_error(code)?;

@@ -34,7 +34,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    delete(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
+    delete(arguments)
+        .await
+        .map_err(|exit| exit.catch(|message, _| EarlyExit::fail_with_stderr(message)))
 }
 
 async fn delete(arguments: &[String]) -> ToolResult<()> {
@@ -63,7 +65,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         let line = |index: PartitionIndex, result: Result<Offset, EarlyExit>| match result {
             Ok(offset) => format!("partition: {topic}-{index}\tlow_watermark: {offset}"),
             Err(exit) => {
-                let full = exit.catch(|_, full| EarlyExit::stderr(full)).into_message();
+                let full = exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
                 format!("partition: {topic}-{index}\terror: {full}")
             }
         };

@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     help_or_version(&options, ABOUT)?;
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
     if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
-        return Err(EarlyExit::stderr(format!(
+        return Err(EarlyExit::fail_with_stderr(format!(
             "--{name} is not supported: Ottla has no tiered storage"
         )));
     }

@@ -99,7 +99,7 @@ fn positional_to_named(arguments: Vec<String>) -> ToolResult<Vec<String>> {
         return Ok(arguments);
     }
     if !(5..=6).contains(&arguments.len()) {
-        return Err(EarlyExit::stderr(format!(
+        return Err(EarlyExit::fail_with_stderr(format!(
             "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. \
              Usage: bootstrap-server topic num-records producer-acks record-size [optional] command-config",
             arguments.len()
@@ -166,7 +166,7 @@ async fn round_trip(
 ) -> ToolResult<Duration> {
     let start = Instant::now();
     if let Ok(Err(error)) = producer.send(topic, record.clone()).await?.await {
-        return Err(EarlyExit::stderr(error.to_string()));
+        return Err(EarlyExit::fail_with_stderr(error.to_string()));
     }
     while let Some(remaining) = POLL_TIMEOUT.checked_sub(start.elapsed()) {
         let (polled, latency) = (consumer.poll(remaining).await?, start.elapsed());
@@ -179,11 +179,11 @@ async fn round_trip(
                 return Ok(latency);
             }
             _ => {
-                return Err(EarlyExit::stderr(format!(
+                return Err(EarlyExit::fail_with_stderr(format!(
                     "Received records other than the one that was sent. Is another client producing to {topic}?"
                 )));
             }
         }
     }
-    Err(EarlyExit::stderr("poll() timed out before finding a result (timeout:[60000ms])"))
+    Err(EarlyExit::fail_with_stderr("poll() timed out before finding a result (timeout:[60000ms])"))
 }

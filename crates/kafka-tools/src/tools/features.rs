@@ -69,7 +69,9 @@ const GRAMMAR: Grammar = Grammar {
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     // Exceptions are printed without their class.
-    execute(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
+    execute(arguments)
+        .await
+        .map_err(|exit| exit.catch(|message, _| EarlyExit::fail_with_stderr(message)))
 }
 
 async fn execute(arguments: &[String]) -> ToolResult<()> {
@@ -81,7 +83,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
         "version-mapping" => {
             print_line(
                 &feature_levels::version_mapping(args.value("release-version"))
-                    .map_err(EarlyExit::stderr)?,
+                    .map_err(EarlyExit::fail_with_stderr)?,
             );
             return Ok(());
         }
@@ -109,22 +111,25 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
 }
 
 fn command_line_error(message: &str) -> EarlyExit {
-    EarlyExit::stderr(format!("Command line error: {message}. Type --help for help."))
+    EarlyExit::fail_with_stderr(format!("Command line error: {message}. Type --help for help."))
 }
 
 fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
     for text in args.values("feature") {
-        let (name, level) = feature_levels::parse_feature_level(text).map_err(EarlyExit::stderr)?;
+        let (name, level) =
+            feature_levels::parse_feature_level(text).map_err(EarlyExit::fail_with_stderr)?;
         match feature_levels::describe_dependencies(name, level) {
             Ok(text) => print_line(&text),
             Err(UnknownDependency::Version) => {
-                return Err(EarlyExit::stderr(format!("Unknown metadata.version {level}")));
+                return Err(EarlyExit::fail_with_stderr(format!(
+                    "Unknown metadata.version {level}"
+                )));
             }
             Err(UnknownDependency::Feature) => {
-                return Err(EarlyExit::stderr(format!("Unknown feature: {name}")));
+                return Err(EarlyExit::fail_with_stderr(format!("Unknown feature: {name}")));
             }
             Err(UnknownDependency::Level) => {
-                return Err(EarlyExit::stderr(format!(
+                return Err(EarlyExit::fail_with_stderr(format!(
                     "No feature:{name} with feature level {level}"
                 )));
             }
@@ -136,11 +141,14 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
 async fn describe(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
     let node = args.number("node-id");
     if let Some(id) = node.filter(|id| *id < 0) {
-        return Err(EarlyExit::stderr(format!("Invalid node id {id}: must be non-negative.")));
+        return Err(EarlyExit::fail_with_stderr(format!(
+            "Invalid node id {id}: must be non-negative."
+        )));
     }
     let result = connect_to_node(admin, node.and_then(NodeId::from_wire), controllers).await;
-    let connection = result.map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(full)))?;
-    print_line(&format_features(connection.offered()));
+    let connection =
+        result.map_err(|exit| exit.catch(|_, full| EarlyExit::fail_with_stderr(full)))?;
+    print_line(&format_features(connection.api_versions()));
     Ok(())
 }
 
@@ -195,7 +203,9 @@ struct FeatureUpdates(Vec<(String, i16)>);
 impl FeatureUpdates {
     fn add(&mut self, name: &str, level: i16) -> ToolResult<()> {
         if self.0.iter().any(|(existing, _)| existing == name) {
-            return Err(EarlyExit::stderr(format!("Feature {name} was specified more than once.")));
+            return Err(EarlyExit::fail_with_stderr(format!(
+                "Feature {name} was specified more than once."
+            )));
         }
         self.0.push((name.to_owned(), level));
         Ok(())
@@ -211,10 +221,10 @@ impl FeatureUpdates {
         let updates = &mut self.0;
         if updates.is_empty() {
             let text = format!("You must specify at least one feature to {operation}");
-            return Err(EarlyExit::stderr(text));
+            return Err(EarlyExit::fail_with_stderr(text));
         }
         if updates.iter().any(|(name, _)| name.trim().is_empty()) {
-            return Err(EarlyExit::stderr("Provided feature can not be empty."));
+            return Err(EarlyExit::fail_with_stderr("Provided feature can not be empty."));
         }
         // Use the same order as Kafka's tool, since the broker reports only the first error.
         hash_order(updates, 16, |(name, _)| name);
@@ -231,7 +241,8 @@ impl FeatureUpdates {
         let result: ToolResult<()> = result.await;
         let mut failure = None;
         if let Err(exit) = result {
-            let EarlyExit::Exit { err, .. } = exit.catch(|message, _| EarlyExit::stderr(message))
+            let EarlyExit::Exit { err, .. } =
+                exit.catch(|message, _| EarlyExit::fail_with_stderr(message))
             else {
                 return Ok(());
             };
@@ -245,7 +256,9 @@ impl FeatureUpdates {
             None => Ok(()),
             Some(_) => {
                 let count = updates.len();
-                Err(EarlyExit::stderr(format!("{count} out of {count} operation(s) failed.")))
+                Err(EarlyExit::fail_with_stderr(format!(
+                    "{count} out of {count} operation(s) failed."
+                )))
             }
         }
     }
@@ -279,11 +292,12 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
     let mut updates = FeatureUpdates::default();
     if let Some(text) = args.value("release-version") {
         if metadata.is_some() || !features.is_empty() {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "Can not specify `release-version` with other feature flags.",
             ));
         }
-        let version = feature_levels::parse_release(text, true).map_err(EarlyExit::stderr)?;
+        let version =
+            feature_levels::parse_release(text, true).map_err(EarlyExit::fail_with_stderr)?;
         updates.add(METADATA_VERSION, version.level())?;
         for feature in Feature::ALL {
             let level = feature.default_level(version);
@@ -296,19 +310,21 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
     }
     if let Some(text) = metadata {
         print_line(" `metadata` flag is deprecated and may be removed in a future release.");
-        let version = feature_levels::parse_release(text, true).map_err(EarlyExit::stderr)?;
+        let version =
+            feature_levels::parse_release(text, true).map_err(EarlyExit::fail_with_stderr)?;
         updates.add(METADATA_VERSION, MetadataVersion::level(version))?;
     }
     for text in features {
-        let (name, level) = feature_levels::parse_feature_level(text).map_err(EarlyExit::stderr)?;
+        let (name, level) =
+            feature_levels::parse_feature_level(text).map_err(EarlyExit::fail_with_stderr)?;
         if upgrade && level == 0 {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "The upgradeType flag should be set to SAFE_DOWNGRADE or UNSAFE_DOWNGRADE when the \
                  provided maxVersionLevel:0 is < 1.",
             ));
         }
         if level < 0 {
-            return Err(EarlyExit::stderr("Cannot specify a negative version level."));
+            return Err(EarlyExit::fail_with_stderr("Cannot specify a negative version level."));
         }
         updates.add(name, level)?;
     }

@@ -42,9 +42,8 @@ const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     match print_offsets(arguments).await {
         // Print only the message; for a wrapping exception, it already includes the class of the cause.
-        Err(exit) => {
-            Err(exit.catch(|message, _| EarlyExit::stderr(format!("Error occurred: {message}"))))
-        }
+        Err(exit) => Err(exit
+            .catch(|message, _| EarlyExit::fail_with_stderr(format!("Error occurred: {message}")))),
         result => result,
     }
 }
@@ -94,7 +93,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
                 Err(exit) => {
                     let skipped = |_, full| {
                         let partition_name = format!("{name}-{}", partition.index);
-                        EarlyExit::stderr(format!(
+                        EarlyExit::fail_with_stderr(format!(
                             "Skip getting offsets for topic-partition {partition_name} due to error: {full}"
                         ))
                     };

@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         ("streams", ["consumer", "group-type", "protocol", "share"]),
     ];
     for (used, others) in exclusions {
-        options.exclude(used, &others).map_err(EarlyExit::Usage)?;
+        options.check_mutually_exclusive(used, &others).map_err(EarlyExit::Usage)?;
     }
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
@@ -70,7 +70,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let result: ToolResult<()> = listing.await;
     result.map_err(|exit| {
         exit.catch(|message, _| {
-            EarlyExit::stdout(format!("Error while executing groups command : {message}"))
+            EarlyExit::fail_with_stdout(format!("Error while executing groups command : {message}"))
         })
     })
 }

@@ -114,7 +114,7 @@ impl<'a> MBeanQuery<'a> {
             ottla_cli_support::checks_revocation(),
         );
         let mut endpoint =
-            endpoint.map_err(|error| EarlyExit::stderr(format!("--jmx-url: {error}")))?;
+            endpoint.map_err(|error| EarlyExit::fail_with_stderr(format!("--jmx-url: {error}")))?;
         endpoint.answer_max = MAX_RESPONSE_BYTES;
         let authorization = options
             .value("jmx-auth-prop")?
@@ -128,12 +128,14 @@ impl<'a> MBeanQuery<'a> {
         let start = Instant::now();
         loop {
             let failure = match self.read().await {
-                Ok((_, missing)) if wait && !missing.is_empty() => EarlyExit::stderr(format!(
-                    "Could not find all requested object names after {} ms. Missing {}",
-                    WAIT_TIMEOUT.as_millis(),
-                    missing.join(",")
-                )),
-                Ok((values, _)) if values.is_empty() => EarlyExit::stderr(format!(
+                Ok((_, missing)) if wait && !missing.is_empty() => {
+                    EarlyExit::fail_with_stderr(format!(
+                        "Could not find all requested object names after {} ms. Missing {}",
+                        WAIT_TIMEOUT.as_millis(),
+                        missing.join(",")
+                    ))
+                }
+                Ok((values, _)) if values.is_empty() => EarlyExit::fail_with_stderr(format!(
                     "No matched attributes for the queried objects {}.",
                     format_list(&self.objects)
                 )),
@@ -150,7 +152,7 @@ impl<'a> MBeanQuery<'a> {
     /// Returns the attribute values, keyed by `MBEAN:ATTRIBUTE`, and the object names that match no MBean.
     async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
         let read_error = |reason: String| {
-            EarlyExit::stderr(format!(
+            EarlyExit::fail_with_stderr(format!(
                 "Could not read MBeans at {}: {reason}. The host and port in --jmx-url must match the node's ottla.http.listener.",
                 self.endpoint
             ))
@@ -160,7 +162,7 @@ impl<'a> MBeanQuery<'a> {
         let response = self.endpoint.submit(self.authorization.as_deref(), reads.to_string()).await;
         let response = response.map_err(|error| read_error(ottla_types::with_causes(&error)))?;
         if response.status == 401 {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "Authentication failed. Pass the node's ottla.http.user and password as --jmx-auth-prop USER=PASSWORD",
             ));
         }

@@ -48,7 +48,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 const PARTITION_OPTIONS: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    elect(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
+    elect(arguments)
+        .await
+        .map_err(|exit| exit.catch(|message, _| EarlyExit::fail_with_stderr(message)))
 }
 
 async fn elect(arguments: &[String]) -> ToolResult<()> {
@@ -116,7 +118,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     .await;
     let message = format!("{} replica(s) could not be elected", failed.len());
     for (topic_partition, exit) in failed {
-        let full = exit.catch(|_, full| EarlyExit::stderr(full)).into_message();
+        let full = exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
         print_line(&format!(
             "Error completing leader election ({name}) for partition: {topic_partition}: {full}"
         ));
@@ -134,7 +136,9 @@ fn check_options(options: &Options) -> ToolResult<()> {
     if !absent.is_empty() {
         return missing_error(&absent);
     }
-    options.exclude("admin.config", &["command-config"]).map_err(EarlyExit::Usage)?;
+    options
+        .check_mutually_exclusive("admin.config", &["command-config"])
+        .map_err(EarlyExit::Usage)?;
     if options.count(&PARTITION_OPTIONS) != 1 {
         return Err(command_failed(format!(
             "One and only one of the following options is required: {}",

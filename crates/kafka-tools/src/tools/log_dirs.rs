@@ -45,7 +45,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let requested = parse_broker_ids(&split_list(options.value("broker-list")?))?;
     let missing: Vec<i32> = requested.iter().copied().filter(|id| !live.contains(id)).collect();
     if !missing.is_empty() {
-        return Err(EarlyExit::stderr(format!(
+        return Err(EarlyExit::fail_with_stderr(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent \
              brokers: {}",
             comma_separated(&missing),

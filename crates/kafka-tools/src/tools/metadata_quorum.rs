@@ -67,7 +67,9 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse(arguments).map_err(|error| GRAMMAR.exit(error))?;
     let file = args.value("command-config");
     if let Some(path) = file.filter(|path| !std::path::Path::new(path).exists()) {
-        return Err(EarlyExit::stderr(format!("Properties file {path} does not exists!")));
+        return Err(EarlyExit::fail_with_stderr(format!(
+            "Properties file {path} does not exists!"
+        )));
     }
     let properties = Properties::load_optional(file)?;
     let controllers = args.has("bootstrap-controller");
@@ -75,22 +77,22 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
     match args.command {
         "describe" => match (args.has("status"), args.has("replication")) {
-            (true, true) => Err(EarlyExit::stderr(
+            (true, true) => Err(EarlyExit::fail_with_stderr(
                 "Only one of --status or --replication should be specified with describe \
                  sub-command",
             )),
             (_, true) => print_replication(&admin, controllers, args.has("human-readable")).await,
-            (true, _) if args.has("human-readable") => Err(EarlyExit::stderr(
+            (true, _) if args.has("human-readable") => Err(EarlyExit::fail_with_stderr(
                 "The option --human-readable is only supported along with --replication",
             )),
             (true, _) => print_status(&admin, controllers).await,
-            _ => Err(EarlyExit::stderr(
+            _ => Err(EarlyExit::fail_with_stderr(
                 "One of --status or --replication must be specified with describe sub-command",
             )),
         },
         "add-controller" => {
             if file.is_none() {
-                return Err(EarlyExit::stderr(
+                return Err(EarlyExit::fail_with_stderr(
                     "You must supply the configuration file of the controller you are adding when \
                      using add-controller.",
                 ));
@@ -221,7 +223,7 @@ async fn add_controller(
     dry_run: bool,
 ) -> ToolResult<()> {
     let file = ControllerFile::from_settings(&|key| properties.get(key).map(str::to_owned));
-    let file = file.map_err(EarlyExit::stderr)?;
+    let file = file.map_err(EarlyExit::fail_with_stderr)?;
     if !dry_run {
         describe_cluster(admin, controllers)
             .await
@@ -263,11 +265,12 @@ fn parse_uuid(text: &str) -> Result<Uuid, String> {
 async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) -> ToolResult<()> {
     let raw_id = args.number("controller-id").unwrap_or_default();
     let id = NodeId::from_wire(raw_id);
-    let id =
-        id.ok_or_else(|| EarlyExit::stderr(format!("Invalid negative --controller-id: {raw_id}")))?;
+    let id = id.ok_or_else(|| {
+        EarlyExit::fail_with_stderr(format!("Invalid negative --controller-id: {raw_id}"))
+    })?;
     let text = args.value("controller-directory-id").unwrap_or_default();
     let directory = parse_uuid(text).map_err(|reason| {
-        EarlyExit::stderr(format!("Failed to parse --controller-directory-id: {reason}"))
+        EarlyExit::fail_with_stderr(format!("Failed to parse --controller-directory-id: {reason}"))
     })?;
     let dry_run = args.has("dry-run");
     if !dry_run {

@@ -34,9 +34,10 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     }
     let missing =
         format!("{USAGE}\nkafka-metadata-shell: error: argument --snapshot/-s is required");
-    let path = path.ok_or_else(|| EarlyExit::stderr(missing))?;
+    let path = path.ok_or_else(|| EarlyExit::fail_with_stderr(missing))?;
     let files = ottla_cli_support::MetadataFiles::read(Path::new(path), None);
-    let root = tree::root(&files.map_err(|error| EarlyExit::stderr(format!("Error: {error}")))?);
+    let root =
+        tree::root(&files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?);
     let mut shell = Shell { root: &root, cwd: Vec::new() };
     if !command.is_empty() {
         shell.execute(&command);

@@ -169,7 +169,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     if stats.failed == 0 {
         Ok(())
     } else {
-        Err(EarlyExit::stderr(format!("Failed to produce {} records.", stats.failed)))
+        Err(EarlyExit::fail_with_stderr(format!("Failed to produce {} records.", stats.failed)))
     }
 }
 

@@ -103,7 +103,9 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     help_or_version(&options, "This tool helps to move topic partitions between replicas.")?;
     let action = check_options(&options).map_err(EarlyExit::Usage)?;
     let result = run_action(action, &options).await;
-    result.map_err(|exit| exit.catch(|message, _| EarlyExit::stdout(format!("Error: {message}"))))
+    result.map_err(|exit| {
+        exit.catch(|message, _| EarlyExit::fail_with_stdout(format!("Error: {message}")))
+    })
 }
 
 fn check_options(options: &Options) -> Result<&'static str, String> {
@@ -531,7 +533,7 @@ fn partition_errors(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
 
 /// An error that the tool prints without the "Error: " prefix.
 fn plain_error(text: impl Into<String>) -> EarlyExit {
-    EarlyExit::stdout(text)
+    EarlyExit::fail_with_stdout(text)
 }
 
 fn command_failed(message: impl Into<String>) -> EarlyExit {

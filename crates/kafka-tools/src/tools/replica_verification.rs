@@ -157,7 +157,7 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
         }
     }
     if partitions.is_empty() {
-        return Err(EarlyExit::stderr(
+        return Err(EarlyExit::fail_with_stderr(
             "No topics found: the cluster has no topics, or none match --topics-include.",
         ));
     }
@@ -232,7 +232,7 @@ impl PartitionProgress {
                     report(format!(
                         ": replica {first}'s offset {offset} doesn't match replica {other}'s offset {other_offset}"
                     ));
-                    return Err(EarlyExit::stderr(""));
+                    return Err(EarlyExit::fail_with_stderr(""));
                 }
                 if crc != other_crc {
                     report(format!(

@@ -16,7 +16,7 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     let in_background = arguments.first().is_some_and(|first| first == "-daemon");
     let arguments = arguments.get(usize::from(in_background)..).unwrap_or_default();
     if arguments.is_empty() {
-        return Err(EarlyExit::stdout(
+        return Err(EarlyExit::fail_with_stdout(
             "USAGE: kafka-server-start.sh [-daemon] server.properties [--override property=value]*",
         ));
     }
@@ -30,7 +30,7 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     let log = std::fs::create_dir_all(&dir)
         .and_then(|()| File::options().create(true).append(true).open(&path));
     let log = log.map_err(|error| {
-        EarlyExit::stderr(format!(
+        EarlyExit::fail_with_stderr(format!(
             "{}: {error}. Set LOG_DIR to a writable directory.",
             path.display()
         ))
@@ -53,7 +53,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     let filters = [("--node-id=", "node.id"), ("--process-role=", "process.roles")];
     // Reject unknown arguments: Kafka's script ignores a mistyped filter and stops all nodes.
     if !arguments.iter().all(|arg| filters.iter().any(|(option, _)| arg.starts_with(option))) {
-        return Err(EarlyExit::stdout(
+        return Err(EarlyExit::fail_with_stdout(
             "USAGE: kafka-server-stop.sh [--node-id=ID | --process-role=ROLES]",
         ));
     }
@@ -64,7 +64,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         "" | "TERM" | "INT" | "15" | "2" => ProcessSignal::Terminate,
         "KILL" | "9" => ProcessSignal::Kill,
         other => {
-            return Err(EarlyExit::stderr(format!(
+            return Err(EarlyExit::fail_with_stderr(format!(
                 "Unsupported SIGNAL {other}: expected TERM, INT or KILL"
             )));
         }
@@ -77,7 +77,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
             })
     });
     if nodes.is_empty() {
-        return Err(EarlyExit::stdout("No kafka server to stop"));
+        return Err(EarlyExit::fail_with_stdout("No kafka server to stop"));
     }
     let failures = nodes.iter().filter_map(|process| {
         ottla_sys::send_signal(process.pid, signal)
@@ -85,7 +85,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
             .map(|error| format!("process {}: {error}", process.pid))
     });
     let failures: Vec<_> = failures.collect();
-    if failures.is_empty() { Ok(()) } else { Err(EarlyExit::stderr(failures.join("\n"))) }
+    if failures.is_empty() { Ok(()) } else { Err(EarlyExit::fail_with_stderr(failures.join("\n"))) }
 }
 
 fn is_server_command(arguments: &[String]) -> bool {

@@ -128,8 +128,8 @@ fn check_options(options: &Options) -> Result<(), String> {
         return Err(format!("Option {text}"));
     }
     at_most_one(options, &RESET_SCENARIOS)?;
-    options.exclude("group", &["all-groups", "list"])?;
-    options.exclude("topic", &["list", "describe"])?;
+    options.check_mutually_exclusive("group", &["all-groups", "list"])?;
+    options.check_mutually_exclusive("topic", &["list", "describe"])?;
     match count(&ACTIONS) {
         1 => Ok(()),
         _ => Err(format!("Command must include exactly one action: --{}.", ACTIONS.join(", --"))),
@@ -280,7 +280,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
 async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
     let id = options.value("group")?.unwrap_or_default();
     if admin.describe_share_group(id).await?.is_some_and(|group| !group.members.is_empty()) {
-        return Err(EarlyExit::stderr(format!("Share group '{id}' is not empty.")));
+        return Err(EarlyExit::fail_with_stderr(format!("Share group '{id}' is not empty.")));
     }
     let partitions = match options.has("topic") {
         true => reset::expand_topic_arguments(admin, options.values("topic")).await?,

@@ -127,7 +127,7 @@ pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> Too
         "version-mapping" => {
             print_line(
                 &feature_levels::version_mapping(args.value("release-version"))
-                    .map_err(EarlyExit::stderr)?,
+                    .map_err(EarlyExit::fail_with_stderr)?,
             );
             Ok(())
         }
@@ -165,7 +165,9 @@ fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
     let path = args.value("config").unwrap_or_default();
     // Load the file once just to check that it is readable, so that the error matches that of the other tools.
     let read_error = |exit: EarlyExit| {
-        exit.catch(|_, full| EarlyExit::stderr(format!("Exception in thread \"main\" {full}")))
+        exit.catch(|_, full| {
+            EarlyExit::fail_with_stderr(format!("Exception in thread \"main\" {full}"))
+        })
     };
     Properties::load(path).map_err(read_error)?;
     let text = decode(&fs::read(path).unwrap_or_default());
@@ -181,17 +183,19 @@ fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
 fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
     for text in args.values("feature") {
         let (name, level) = text.split_once('=').ok_or_else(|| {
-            EarlyExit::stderr(format!(
+            EarlyExit::fail_with_stderr(format!(
                 "Invalid feature format: {text}. Expected format: 'feature=version' (e.g. \
                  'group.version=1')"
             ))
         })?;
         let (name, level) = (name.trim(), level.trim());
         let level: i16 = level.parse().map_err(|_| {
-            EarlyExit::stderr(format!("Invalid version format: {level} for feature {name}"))
+            EarlyExit::fail_with_stderr(format!(
+                "Invalid version format: {level} for feature {name}"
+            ))
         })?;
         let text = feature_levels::describe_dependencies(name, level).map_err(|unknown| {
-            EarlyExit::stderr(match unknown {
+            EarlyExit::fail_with_stderr(match unknown {
                 UnknownDependency::Version => format!("Unknown metadata.version {level}"),
                 UnknownDependency::Feature => format!("Unknown feature: {name}"),
                 UnknownDependency::Level => {
@@ -208,7 +212,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     let config = load_config(args)?;
     let release =
         args.value("release-version").map(|text| feature_levels::parse_release(text, false));
-    let release = release.transpose().map_err(EarlyExit::stderr)?;
+    let release = release.transpose().map_err(EarlyExit::fail_with_stderr)?;
     let levels = requested_levels(args)?;
     let dynamic = config.quorum.voters.is_empty();
     let voters = initial_voters(args, &config, formatter)?;
@@ -218,21 +222,21 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
             BootstrapError::Feature(_) | BootstrapError::NoSuchVersion(_) => {
                 uncaught(ILLEGAL_ARGUMENT, &text)
             }
-            _ => EarlyExit::stderr(text),
+            _ => EarlyExit::fail_with_stderr(text),
         }
     })?;
     for argument in args.values("add-scram") {
         let salt = ottla_cli_support::random_uuid();
         let salt = salt.map_err(|error| uncaught(RUNTIME_EXCEPTION, &error.to_string()))?;
         let added = bootstrap.add_scram(argument, salt.bytes());
-        added.map_err(|error| EarlyExit::stderr(error.to_string()))?;
+        added.map_err(|error| EarlyExit::fail_with_stderr(error.to_string()))?;
     }
     let cluster_id = args.value("cluster-id").unwrap_or_default().to_owned();
     let scan = DirectoryScan::scan(&directories::configured(&config));
     scan.verify(&cluster_id, config.node_id.to_wire())
         .map_err(|text| uncaught(RUNTIME_EXCEPTION, &text))?;
     if let Some(first) = scan.formatted.first().filter(|_| !args.has("ignore-formatted")) {
-        return Err(EarlyExit::stderr(format!(
+        return Err(EarlyExit::fail_with_stderr(format!(
             "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
              directory and format the others.",
             first.path
@@ -242,7 +246,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
         print_line(&format!("I/O error trying to read log directory {path}. Ignoring..."));
     }
     if !scan.unreadable.is_empty() && scan.empty.is_empty() && scan.formatted.is_empty() {
-        return Err(EarlyExit::stderr("No available log directories to format."));
+        return Err(EarlyExit::fail_with_stderr("No available log directories to format."));
     }
     if scan.empty.is_empty() {
         print_line("All of the log directories are already formatted.");
@@ -257,7 +261,9 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
             directory_description(path, &request)
         ));
         formatter.format(path, &request).map_err(|error| {
-            EarlyExit::stderr(format!("Error while writing meta.properties file {path}: {error}"))
+            EarlyExit::fail_with_stderr(format!(
+                "Error while writing meta.properties file {path}: {error}"
+            ))
         })?;
     }
     Ok(())
@@ -282,7 +288,7 @@ fn initial_voters(
     let standalone = args.has("standalone");
     if !config.quorum.voters.is_empty() {
         if initial.is_some() || standalone {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "You cannot specify controller.quorum.voters and format the node with \
                  --initial-controllers or --standalone. If you want to use dynamic quorum, please \
                  remove controller.quorum.voters and specify controller.quorum.bootstrap.servers \
@@ -297,8 +303,10 @@ fn initial_voters(
     }
     match (standalone, config.roles.controller) {
         (true, true) => Ok(InitialVoters::Standalone),
-        (true, false) => Err(EarlyExit::stderr("You can only use --standalone on a controller.")),
-        (false, true) if !args.has("no-initial-controllers") => Err(EarlyExit::stderr(
+        (true, false) => {
+            Err(EarlyExit::fail_with_stderr("You can only use --standalone on a controller."))
+        }
+        (false, true) if !args.has("no-initial-controllers") => Err(EarlyExit::fail_with_stderr(
             "Because controller.quorum.voters is not set on this controller, you must specify one \
              of the following: --standalone, --initial-controllers, or --no-initial-controllers.",
         )),

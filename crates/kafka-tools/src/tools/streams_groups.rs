@@ -105,14 +105,14 @@ const DELETE_ALL_INTERNAL_TOPICS: &str = "delete-all-internal-topics";
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)
         .and_then(check_options_match_action)
-        .map_err(EarlyExit::stderr)?;
+        .map_err(EarlyExit::fail_with_stderr)?;
     help_or_version(&options, "This tool helps to list, or describe streams groups.")?;
     check_options(&options).map_err(EarlyExit::Usage)?;
     execute(&options).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } if class == ILLEGAL_ARGUMENT => {
             EarlyExit::Usage(message)
         }
-        EarlyExit::Exception { message, .. } => EarlyExit::stdout(format!(
+        EarlyExit::Exception { message, .. } => EarlyExit::fail_with_stdout(format!(
             "\nError: Executing streams group command failed due to {message}"
         )),
         other => other,
@@ -173,8 +173,8 @@ fn check_options(options: &Options) -> Result<(), String> {
         return Err((*text).to_owned());
     }
     at_most_one(options, &RESET_SCENARIOS)?;
-    options.exclude("group", &["all-groups", "list"])?;
-    options.exclude("input-topic", &["list", "describe", "delete"])?;
+    options.check_mutually_exclusive("group", &["all-groups", "list"])?;
+    options.check_mutually_exclusive("input-topic", &["list", "describe", "delete"])?;
     match count(&ACTIONS) {
         1 => Ok(()),
         _ => Err("Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.".to_owned()),

@@ -94,12 +94,14 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     for scenario in RESET_SCENARIOS {
         let others: Vec<_> =
             RESET_SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-        options.exclude(scenario, &others).map_err(EarlyExit::Usage)?;
+        options.check_mutually_exclusive(scenario, &others).map_err(EarlyExit::Usage)?;
     }
-    options.exclude("config-file", &["command-config"]).map_err(EarlyExit::Usage)?;
+    options
+        .check_mutually_exclusive("config-file", &["command-config"])
+        .map_err(EarlyExit::Usage)?;
     reset(&options)
         .await
-        .map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(format!("ERROR: {full}"))))
+        .map_err(|exit| exit.catch(|_, full| EarlyExit::fail_with_stderr(format!("ERROR: {full}"))))
 }
 
 async fn reset(options: &Options) -> ToolResult<()> {
@@ -145,7 +147,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
         }
     }
     print_line("Done.");
-    if all_found { Ok(()) } else { Err(EarlyExit::stderr("")) }
+    if all_found { Ok(()) } else { Err(EarlyExit::fail_with_stderr("")) }
 }
 
 impl ApplicationReset<'_> {
@@ -183,7 +185,7 @@ impl ApplicationReset<'_> {
             return Ok(());
         }
         if !self.options.has("force") {
-            return Err(EarlyExit::stderr(format!(
+            return Err(EarlyExit::fail_with_stderr(format!(
                 "ERROR: Consumer group '{group}' is still active and has following members: {}. Stop all instances of the \
                  application, or use --force to remove the remaining members.",
                 format_list(members.iter().map(|member| &member.id))
@@ -351,10 +353,10 @@ impl ApplicationReset<'_> {
                 .await;
         let (plans, warnings) = loaded.map_err(|unusable| match unusable {
             LoadOffsetsError::Unreadable(reason) => {
-                EarlyExit::stderr(format!("ERROR: Unable to read file {path}{reason}"))
+                EarlyExit::fail_with_stderr(format!("ERROR: Unable to read file {path}{reason}"))
             }
             LoadOffsetsError::Invalid(lines) => {
-                EarlyExit::stderr(format!("ERROR: {}", lines.join("\n")))
+                EarlyExit::fail_with_stderr(format!("ERROR: {}", lines.join("\n")))
             }
             LoadOffsetsError::Client(error) => error.into(),
         })?;

@@ -96,7 +96,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     };
     result.map_err(|exit| {
         exit.catch(|message, _| {
-            EarlyExit::stdout(format!("Error while executing topic command : {message}"))
+            EarlyExit::fail_with_stdout(format!("Error while executing topic command : {message}"))
         })
     })
 }
@@ -157,25 +157,30 @@ fn check_combinations(options: &Options) -> Result<(), String> {
     let actions_except = |allowed: &[&'static str]| -> Vec<&'static str> {
         ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
-    options.exclude("config", &actions_except(&["alter", "create"]))?;
-    options.exclude("partitions", &actions_except(&["alter", "create"]))?;
-    options.exclude("replication-factor", &actions_except(&["create"]))?;
-    options.exclude("replica-assignment", &actions_except(&["alter", "create"]))?;
+    options.check_mutually_exclusive("config", &actions_except(&["alter", "create"]))?;
+    options.check_mutually_exclusive("partitions", &actions_except(&["alter", "create"]))?;
+    options.check_mutually_exclusive("replication-factor", &actions_except(&["create"]))?;
+    options
+        .check_mutually_exclusive("replica-assignment", &actions_except(&["alter", "create"]))?;
     if options.has("create") {
-        options.exclude("replica-assignment", &["partitions", "replication-factor"])?;
+        options.check_mutually_exclusive(
+            "replica-assignment",
+            &["partitions", "replication-factor"],
+        )?;
     }
     let non_describe_actions = actions_except(&["describe"]);
     for filter in PARTITION_FILTERS {
         let others = [non_describe_actions.as_slice(), &["topics-with-overrides"]].concat();
-        options.exclude(filter, &others)?;
+        options.check_mutually_exclusive(filter, &others)?;
     }
-    options.exclude(
+    options.check_mutually_exclusive(
         "topics-with-overrides",
         &[non_describe_actions.as_slice(), &PARTITION_FILTERS].concat(),
     )?;
-    options.exclude("if-exists", &actions_except(&["alter", "delete", "describe"]))?;
-    options.exclude("if-not-exists", &actions_except(&["create"]))?;
-    options.exclude("exclude-internal", &actions_except(&["list", "describe"]))
+    options
+        .check_mutually_exclusive("if-exists", &actions_except(&["alter", "delete", "describe"]))?;
+    options.check_mutually_exclusive("if-not-exists", &actions_except(&["create"]))?;
+    options.check_mutually_exclusive("exclude-internal", &actions_except(&["list", "describe"]))
 }
 
 /// The topic settings given with `--create` or `--alter`.
@@ -311,7 +316,7 @@ async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
             timeout_ms: 30_000,
             validate_only: false,
         };
-        let response = admin.client().any(&request).await?;
+        let response = admin.client().send_to_any_broker(&request).await?;
         for result in &response.results {
             check_error_code(result.error_code, result.error_message.as_deref())?;
         }
@@ -420,7 +425,7 @@ async fn describe_topic_partitions(
     };
     let mut merged: Option<response::DescribeTopicPartitionsResponseTopic> = None;
     loop {
-        let response = admin.client().any(&request).await?;
+        let response = admin.client().send_to_any_broker(&request).await?;
         for topic in response.topics {
             check_error_code(topic.error_code, None)?;
             match &mut merged {

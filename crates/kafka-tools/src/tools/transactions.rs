@@ -106,7 +106,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         return Err(EarlyExit::success(VERSION));
     }
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
-        ParseError::Help(text) => EarlyExit::stdout(text.trim_end()),
+        ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
         invalid => GRAMMAR.exit(invalid),
     })?;
     let properties = Properties::load_optional(args.value("command-config"));
@@ -131,7 +131,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn failed_to<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
     move |error| {
-        EarlyExit::stderr(format!(
+        EarlyExit::fail_with_stderr(format!(
             "Failed to {action}: {}.",
             error.into().into_message().trim_end_matches('.')
         ))
@@ -222,7 +222,7 @@ async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> 
 
 async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     let partition = partition(args)?;
-    let missing = |name| EarlyExit::stderr(format!("Missing required argument --{name}"));
+    let missing = |name| EarlyExit::fail_with_stderr(format!("Missing required argument --{name}"));
     let producer = match (
         parse_number(args, "start-offset")?.map(Offset),
         parse_number(args, "producer-id")?,
@@ -235,7 +235,7 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             );
             all.into_iter()
                 .find(|state| state.transaction_start == Some(start))
-                .ok_or_else(|| EarlyExit::stderr(not_found))?
+                .ok_or_else(|| EarlyExit::fail_with_stderr(not_found))?
         }
         (None, Some(id)) => PartitionProducer::new(
             ProducerId(id),
@@ -245,7 +245,7 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             args.number("coordinator-epoch").ok_or_else(|| missing("coordinator-epoch"))?,
         ),
         (None, None) => {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "The transaction to abort must be identified either with --start-offset (for brokers on 3.0 or \
                  above) or with --producer-id, --producer-epoch, and --coordinator-epoch (for older brokers)",
             ));
@@ -260,11 +260,11 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     let (topic, broker) = (args.value("topic"), parse_number(args, "broker-id")?.map(NodeId));
     if topic.is_none() && broker.is_none() {
         let text = "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search";
-        return Err(EarlyExit::stderr(text));
+        return Err(EarlyExit::fail_with_stderr(text));
     }
     let partitions = match (topic, args.has("partition")) {
         (None, true) => {
-            return Err(EarlyExit::stderr(
+            return Err(EarlyExit::fail_with_stderr(
                 "The --partition argument requires --topic to be provided",
             ));
         }

@@ -176,7 +176,7 @@ impl TopicReader<'_> {
                 (deadline, furthest) = (Instant::now() + self.stall_timeout, reached);
             } else if deadline < Instant::now() {
                 let reason = consumer
-                    .hindered()
+                    .fetch_stall()
                     .map_or_else(|| "a transaction may be open".to_owned(), |it| it.to_string());
                 return Err(ClientError::TimedOut {
                     what: format!("reading topic {topic} to its end ({reason})"),

@@ -24,7 +24,7 @@ pub(super) fn escape_html(text: &str) -> String {
 }
 
 pub(super) fn page(summary: &Summary) -> String {
-    let (class, verdict) = match summary.ending() {
+    let (class, verdict) = match summary.outcome() {
         RunOutcome::Passed => ("good", "Passed"),
         RunOutcome::Crossed => ("bad", "Thresholds crossed"),
         RunOutcome::Interrupted => ("bad", "Interrupted"),

@@ -182,7 +182,7 @@ impl Filter {
         header: &BatchHeader,
         record: &RawRecord<'_>,
     ) -> bool {
-        if map.latest().is_none_or(|latest| latest < record.offset) {
+        if map.latest_offset().is_none_or(|latest| latest < record.offset) {
             return true;
         }
         let Some(key) = record.key else {

@@ -66,7 +66,7 @@ impl OffsetMap {
     }
 
     /// The last offset that was indexed. Compaction retains all later records.
-    pub(crate) fn latest(&self) -> Option<Offset> {
+    pub(crate) fn latest_offset(&self) -> Option<Offset> {
         self.latest
     }
 
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(map.get(b"none"), None);
         let replaced = (0..3000).filter(|offset| map.is_replaced(Offset(*offset)));
         assert!(replaced.eq(0..960), "limited by the size of the bitmap");
-        assert_eq!(map.latest(), Some(Offset(2999)));
+        assert_eq!(map.latest_offset(), Some(Offset(2999)));
         assert!((map.utilization() - 0.7).abs() < 1e-9);
     }
 
@@ -188,7 +188,7 @@ mod tests {
         assert!(!map.put(map.hash(b"z"), Offset(5)));
         assert!(!map.put(map.hash(b"a"), Offset(5)), "a full map rejects existing keys too");
         assert_eq!(map.get(b"a"), Some(Offset(0)));
-        assert_eq!(map.latest(), Some(Offset(4)));
+        assert_eq!(map.latest_offset(), Some(Offset(4)));
         assert!(!OffsetMap::new(MapSettings { memory: 23, load: 1.0, seed: 0 }, 10).is_usable());
     }
 }

@@ -40,7 +40,7 @@ pub(crate) use filter::{CleaningParams, LastRecord};
 pub use map::{MapSettings, OffsetMap};
 pub(crate) use output::{CleanedSegment, SEGMENT_SUFFIXES};
 pub use plan::Cleanable;
-pub(crate) use plan::{SegmentSizes, delay, first_dirty, segments_in_range};
+pub(crate) use plan::{SegmentSizes, compaction_delay, first_dirty, segments_in_range};
 
 use filter::{Filter, FilterError, FilterOutcome, control_type};
 use output::{SegmentWriter, remove_cleaned};
@@ -252,7 +252,7 @@ impl<S: Storage> CompactionJob<S> {
             map.update_latest_offset(Offset(end.0.saturating_sub(1)));
         }
         self.stats.map_utilization = map.utilization();
-        let end = map.latest().map_or(Offset::ZERO, Offset::next);
+        let end = map.latest_offset().map_or(Offset::ZERO, Offset::next);
         self.cleaned_to = end;
         let sizes: Vec<_> = self.segments.iter().map(|segment| segment.sizes).collect();
         let selected = segments_in_range(&bases, Offset::ZERO, end);
@@ -365,7 +365,7 @@ impl<S: Storage> CompactionJob<S> {
                 let position = walk.position();
                 let Some(header) = walk.next().map_err(ReadError::Disk)? else { break };
                 let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
-                let header = walk.with_true_time(header.map_err(corrupt)?);
+                let header = walk.with_corrected_max_timestamp(header.map_err(corrupt)?);
                 let batch = walk.batch();
                 let filtered = self.filter.filter_batch(&self.params, map, &header, batch);
                 let (outcome, aborted) = filtered.map_err(|error| match error {

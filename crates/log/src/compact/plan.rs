@@ -61,7 +61,7 @@ pub(crate) fn first_dirty(
 }
 
 /// How long compaction is overdue: the age of the oldest record minus `lag_max`. Timestamps of 0 or less are ignored.
-pub(crate) fn delay(
+pub(crate) fn compaction_delay(
     first_timestamps: impl Iterator<Item = i64>,
     lag_max: Duration,
     now: WallTime,
@@ -183,9 +183,9 @@ mod tests {
     fn compaction_is_due_above_dirty_ratio_or_max_lag() {
         let lag = Duration::from_millis(100);
         let now = WallTime::from_millis(1000);
-        assert_eq!(delay([950, -1, 0].into_iter(), lag, now), Duration::ZERO);
-        assert_eq!(delay([950, 870].into_iter(), lag, now), Duration::from_millis(30));
-        assert_eq!(delay([1].into_iter(), Duration::MAX, now), Duration::ZERO);
+        assert_eq!(compaction_delay([950, -1, 0].into_iter(), lag, now), Duration::ZERO);
+        assert_eq!(compaction_delay([950, 870].into_iter(), lag, now), Duration::from_millis(30));
+        assert_eq!(compaction_delay([1].into_iter(), Duration::MAX, now), Duration::ZERO);
         let mut cleanable = Cleanable {
             first_dirty: Offset(0),
             until: Offset(10),

@@ -35,7 +35,7 @@ impl LogSize {
     }
 
     /// Whether the log is smaller than `stored` although its oldest segment is the same.
-    pub fn lacks_bytes_of(self, stored: Self) -> bool {
+    pub fn has_shrunk_from(self, stored: Self) -> bool {
         self.first == stored.first && self.bytes < stored.bytes
     }
 }
@@ -151,7 +151,7 @@ impl<S: Storage> LogDirectory<S> {
             first: a.first.min(b.first),
             bytes: a.bytes + b.bytes,
         };
-        Ok(segments.reduce(join).is_some_and(|size| size.lacks_bytes_of(stored)))
+        Ok(segments.reduce(join).is_some_and(|size| size.has_shrunk_from(stored)))
     }
 
     /// Removes the file if it is corrupt, of another version, or older than the clean-shutdown marker.

@@ -11,7 +11,7 @@ use std::path::Path;
 use ottla_sys::threads::Mutex;
 
 use crate::format::RECOVERY_POINTS_FILE;
-use crate::storage::{Storage, unless_shortage};
+use crate::storage::{Storage, ignore_shortage};
 
 /// The first line of the recovery point checkpoint: version 0 (as in Kafka) without a journal, 1 with a journal.
 const VERSIONS: [&str; 2] = ["0\n", "1\n"];
@@ -46,7 +46,7 @@ impl DowngradeGuard {
     pub(super) fn reset<S: Storage>(&self, storage: &S, dir: &Path) -> io::Result<()> {
         let text = storage.read_small(&dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
         if text.starts_with(VERSIONS[1].as_bytes())
-            && unless_shortage(self.set(storage, dir, false))?.is_none()
+            && ignore_shortage(self.set(storage, dir, false))?.is_none()
         {
             *self.has_journal.lock() = true;
         }

@@ -29,8 +29,8 @@ use ottla_types::{Offset, TopicId, Uuid};
 
 use crate::segment::ZEROS;
 use crate::storage::{
-    Shortage, Storage, StorageFile, if_exists, read_full, sync_dir_entries, sync_file,
-    unless_shortage,
+    Shortage, Storage, StorageFile, if_exists, ignore_shortage, read_full, sync_dir_entries,
+    sync_file,
 };
 
 use frame::FrameBuilder;
@@ -225,7 +225,7 @@ impl<S: Storage> Journal<S> {
             }
             added.push((share, Self::add(&mut state.builder, share)));
         }
-        let written = unless_shortage(self.write(state)).inspect_err(|_| state.failed = true)?;
+        let written = ignore_shortage(self.write(state)).inspect_err(|_| state.failed = true)?;
         if written != Some(true) {
             return Ok(Commit::Full);
         }
@@ -325,8 +325,14 @@ impl<S: Storage> Journal<S> {
 
     /// Stops reusing full files, for good. Call it when a partition's segments cannot be synced, so that the next
     /// startup still finds their records in the journal.
-    pub fn keep(&self) {
+    pub fn disable_file_reuse(&self) {
         self.retain_files.store(true, Ordering::Release);
+    }
+
+    /// Deprecated alias of [`Self::disable_file_reuse`].
+    #[deprecated(since = "0.1.2", note = "renamed to `disable_file_reuse`")]
+    pub fn keep(&self) {
+        self.disable_file_reuse()
     }
 
     /// Allows the oldest full file to be reused. All partitions with entries in it must have been synced or deleted

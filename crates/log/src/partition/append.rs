@@ -50,13 +50,13 @@ impl<S: Storage> PartitionLog<S> {
         epoch: LeaderEpoch,
         now: WallTime,
     ) -> Result<AppendInfo, AppendError> {
-        let mut results = self.append_run(std::slice::from_ref(prepared), epoch, now);
+        let mut results = self.append_batches(std::slice::from_ref(prepared), epoch, now);
         results.pop().unwrap_or(Err(AppendError::Failed))
     }
 
     /// Like [`PartitionLog::append`], for several batches in order, with one result per batch. Consecutive
     /// non-transactional batches share one write if they have no producer id or continue one producer's sequence.
-    pub fn append_run(
+    pub fn append_batches(
         &mut self,
         mut run: &[PreparedAppend],
         epoch: LeaderEpoch,
@@ -77,6 +77,17 @@ impl<S: Storage> PartitionLog<S> {
             run = run.get(count..).unwrap_or_default();
         }
         results
+    }
+
+    /// Deprecated alias of [`Self::append_batches`].
+    #[deprecated(since = "0.1.2", note = "renamed to `append_batches`")]
+    pub fn append_run(
+        &mut self,
+        run: &[PreparedAppend],
+        epoch: LeaderEpoch,
+        now: WallTime,
+    ) -> Few<Result<AppendInfo, AppendError>> {
+        self.append_batches(run, epoch, now)
     }
 
     /// Appends the first batch, which has been validated, and any following batches that can share its write.
@@ -141,7 +152,7 @@ impl<S: Storage> PartitionLog<S> {
             header.attributes = prepared.attributes;
             header.max_timestamp = prepared.max_timestamp;
             let mut head = prepared.header;
-            Patch::place(&mut head, header.base_offset, epoch);
+            Patch::set_offset_and_epoch(&mut head, header.base_offset, epoch);
             let marker = read_marker(&prepared.batch, &self.config.decompress_limits)?;
             next = header.next_offset();
             assigned.push((header, head, marker));

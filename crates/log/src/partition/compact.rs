@@ -16,8 +16,8 @@ use super::PartitionLog;
 use super::retention::DeletedFiles;
 use crate::compact::{
     Cleanable, CleanedSegment, CleanedSegments, CleaningParams, CompactionError, CompactionJob,
-    JobControl, JobParts, SEGMENT_SUFFIXES, SegmentSizes, SourceSegment, delay, first_dirty,
-    segments_in_range,
+    JobControl, JobParts, SEGMENT_SUFFIXES, SegmentSizes, SourceSegment, compaction_delay,
+    first_dirty, segments_in_range,
 };
 use crate::error::LogError;
 use crate::format::{CLEANED_SUFFIX, SWAP_SUFFIX, file_name};
@@ -99,7 +99,7 @@ impl<S: Storage> PartitionLog<S> {
         for segment in &mut segments[range] {
             first_timestamps.extend(segment.first_timestamp(location)?.map(|first| first.0));
         }
-        Ok(delay(first_timestamps.into_iter(), lag_max, now))
+        Ok(compaction_delay(first_timestamps.into_iter(), lag_max, now))
     }
 
     /// Starts a compaction pass; `cleanable` must be a fresh result of [`PartitionLog::cleanable`]. Returns `None` if

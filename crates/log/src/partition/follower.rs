@@ -114,7 +114,7 @@ impl<S: Storage> PartitionLog<S> {
             expected = batch.header().next_offset();
             let limits = &self.config.decompress_limits;
             let marker = read_marker(&batch, limits)?;
-            let header = batch.header().with_true_time(batch.bytes(), limits);
+            let header = batch.header().with_corrected_max_timestamp(batch.bytes(), limits);
             replicated.push(ReplicatedBatch { batch, header, marker });
         }
         Ok(replicated)

@@ -13,7 +13,7 @@ use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 /// How to make the latest records durable.
 #[derive(Debug)]
-pub enum Pending<S: Storage> {
+pub enum SyncPlan<S: Storage> {
     /// The records are already durable.
     Nothing,
     /// Through the journal: pass the [`JournalAppend`] to [`Journal::commit`].
@@ -57,9 +57,13 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// The first time a segment uses the journal, this creates its journal marker and syncs the log's directory. If the
     /// directory already has unsynced changes, the sync is left to the flush.
-    pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
+    pub fn prepare_journal_append(
+        &mut self,
+        journal: &Arc<Journal<S>>,
+        max_bytes: usize,
+    ) -> SyncPlan<S> {
         let flush_is_due = self.has_unsynced_dir_entries();
-        let pending = self.prepare_share_without_sync(journal, max_bytes);
+        let pending = self.prepare_journal_append_without_sync(journal, max_bytes);
         if flush_is_due || !self.dir_unsynced {
             return pending;
         }
@@ -69,21 +73,27 @@ impl<S: Storage> PartitionLog<S> {
         }
         // If the sync failed, the flush reports the error.
         match self.dir_unsynced {
-            true => Pending::Files,
-            false => self.prepare_share_without_sync(journal, max_bytes),
+            true => SyncPlan::Files,
+            false => self.prepare_journal_append_without_sync(journal, max_bytes),
         }
     }
 
-    /// Like [`PartitionLog::prepare_share`], but returns [`Pending::Files`] instead of syncing the directory, for a
-    /// caller that holds a lock.
-    pub fn prepare_share_without_sync(
+    /// Deprecated alias of [`Self::prepare_journal_append`].
+    #[deprecated(since = "0.1.2", note = "renamed to `prepare_journal_append`")]
+    pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S> {
+        self.prepare_journal_append(journal, max_bytes)
+    }
+
+    /// Like [`PartitionLog::prepare_journal_append`], but returns [`SyncPlan::Files`] instead of syncing the directory,
+    /// for a caller that holds a lock.
+    pub fn prepare_journal_append_without_sync(
         &mut self,
         journal: &Arc<Journal<S>>,
         max_bytes: usize,
-    ) -> Pending<S> {
+    ) -> SyncPlan<S> {
         if !self.health.is_open() || (self.flushed == self.end && !self.has_unsynced_dir_entries())
         {
-            return Pending::Nothing;
+            return SyncPlan::Nothing;
         }
         let (base, size) = (self.active_segment_base(), self.active().size());
         let position =
@@ -92,20 +102,20 @@ impl<S: Storage> PartitionLog<S> {
         // Another log directory's journal would not be replayed into this one.
         let Some(len) = len.filter(|len| *len <= max_bytes && journal.covers(&self.location.dir))
         else {
-            return Pending::Files;
+            return SyncPlan::Files;
         };
         // Create the journal marker before the check below, so that a flush that is due anyway also makes it durable.
-        let Some(incarnation) = self.incarnation(journal) else { return Pending::Files };
+        let Some(incarnation) = self.incarnation(journal) else { return SyncPlan::Files };
         if self.has_unsynced_dir_entries() || self.flushed < base {
-            return Pending::Files;
+            return SyncPlan::Files;
         }
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has a segment");
         // If the file cannot be opened, the flush reports the error.
-        let Ok(file) = active.file(location) else { return Pending::Files };
+        let Ok(file) = active.file(location) else { return SyncPlan::Files };
         let (topic, end) = (self.topic_id.unwrap_or_default(), self.end);
         let outcome = OnceLock::new();
-        Pending::Share(JournalAppend { incarnation, topic, position, len, file, end, outcome })
+        SyncPlan::Share(JournalAppend { incarnation, topic, position, len, file, end, outcome })
     }
 
     /// The active segment's incarnation, created if necessary. `None` if its marker cannot be created, in which case
@@ -130,8 +140,14 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Whether every durable record is synced in its segment, not just in the journal. Until then the files must stay
     /// open, because closing one may lose a pending write error.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_synced_in_segments(&self) -> bool {
         !self.journal_state.depends_on_journal
+    }
+
+    /// Deprecated alias of [`Self::is_synced_in_segments`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_synced_in_segments`")]
+    pub fn is_settled(&self) -> bool {
+        self.is_synced_in_segments()
     }
 
     /// Applies the result of [`Journal::commit`] for an append, and returns the offset up to which the log is durable.
@@ -140,7 +156,10 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The log failed earlier.
-    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Result<Offset, LogError> {
+    pub fn complete_journal_append(
+        &mut self,
+        share: &JournalAppend<S::File>,
+    ) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         let mut incarnations = self.journal_state.incarnations.iter();
         if share.is_durable()
@@ -155,6 +174,12 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.check_invariants();
         Ok(self.flushed)
+    }
+
+    /// Deprecated alias of [`Self::complete_journal_append`].
+    #[deprecated(since = "0.1.2", note = "renamed to `complete_journal_append`")]
+    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Result<Offset, LogError> {
+        self.complete_journal_append(share)
     }
 
     /// Removes the journal markers of the segments before `base`, which must already be synced.

@@ -44,7 +44,7 @@ pub use flush::FlushJob;
 use flush::FlushWork;
 pub(crate) use flush::sync_if_exists;
 use group_commit::JournalState;
-pub use group_commit::Pending;
+pub use group_commit::SyncPlan;
 use health::LogHealth;
 pub use read::FetchSlice;
 use read::ReadCursors;
@@ -65,7 +65,7 @@ pub struct PartitionLog<S: Storage> {
     config: Arc<LogConfig>,
     segments: Vec<Segment<S::File>>,
     log_start: Offset,
-    /// See [`PartitionLog::requested_start`].
+    /// See [`PartitionLog::requested_log_start_offset`].
     requested_start: Offset,
     end: Offset,
     flushed: Offset,
@@ -202,7 +202,7 @@ impl<S: Storage> PartitionLog<S> {
     /// retention or DeleteRecords. It is below [`PartitionLog::log_start_offset`] if the first local segment starts
     /// later, as with tiered storage. Checkpointing that higher offset would make Kafka delete the earlier records from
     /// remote storage.
-    pub fn requested_start(&self) -> Offset {
+    pub fn requested_log_start_offset(&self) -> Offset {
         self.requested_start
     }
 
@@ -333,7 +333,7 @@ impl<S: Storage> PartitionLog<S> {
     /// If the log has not failed.
     pub fn prepare_recovery(&mut self, now: WallTime) -> Result<UnrecoveredLog<S>, OpenError> {
         assert!(self.is_failed(), "only a failed log can be recovered");
-        let vacated = self.revoke_jobs().and_then(|()| self.secure_name());
+        let vacated = self.revoke_jobs().and_then(|()| self.restore_dir_name());
         vacated.map_err(|source| OpenError::Disk { path: self.location.dir.clone(), source })?;
         let info = OpenInfo {
             partition: self.partition.clone(),

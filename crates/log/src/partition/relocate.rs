@@ -18,7 +18,7 @@ use super::{PartitionLog, deleted_dir_name, hex};
 use crate::error::{AppendError, LogError, ReadError};
 use crate::format::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX};
 use crate::segment::Segment;
-use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries, unless_shortage};
+use crate::storage::{Shortage, Storage, if_exists, ignore_shortage, sync_dir_entries};
 use crate::walk::read_range;
 use crate::window::ReadWindow;
 
@@ -383,7 +383,7 @@ impl<S: Storage> PartitionLog<S> {
         let target = self.location.dir.with_file_name(self.partition.to_string());
         self.rename_dir(target)?;
         // After a resource shortage, the next flush syncs the rename.
-        unless_shortage(self.sync_parent_dir()).map(drop)
+        ignore_shortage(self.sync_parent_dir()).map(drop)
     }
 
     /// Renames the directory. No further record is reported as durable until the rename has been synced.
@@ -403,7 +403,7 @@ impl<S: Storage> PartitionLog<S> {
     fn restore_name(&mut self, name: &Path) {
         if self.location.dir != name {
             let renamed = self.rename_dir(name.to_owned());
-            if renamed.and_then(|()| unless_shortage(self.sync_parent_dir())).is_err() {
+            if renamed.and_then(|()| ignore_shortage(self.sync_parent_dir())).is_err() {
                 self.health.fail();
             }
         }
@@ -414,7 +414,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed, or there is a [`Shortage`].
-    pub fn secure_name(&mut self) -> io::Result<()> {
+    pub fn restore_dir_name(&mut self) -> io::Result<()> {
         if self.location.dir.to_string_lossy().ends_with(DELETE_DIR_SUFFIX) {
             self.rename_dir(self.location.dir.with_file_name(self.partition.to_string()))?;
         }

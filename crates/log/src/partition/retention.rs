@@ -16,7 +16,7 @@ use crate::format::{
 };
 use crate::recovery::remove_segment;
 use crate::segment::Segment;
-use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries, sync_file, unless_shortage};
+use crate::storage::{Shortage, Storage, if_exists, ignore_shortage, sync_dir_entries, sync_file};
 
 /// Why a segment has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -245,7 +245,7 @@ impl<S: Storage> PartitionLog<S> {
         self.remove_snapshots(|at| at == base)?;
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
-            unless_shortage(self.take_snapshot(false))?;
+            ignore_shortage(self.take_snapshot(false))?;
         }
         Ok(())
     }
@@ -257,7 +257,7 @@ impl<S: Storage> PartitionLog<S> {
         if 0 < txn_index_bytes {
             let (storage, dir) = (&*self.location.storage, &self.location.dir);
             if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))?;
-            unless_shortage(sync_dir_entries(storage, dir))?;
+            ignore_shortage(sync_dir_entries(storage, dir))?;
         }
         remove_segment(&self.location, base)
     }

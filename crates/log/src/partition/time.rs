@@ -5,7 +5,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 use super::PartitionLog;
 use crate::error::ReadError;
 use crate::storage::Storage;
-use crate::walk::{LocatedBatch, read_batch, with_true_time};
+use crate::walk::{LocatedBatch, read_batch, read_corrected_header};
 use crate::window::ReadWindow;
 
 /// A record found by its timestamp.
@@ -54,7 +54,7 @@ impl<S: Storage> PartitionLog<S> {
         let found = self.locate_start(offset, &mut ReadWindow::default())?;
         let Some((index, batch)) = found else { return Ok(None) };
         let (segment, location) = (&mut self.segments[index], &self.location);
-        let header = with_true_time(&*segment.file(location)?, segment.base(), &batch)?;
+        let header = read_corrected_header(&*segment.file(location)?, segment.base(), &batch)?;
         Ok(Some(header.max_timestamp))
     }
 

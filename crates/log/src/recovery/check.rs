@@ -85,7 +85,7 @@ impl<S: Storage> SegmentCheck<S> {
             match walk.next()? {
                 None => break None,
                 Some(Ok(header)) => {
-                    let header = walk.with_true_time(header);
+                    let header = walk.with_corrected_max_timestamp(header);
                     segment.index_batch(&header, header.total_len() as u64, self.index_interval);
                     has_producers |= header.producer_id.is_some();
                     if let Some(epoch) = header.leader_epoch

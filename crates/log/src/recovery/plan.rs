@@ -15,7 +15,7 @@ use crate::journal::sync_and_remove_marker;
 use crate::partition::LogParts;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::{
-    Storage, StorageFile, if_exists, read_full, sync_dir_entries, sync_file, unless_shortage,
+    Storage, StorageFile, if_exists, ignore_shortage, read_full, sync_dir_entries, sync_file,
 };
 
 /// One change on disk. After a crash between any two steps, the next recovery completes the rest.
@@ -146,7 +146,7 @@ fn write_indexes<S: Storage>(
 ) -> io::Result<()> {
     let Some(at) = segment_index(segments, base) else { return Ok(()) };
     if at + 1 == segments.len() {
-        unless_shortage(segments[at].persist_indexes(location)).map(drop)
+        ignore_shortage(segments[at].persist_indexes(location)).map(drop)
     } else {
         segments[at].release(location)
     }

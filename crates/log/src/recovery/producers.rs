@@ -11,7 +11,7 @@ use crate::partition::read_marker;
 use crate::producer::{ProducerStateManager, decode};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{HeaderScanner, read_batch, with_true_time};
+use crate::walk::{HeaderScanner, read_batch, read_corrected_header};
 use crate::window::ReadWindow;
 
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,8 @@ fn fix_missing_timestamps<S: Storage>(
         let Some(segment) = segment.filter(|segment| segment.size() > 0) else { continue };
         let located = segment.locate(location, last, &mut ReadWindow::default())?;
         if let Some(located) = located.filter(|located| located.header.last_offset() == last) {
-            let header = with_true_time(&*segment.file(location)?, segment.base(), &located)?;
+            let header =
+                read_corrected_header(&*segment.file(location)?, segment.base(), &located)?;
             producers.set_last_timestamp(producer, header.max_timestamp);
         }
     }
@@ -124,7 +125,7 @@ fn replay_segment<S: Storage>(
             continue;
         }
         if !header.attributes.is_control() {
-            producers.apply_batch(&with_true_time(&*file, base, &located)?);
+            producers.apply_batch(&read_corrected_header(&*file, base, &located)?);
             continue;
         }
         let batch = read_batch(&*file, base, &located)?;

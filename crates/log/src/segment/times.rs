@@ -14,7 +14,7 @@ use super::{LogLocation, Segment};
 use crate::error::ReadError;
 use crate::index::TimeEntry;
 use crate::storage::{Storage, StorageFile};
-use crate::walk::{HeaderScanner, with_true_time};
+use crate::walk::{HeaderScanner, read_corrected_header};
 use crate::window::ReadWindow;
 
 /// A large segment is not verified if its largest indexed timestamp is at most this far below the cutoff `since`.
@@ -105,7 +105,8 @@ impl<F: StorageFile> Segment<F> {
         let mut window = ReadWindow::default();
         let first =
             HeaderScanner::new(Arc::clone(&file), base, 0, self.size, &mut window).next()?;
-        let first = first.map(|located| with_true_time(&*file, base, &located)).transpose()?;
+        let first =
+            first.map(|located| read_corrected_header(&*file, base, &located)).transpose()?;
         let first = first.map(|header| header.max_timestamp);
         self.first_timestamp = Some(first);
         Ok(first)
@@ -123,7 +124,7 @@ impl<F: StorageFile> Segment<F> {
         let mut window = ReadWindow::default();
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, hint, self.size, &mut window);
         while let Some(located) = walk.next()? {
-            let header = with_true_time(&*file, base, &located)?;
+            let header = read_corrected_header(&*file, base, &located)?;
             TimeEntry::update_max(&mut max, &header);
         }
         self.max_timestamp = Some(max);
@@ -149,7 +150,7 @@ impl<F: StorageFile> Segment<F> {
                 // Corruption is reported elsewhere.
                 Ok(None) | Err(_) => break,
             };
-            let header = with_true_time(&*file, base, &located)?;
+            let header = read_corrected_header(&*file, base, &located)?;
             has_wrong_header |= header.max_timestamp != located.header.max_timestamp;
             TimeEntry::update_max(&mut max, &header);
             if since_index > u64::from(index_interval) {

@@ -35,7 +35,7 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Maps a [`Shortage`] error to `None`.
-pub(crate) fn unless_shortage<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn ignore_shortage<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if Shortage::of(&error).is_some() => Ok(None),
         other => other.map(Some),

@@ -1,4 +1,4 @@
-//! Appending batches together with `append_run` gives the same files and results as appending them one by one.
+//! Appending batches together with `append_batches` gives the same files and results as appending them one by one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ fn assert_matches_single_appends(input: &[BatchSpec], run_lengths: &[u8], capaci
         rest = remaining;
         let expected: Vec<_> = run.iter().map(|b| first.append(b, epoch, at(5))).collect();
         assert_eq!(
-            format_results(&second.append_run(run, epoch, at(5))),
+            format_results(&second.append_batches(run, epoch, at(5))),
             format_results(&expected)
         );
     }

@@ -81,9 +81,9 @@ fn log_start_derived_from_first_segment_is_not_checkpointed() {
     log.close().unwrap();
     storage.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     let (mut log, _) = open(&storage, 0).recover().unwrap();
-    assert_eq!((log.log_start_offset(), log.requested_start()), (Offset(1), Offset(0)));
+    assert_eq!((log.log_start_offset(), log.requested_log_start_offset()), (Offset(1), Offset(0)));
     log.delete_records(Offset(2), Offset(2)).unwrap();
-    assert_eq!(log.requested_start(), Offset(2));
+    assert_eq!(log.requested_log_start_offset(), Offset(2));
 }
 
 #[test]

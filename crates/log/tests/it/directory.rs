@@ -63,19 +63,19 @@ fn meta_properties_and_checkpoints_survive_reopening() {
         assert!(directory.is_empty().unwrap() && directory.meta().is_none());
         directory.write_meta(meta.clone()).unwrap();
         directory.write_checkpoint(Checkpoint::RecoveryPoints, &offsets).unwrap();
-        assert_eq!(directory.take_clean_mark().unwrap(), None);
+        assert_eq!(directory.take_clean_shutdown_marker().unwrap(), None);
         let marker = CleanShutdown { broker_epoch: Some(BrokerEpoch(9)) };
-        directory.write_clean_mark(marker).unwrap();
+        directory.write_clean_shutdown_marker(marker).unwrap();
     }
     let directory = scratch.open().unwrap();
     assert!(!directory.is_empty().unwrap());
     assert_eq!(directory.meta(), Some(&meta));
     assert_eq!(directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap(), offsets);
     assert!(directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap().is_empty());
-    let marker = directory.take_clean_mark().unwrap().unwrap();
+    let marker = directory.take_clean_shutdown_marker().unwrap().unwrap();
     assert_eq!(marker.broker_epoch, Some(BrokerEpoch(9)));
     assert_eq!(
-        directory.take_clean_mark().unwrap(),
+        directory.take_clean_shutdown_marker().unwrap(),
         None,
         "the clean-shutdown marker is consumed once"
     );

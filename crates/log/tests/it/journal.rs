@@ -11,7 +11,7 @@ use crate::common::{PARENT, at, client_batch, config, values};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     Checkpoint, Commit, DirectoryError, Journal, LogDirectory, MetaProperties, OpenInfo,
-    PartitionLog, Pending, Storage, StorageFile, UnrecoveredLog,
+    PartitionLog, Storage, StorageFile, SyncPlan, UnrecoveredLog,
 };
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, Uuid};
 
@@ -57,15 +57,15 @@ impl TestDisk {
     fn commit(&self, logs: &mut [&mut Log]) {
         let appends: Vec<_> = logs
             .iter_mut()
-            .map(|log| match log.prepare_share(&self.journal, 1 << 20) {
-                Pending::Share(pending) => pending,
+            .map(|log| match log.prepare_journal_append(&self.journal, 1 << 20) {
+                SyncPlan::Share(pending) => pending,
                 other => panic!("{other:?}"),
             })
             .collect();
         let committed = self.journal.commit(&appends).unwrap();
         assert!(matches!(committed, Commit::Done { .. }), "{committed:?}");
         for (log, pending) in logs.iter_mut().zip(&appends) {
-            assert_eq!(log.complete_share(pending).unwrap(), log.end_offset());
+            assert_eq!(log.complete_journal_append(pending).unwrap(), log.end_offset());
         }
     }
 
@@ -199,8 +199,8 @@ fn full_journal_files_are_reused() {
         logs.iter_mut().for_each(|log| append(log, &format!("{round} {}", "x".repeat(3000))));
         let appends: Vec<_> = logs
             .iter_mut()
-            .filter_map(|log| match log.prepare_share(&disk.journal, 1 << 20) {
-                Pending::Share(pending) => Some(pending),
+            .filter_map(|log| match log.prepare_journal_append(&disk.journal, 1 << 20) {
+                SyncPlan::Share(pending) => Some(pending),
                 _ => None,
             })
             .collect();
@@ -211,7 +211,7 @@ fn full_journal_files_are_reused() {
             }
             Commit::Done { .. } => {
                 for (log, pending) in logs.iter_mut().zip(&appends) {
-                    let _ = log.complete_share(pending).unwrap();
+                    let _ = log.complete_journal_append(pending).unwrap();
                 }
             }
         }

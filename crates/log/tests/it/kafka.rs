@@ -165,7 +165,7 @@ fn reads_meta_properties_and_checkpoints_written_by_kafka() {
     let directory = LogDirectory::open(Arc::new(FsStorage::default()), &copy).unwrap();
     let meta = directory.meta().unwrap();
     assert_eq!((meta.node_id.0, meta.directory_id.is_some()), (1, true));
-    assert!(directory.take_clean_mark().unwrap().unwrap().broker_epoch.is_some());
+    assert!(directory.take_clean_shutdown_marker().unwrap().unwrap().broker_epoch.is_some());
     let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap();
     assert_eq!(recovery_points.get(&partition()), Some(&Offset(35)));
     let high_watermarks = directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap();

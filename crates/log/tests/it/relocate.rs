@@ -180,7 +180,7 @@ fn move_survives_any_io_error() {
     );
 }
 
-/// If `take_over` fails for lack of file descriptors, `secure_name` leaves the log durably in its old directory.
+/// If `take_over` fails for lack of file descriptors, `restore_dir_name` leaves the log durably in its old directory.
 #[test]
 fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
     for nth in 1.. {
@@ -194,7 +194,7 @@ fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
             break;
         }
         storage.clear_faults();
-        log.secure_name().unwrap();
+        log.restore_dir_name().unwrap();
         for seed in 0..20 {
             assert!(
                 has_files(&storage.crash(CrashMode::Prefix(seed)), OLD_DIR),

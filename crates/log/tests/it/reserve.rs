@@ -32,7 +32,7 @@ fn fill_disk(storage: &SimStorage) {
 fn checkpoints_are_written_on_a_full_disk_until_space_returns() {
     let (storage, directory) = directory();
     let reserve = directory.reserve();
-    reserve.establish().unwrap();
+    reserve.allocate_at_startup().unwrap();
     assert_eq!((reserve.remaining(), reserve.is_full()), (RESERVE, false));
     fill_disk(&storage);
     directory.write_checkpoint(Checkpoint::LogStarts, &[(partition(), Offset(5))].into()).unwrap();
@@ -48,7 +48,7 @@ fn checkpoints_are_written_on_a_full_disk_until_space_returns() {
 fn lower_priorities_leave_space_for_the_metadata() {
     let (storage, directory) = directory();
     let reserve = directory.reserve();
-    reserve.establish().unwrap();
+    reserve.allocate_at_startup().unwrap();
     let file = storage.create(Path::new("data/growing")).unwrap();
     let floors = [
         (Priority::InternalTopic, RESERVE / 2),
@@ -63,7 +63,7 @@ fn lower_priorities_leave_space_for_the_metadata() {
         });
         assert_eq!(Shortage::of(&error.unwrap()), Some(Shortage::Space));
         assert_eq!(reserve.remaining(), floor, "{priority:?}");
-        assert_eq!(reserve.is_scarce(), priority != Priority::InternalTopic);
+        assert_eq!(reserve.is_critically_low(), priority != Priority::InternalTopic);
     }
 }
 
@@ -71,7 +71,7 @@ fn lower_priorities_leave_space_for_the_metadata() {
 fn reserve_takes_at_most_half_of_a_nearly_full_disk() {
     let (storage, directory) = directory();
     storage.create(Path::new("ballast")).unwrap().allocate(CAPACITY as u64 - 20_480).unwrap();
-    directory.reserve().establish().unwrap();
+    directory.reserve().allocate_at_startup().unwrap();
     assert!(directory.reserve().is_full());
     assert!((8192..=10_240).contains(&directory.reserve().remaining()));
 }

@@ -13,7 +13,9 @@ fn topic_partition(index: u32) -> TopicPartition {
 }
 
 fn write_marker(directory: &LogDirectory<SimStorage>, epoch: u64) {
-    directory.write_clean_mark(CleanShutdown { broker_epoch: Some(BrokerEpoch(epoch)) }).unwrap();
+    directory
+        .write_clean_shutdown_marker(CleanShutdown { broker_epoch: Some(BrokerEpoch(epoch)) })
+        .unwrap();
 }
 
 /// A directory with two logs after a clean shutdown in broker epoch 7.
@@ -49,7 +51,7 @@ fn stored_partitions(directory: &LogDirectory<SimStorage>) -> Vec<TopicPartition
 #[test]
 fn sizes_outlive_the_clean_shutdown_marker_until_removed() {
     let directory = cleanly_shut_down_dir();
-    directory.take_clean_mark().unwrap();
+    directory.take_clean_shutdown_marker().unwrap();
     assert_eq!(stored_partitions(&directory), [topic_partition(0), topic_partition(1)]);
     directory.retain_sizes(|partition| *partition == topic_partition(1)).unwrap();
     assert_eq!(stored_partitions(&directory), [topic_partition(1)]);
@@ -62,7 +64,7 @@ fn sizes_outlive_the_clean_shutdown_marker_until_removed() {
 fn clean_shutdown_marker_with_another_epoch_discards_all_sizes() {
     let directory = cleanly_shut_down_dir();
     write_marker(&directory, 8);
-    directory.take_clean_mark().unwrap();
+    directory.take_clean_shutdown_marker().unwrap();
     assert_eq!(stored_partitions(&directory), []);
 }
 
@@ -70,7 +72,7 @@ fn clean_shutdown_marker_with_another_epoch_discards_all_sizes() {
 fn changed_checkpoint_permanently_discards_the_partition_size() {
     for checkpoint in [Checkpoint::RecoveryPoints, Checkpoint::CleanerOffsets] {
         let directory = cleanly_shut_down_dir();
-        directory.take_clean_mark().unwrap();
+        directory.take_clean_shutdown_marker().unwrap();
         for offsets in [Offsets::from([(topic_partition(0), Offset(5))]), Offsets::new()] {
             directory.write_checkpoint(checkpoint, &offsets).unwrap();
             assert_eq!(stored_partitions(&directory), [topic_partition(1)], "{checkpoint:?}");

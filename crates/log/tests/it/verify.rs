@@ -62,7 +62,7 @@ fn records_lost_below_the_recovery_point_are_not_a_torn_tail() {
         let first_batch = log.size_bytes();
         log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(50)).expect("appends");
         let file = storage.open(&files(&storage, ".log")[0]).expect("opens");
-        file.set_len(first_batch + kept_bytes).expect("truncates");
+        file.set_len(first_batch as u64 + kept_bytes).expect("truncates");
         let has_lost_records = |point| {
             let mut pace = |_| ControlFlow::Continue(());
             let verified = ottla_log::verify_unflushed(&*storage, Path::new(DIR), point, &mut pace);

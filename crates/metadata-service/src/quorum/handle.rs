@@ -220,7 +220,7 @@ impl QuorumHandle {
 
     /// If this controller is the leader, hands over leadership and waits for a new leader. Waits at most `timeout`,
     /// because there may be no other controller.
-    pub async fn hand_over(&self, timeout: Duration) {
+    pub async fn transfer_leadership(&self, timeout: Duration) {
         let (waiter, handed_over) = oneshot::channel();
         if self.commands.send(Command::HandOver(waiter)).is_ok()
             && tokio::time::timeout(timeout, handed_over).await.is_err()

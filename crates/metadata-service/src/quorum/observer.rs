@@ -181,7 +181,7 @@ impl ObserverDriver {
         for (node, address) in fetched.endpoints {
             self.args.controllers.learn_address(node, address);
         }
-        match self.observer.answered(fetched.response) {
+        match self.observer.handle_response(fetched.response) {
             Ok(ObserverAction::Append(batches)) => {
                 self.append(&batches);
                 self.send_fetch(Duration::ZERO);
@@ -228,7 +228,7 @@ impl ObserverDriver {
         self.args.controllers.set_committed(last.end);
         let args = &mut self.args;
         if args.disk.snapshot_due(args.node.clock.now()) {
-            let _ = write_snapshot(&mut args.disk, args.node.clock.both(), &args.control);
+            let _ = write_snapshot(&mut args.disk, args.node.clock.mono_and_wall(), &args.control);
         }
     }
 

@@ -255,12 +255,12 @@ impl Controller {
 
     /// Handles a request; [`Self::poll_output`] returns the response with this token.
     pub fn handle(&mut self, now: MonoTime, request: Request) -> Token {
-        self.handle_within(now, request, &mut Allowance::default())
+        self.handle_with_quota(now, request, &mut Allowance::default())
     }
 
     /// Like [`Self::handle`], for a client with a controller mutation quota; the request's usage is charged to
     /// `allowance`.
-    pub fn handle_within(
+    pub fn handle_with_quota(
         &mut self,
         now: MonoTime,
         request: Request,
@@ -292,6 +292,17 @@ impl Controller {
         active.waiting.push_back(PendingResponse { end, token, response });
         self.release_responses();
         token
+    }
+
+    /// Deprecated alias of [`Self::handle_with_quota`].
+    #[deprecated(since = "0.1.2", note = "renamed to `handle_with_quota`")]
+    pub fn handle_within(
+        &mut self,
+        now: MonoTime,
+        request: Request,
+        allowance: &mut Allowance,
+    ) -> Token {
+        self.handle_with_quota(now, request, allowance)
     }
 
     /// Stores a broker's log reports for leaderless partitions. Call it right before handling the heartbeat that

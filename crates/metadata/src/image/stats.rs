@@ -45,7 +45,7 @@ impl Elections {
 
 impl ClusterImage {
     /// Counts brokers, topics and partitions; takes time linear in the number of topics.
-    pub fn figures(&self) -> ImageStats {
+    pub fn stats(&self) -> ImageStats {
         let brokers = || self.brokers.values();
         let fenced_brokers = brokers().filter(|broker| broker.fenced).count();
         ImageStats {
@@ -57,6 +57,12 @@ impl ClusterImage {
             offline_partitions: self.indexes.leaderless().len(),
             imbalanced_partitions: self.indexes.imbalanced().len(),
         }
+    }
+
+    /// Deprecated alias of [`Self::stats`].
+    #[deprecated(since = "0.1.2", note = "renamed to `stats`")]
+    pub fn figures(&self) -> ImageStats {
+        self.stats()
     }
 
     /// Counts of leaders elected from outside the ISR.

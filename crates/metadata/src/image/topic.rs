@@ -193,8 +193,14 @@ impl PartitionState {
     }
 
     /// Whether the broker is the leader or in the ISR or ELR, and so should have every committed record.
-    pub fn counts_on(&self, node: NodeId) -> bool {
+    pub fn is_leader_or_in_isr_or_elr(&self, node: NodeId) -> bool {
         self.leader == Some(node) || self.isr.contains(&node) || self.elr.contains(&node)
+    }
+
+    /// Deprecated alias of [`Self::is_leader_or_in_isr_or_elr`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_leader_or_in_isr_or_elr`")]
+    pub fn counts_on(&self, node: NodeId) -> bool {
+        self.is_leader_or_in_isr_or_elr(node)
     }
 
     /// Whether the ISR or ELR has a replica whose directory is not lost, so that a leader can be elected without

@@ -170,7 +170,7 @@ impl ScriptRunner {
         } else {
             let request = parse::parse_request(line, &self.committed);
             self.controller.set_wall_time(self.wall_time());
-            self.controller.handle_within(self.now, request, &mut self.allowance);
+            self.controller.handle_with_quota(self.now, request, &mut self.allowance);
             if self.allowance.left.is_finite() {
                 let Allowance { left, taken, refused: rejected, .. } = self.allowance;
                 let left = left - taken as f64;

@@ -2,7 +2,7 @@
 //!
 //! Only the latest directory of each replica is kept. The requests are sent elsewhere.
 //!
-//! A replica is *starved* if a full disk or a lack of file descriptors keeps it from writing. It is assigned to a
+//! A replica is *write-blocked* if a full disk or a lack of file descriptors keeps it from writing. It is assigned to a
 //! directory id that its broker has not registered. Both Kafka's controller and Ottla's treat such a directory as
 //! offline: the replica leaves the ISR, stays eligible if it was before, and another replica becomes leader.
 
@@ -35,7 +35,7 @@ pub(super) struct Assignments {
     pending: Mutex<BTreeMap<(TopicId, PartitionIndex), DirectoryId>>,
     ready: Notify,
     /// Served replicas that the metadata marks as unable to write.
-    reported_starved: Mutex<BTreeSet<PartitionId>>,
+    reported_write_blocked: Mutex<BTreeSet<PartitionId>>,
     /// Replicas that were still marked as lost at startup, although their logs are intact again.
     restored: Mutex<BTreeSet<PartitionId>>,
     /// For each leader that cannot write: its log end offset, and the time since which its followers have been caught
@@ -46,23 +46,26 @@ pub(super) struct Assignments {
 /// Maximum number of assignments in one request, as in Kafka.
 const MAX_ASSIGNMENTS_PER_REQUEST: usize = 2_250;
 
-/// The placeholder id that a directory's replicas are assigned to while they are starved (cannot write): the
+/// The placeholder id that a directory's replicas are assigned to while they are write-blocked: the
 /// directory's id with every bit inverted.
-pub(super) fn starved_directory_id(directory: DirectoryId) -> DirectoryId {
+pub(super) fn write_blocked_directory_id(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.bytes().map(|byte| !byte)))
 }
 
 /// Maps a placeholder id back to the real one. Inverting the bits twice restores them, so it is the same function.
-pub(super) use starved_directory_id as original_directory_id;
+pub(super) use write_blocked_directory_id as original_directory_id;
 
 /// The replicas of a partition whose brokers have reported that they cannot write.
-pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> Box<[NodeId]> {
-    let is_starved = |(node, id): &(&NodeId, &DirectoryId)| {
+pub(crate) fn write_blocked_replicas(
+    state: &PartitionState,
+    image: &ClusterImage,
+) -> Box<[NodeId]> {
+    let is_write_blocked = |(node, id): &(&NodeId, &DirectoryId)| {
         image
             .broker(**node)
             .is_some_and(|broker| broker.directories.contains(&original_directory_id(**id)))
     };
-    state.replicas.iter().zip(&state.directories).filter(is_starved).map(|it| *it.0).collect()
+    state.replicas.iter().zip(&state.directories).filter(is_write_blocked).map(|it| *it.0).collect()
 }
 
 /// The replicas assigned to `DirectoryId::LOST`, which may not join the ISR until they report a real directory. Those
@@ -85,9 +88,17 @@ fn has_writable_isr_peer(state: &PartitionState, image: &ClusterImage, local_nod
 
 impl<S: Storage> LogDirectories<S> {
     /// Records whether the new metadata marks a served replica as unable to write. Returns whether that changed.
-    pub(crate) fn set_reported_starved(&self, id: PartitionId, is_starved: bool) -> bool {
-        let mut reported_starved = self.assignments.reported_starved.lock();
-        if is_starved { reported_starved.insert(id) } else { reported_starved.remove(&id) }
+    pub(crate) fn set_reported_write_blocked(
+        &self,
+        id: PartitionId,
+        is_write_blocked: bool,
+    ) -> bool {
+        let mut reported_write_blocked = self.assignments.reported_write_blocked.lock();
+        if is_write_blocked {
+            reported_write_blocked.insert(id)
+        } else {
+            reported_write_blocked.remove(&id)
+        }
     }
 
     /// Sends a replica's current assignment again. Kafka's controller elects a leader based on the directory that the
@@ -105,12 +116,12 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Reconciles the directory assignments of the replicas that the metadata marks as unable to write, because a
     /// shortage may have ended just before that mark took effect.
-    pub(super) fn reconcile_reported_starved(&self) {
-        if self.shortages().is_empty() && !self.has_full_links() {
+    pub(super) fn reconcile_reported_write_blocked(&self) {
+        if self.shortages().is_empty() && !self.has_full_symlink_targets() {
             self.assignments.replicated_since.lock().clear();
         }
-        let reported_starved = self.assignments.reported_starved.lock().clone();
-        reported_starved
+        let reported_write_blocked = self.assignments.reported_write_blocked.lock().clone();
+        reported_write_blocked
             .into_iter()
             .filter_map(|id| self.partitions.by_id(id))
             .for_each(|it| self.reconcile_directory(&it));
@@ -145,11 +156,11 @@ impl<S: Storage> LogDirectories<S> {
             Some(DirectoryId::LOST)
         } else if let Some(target) = self.announced_target(partition) {
             Some(target)
-        } else if dir.handle.is_starved(partition.id())
+        } else if dir.handle.is_write_blocked(partition.id())
             && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over(partition, state))
         {
-            dir.id.map(starved_directory_id)
+            dir.id.map(write_blocked_directory_id)
         } else {
             dir.id
         };

@@ -131,7 +131,7 @@ impl<S: Storage> DataDir<S> {
             let mut read = (scan_logs(&opened.log)?, Checkpoints::read(&opened.log)?);
             read.0.sizes = opened.log.read_sizes()?;
             // Allocate the reserve last, so that it can use the space that `scan_logs` freed by removing deleted logs.
-            opened.log.reserve().establish().map_err(disk)?;
+            opened.log.reserve().allocate_at_startup().map_err(disk)?;
             Ok((opened, read))
         });
         let (opened, (unclaimed, checkpoints)) = match read {
@@ -449,7 +449,7 @@ fn check_segments<S: Storage>(checks: &mut [SegmentCheck<S>], threads: u32) {
             SegmentCheck::run(next);
         }
     };
-    threads::with_helpers("recovery", helpers, |_| work(), work);
+    threads::with_helper_threads("recovery", helpers, |_| work(), work);
 }
 
 fn log_recovery<S: Storage>(log: &PartitionLog<S>, report: &RecoveryReport, info: &OpenInfo) {

@@ -32,7 +32,7 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
         let id = (topic.id, index);
         self.update_leaderless(id, None);
-        self.set_reported_starved(id, false);
+        self.set_reported_write_blocked(id, false);
         self.forget_leader_check(id);
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
@@ -100,7 +100,7 @@ impl<S: Storage> LogDirectories<S> {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
         }
-        let deleted = match log.set_deleted(name, path, *unique_id) {
+        let deleted = match log.rename_for_deletion(name, path, *unique_id) {
             Ok(renamed) => {
                 self.schedule_dir_removal(*dir_index, renamed);
                 Ok(())

@@ -12,7 +12,7 @@ use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
     /// Completes when a directory fails or a partition hits a resource shortage.
-    pub async fn wait_for_alarm(&self) {
+    pub async fn wait_for_failure_or_shortage(&self) {
         self.alarm.notified().await;
     }
 

@@ -181,7 +181,7 @@ impl<S: Storage> LogDirectories<S> {
             }
         };
         let helpers = queues.iter().zip(helpers).flat_map(|(it, n)| std::iter::repeat_n(it, n));
-        threads::with_helpers("recovery", helpers, work, || queues.iter().for_each(work));
+        threads::with_helper_threads("recovery", helpers, work, || queues.iter().for_each(work));
     }
 
     fn recover(&self, mut found: Box<FoundLog>) -> OnDisk<S> {
@@ -205,7 +205,7 @@ impl<S: Storage> LogDirectories<S> {
                  repair --accept-damage` on its directory"
             );
             (found.has_changed, found.info.clean) = (true, false);
-            found.has_shrunk = found.is_replicated && size.lacks_bytes_of(stored);
+            found.has_shrunk = found.is_replicated && size.has_shrunk_from(stored);
             if found.has_shrunk {
                 found.info.recovery_point = Offset::ZERO;
             }

@@ -31,7 +31,8 @@ impl<S: Storage> LogDirectories<S> {
         let end = log.map_or(Offset::ZERO, |(_, log)| log.end_offset());
         let checkpointed = self.checkpointed_end(request, log.map(|(dir_index, _)| dir_index));
         let is_short = end < checkpointed;
-        let was_trusted = state.counts_on(node) || state.last_known_elr.contains(&node);
+        let was_trusted =
+            state.is_leader_or_in_isr_or_elr(node) || state.last_known_elr.contains(&node);
         // If a log was created after the last checkpoint, only the metadata can reveal that it is missing.
         let incomplete = match log {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
@@ -125,7 +126,7 @@ impl<S: Storage> LogDirectories<S> {
                 Some(partition) => {
                     let condition = self.incomplete.lock().get(&id).copied();
                     report.condition = condition.unwrap_or(LogCondition::Intact);
-                    partition.describe(&mut report).then(|| partition.directory())?
+                    partition.fill_log_report(&mut report).then(|| partition.directory())?
                 }
                 None => self.describe_incomplete(id, &mut report)?,
             };
@@ -194,7 +195,7 @@ impl<S: Storage> LogDirectories<S> {
 fn others_may_have_more(old: Option<&PartitionState>, new: &PartitionState, node: NodeId) -> bool {
     let elected = old.is_none_or(|old| old.leader_epoch != new.leader_epoch);
     let had_all_records = |old: &PartitionState| {
-        old.counts_on(node) || old.leader.is_none() && old.last_known_elr == [node]
+        old.is_leader_or_in_isr_or_elr(node) || old.leader.is_none() && old.last_known_elr == [node]
     };
     elected
         && 1 < new.replicas.len()

@@ -7,7 +7,7 @@ use ottla_log::{OpenError, PartitionLog, Shortage, Storage};
 use ottla_metadata::{ClusterImage, LeaderRecovery, PartitionState};
 use ottla_types::{DirectoryId, NodeId, TopicPartition};
 
-use super::assignments::starved_directory_id;
+use super::assignments::write_blocked_directory_id;
 use super::data_dir::FoundLog;
 use super::find::OnDisk;
 use super::open::OpenRequest;
@@ -104,9 +104,9 @@ impl<S: Storage> LogDirectories<S> {
             OfflineReason::Shortage | OfflineReason::Tiered => {
                 let id = dir.and_then(|dir| dir.id).or_else(|| self.online_directories().pop());
                 // A lost replica stays marked as lost until its log has been checked.
-                let may_report_starved =
+                let may_report_write_blocked =
                     1 < request.state.replicas.len() && assigned != Some(DirectoryId::LOST);
-                id.map(starved_directory_id).filter(|_| may_report_starved)
+                id.map(write_blocked_directory_id).filter(|_| may_report_write_blocked)
             }
             _ => Some(DirectoryId::LOST),
         };

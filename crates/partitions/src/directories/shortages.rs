@@ -14,26 +14,29 @@ use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
     /// Reports the replicas that a resource shortage keeps from writing, so that the controller elects other leaders.
-    pub(crate) fn hand_over_starved(&self) {
-        let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved_partitions());
-        starved
+    pub(crate) fn report_write_blocked_replicas(&self) {
+        let write_blocked = self.dirs.iter().flat_map(|dir| dir.handle.write_blocked_partitions());
+        write_blocked
             .filter_map(|id| self.partitions.by_id(id))
             .for_each(|it| self.reconcile_directory(&it));
     }
 
     /// Frees space where it is low, and retries the operations that failed because of a shortage. Called every second.
-    pub(crate) fn relieve_shortages(&self) {
+    pub(crate) fn recover_from_shortages(&self) {
         self.finish_deletions();
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
         let low_on_space: Vec<_> =
             online().filter(|(_, dir)| dir.handle.is_low_on_space()).map(|it| it.0).collect();
-        if !low_on_space.is_empty() || self.has_full_links() {
+        if !low_on_space.is_empty() || self.has_full_symlink_targets() {
             self.free_space(&low_on_space);
         }
         for (_, dir) in online() {
             dir.handle.check_shortages();
-            for partition in
-                dir.handle.take_starved().into_iter().filter_map(|id| self.partitions.by_id(id))
+            for partition in dir
+                .handle
+                .take_write_blocked()
+                .into_iter()
+                .filter_map(|id| self.partitions.by_id(id))
             {
                 if partition.needs_recovery() {
                     self.retry.lock().insert(partition.id());
@@ -43,14 +46,14 @@ impl<S: Storage> LogDirectories<S> {
                 self.reconcile_directory(&partition);
             }
         }
-        self.reconcile_reported_starved();
+        self.reconcile_reported_write_blocked();
         if 0 < self.count_awaiting_resources() || !self.retry.lock().is_empty() {
             self.retry_due.notify_one();
         }
     }
 
     /// Whether any partition is a symbolic link to another file system that is full.
-    pub fn has_full_links(&self) -> bool {
+    pub fn has_full_symlink_targets(&self) -> bool {
         self.dirs
             .iter()
             .any(|dir| !dir.is_offline() && !dir.handle.full_symlink_targets().is_empty())
@@ -73,7 +76,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_full = |it: &&Arc<Partition<S>>| {
             let dir = self.dirs.get(it.directory());
             dir_indexes.contains(&it.directory())
-                || dir.is_some_and(|dir| dir.handle.has_full_link(it.id()))
+                || dir.is_some_and(|dir| dir.handle.is_symlink_target_full(it.id()))
         };
         for partition in self.partitions.all().iter().filter(is_full) {
             self.purge_expired(partition, now);
@@ -126,7 +129,7 @@ impl<S: Storage> LogDirectories<S> {
             Err(error) => {
                 dir.report(&error);
                 if Shortage::of(&error).is_some() {
-                    dir.handle.mark_starved(partition.id());
+                    dir.handle.mark_write_blocked(partition.id());
                 } else {
                     let source = std::error::Error::source(&error);
                     tracing::error!(partition = %name, %error, source, "failed to recover the log; the partition is offline until the next restart");

@@ -47,7 +47,7 @@ impl<S: Storage> LogDirectories<S> {
             Truncation,
         )| {
             let empties = matches!(truncation, Truncation::FullyAndStartAt(start) if *start != fetch_position.offset);
-            Some(partition.announce_truncation(truncation.limit(fetch_position)?, empties))
+            Some(partition.prepare_truncation(truncation.limit(fetch_position)?, empties))
         };
         let limits: Vec<_> = truncations.iter().map(announce).collect();
         let now = self.node.clock.wall();

@@ -54,7 +54,7 @@ impl<S: Storage> DirectoryHandle<S> {
     }
 
     /// Whether a partition's link points to a full disk.
-    pub(crate) fn has_full_link(&self, partition: PartitionId) -> bool {
+    pub(crate) fn is_symlink_target_full(&self, partition: PartitionId) -> bool {
         self.full_symlink_targets.ever_full.load(Ordering::Acquire)
             && self.full_symlink_targets.paths.lock().contains_key(&partition)
     }

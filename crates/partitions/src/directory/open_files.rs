@@ -260,7 +260,7 @@ mod tests {
         directory.enable_group_commit(opened.journal(1 << 20));
         let all: Vec<_> =
             (0..4).map(|at| partition(&dir, &directory, at, Durability::Fsync)).collect();
-        let settled = |p: &Arc<Partition>| p.with_log(|log| log.is_settled()).unwrap();
+        let settled = |p: &Arc<Partition>| p.with_log(|log| log.is_synced_in_segments()).unwrap();
         wait_until("partitions to share a sync", TIMEOUT, || {
             all.iter().for_each(append);
             !all.iter().all(settled)

@@ -2,7 +2,7 @@
 //!
 //! Neither is a directory failure. While the disk is full, records are rejected before they are written, so that the
 //! space released by the [`Reserve`] remains available for metadata and checkpoints. Partitions that hit a shortage are
-//! tracked as starved: housekeeping retries their syncs and lets other replicas lead in the meantime.
+//! tracked as write-blocked: housekeeping retries their syncs and lets other replicas lead in the meantime.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(super) struct Shortages<S> {
     /// file system still reports free space, so every append would probe.
     may_probe: AtomicBool,
     rejected_appends: AtomicU64,
-    starved: Mutex<BTreeSet<PartitionId>>,
+    write_blocked: Mutex<BTreeSet<PartitionId>>,
 }
 
 impl<S> Default for Shortages<S> {
@@ -43,7 +43,7 @@ impl<S> Default for Shortages<S> {
             descriptors_exhausted: AtomicBool::new(false),
             may_probe: AtomicBool::new(true),
             rejected_appends: AtomicU64::new(0),
-            starved: Mutex::default(),
+            write_blocked: Mutex::default(),
         }
     }
 }
@@ -90,7 +90,7 @@ impl<S: Storage> DirectoryHandle<S> {
 
     /// Whether records of internal topics and transaction markers may be written.
     pub(crate) fn admits_internal_records(&self) -> bool {
-        !self.reserve().is_some_and(Reserve::is_scarce) || self.admits_records()
+        !self.reserve().is_some_and(Reserve::is_critically_low) || self.admits_records()
     }
 
     /// Runs an idempotent write, retrying it with reserved space if the disk is full.
@@ -110,15 +110,15 @@ impl<S: Storage> DirectoryHandle<S> {
         if shortage != Shortage::Space {
             return self.shortages.descriptors_suspect.store(true, Ordering::Release);
         }
-        if let Some(Err(error)) = self.reserve().map(Reserve::note_full) {
+        if let Some(Err(error)) = self.reserve().map(Reserve::record_disk_full) {
             self.report_error(&error);
         }
         self.log_space_change();
     }
 
     /// Records that a partition could not be written because of a shortage.
-    pub(crate) fn mark_starved(&self, partition: PartitionId) {
-        let is_new = self.shortages.starved.lock().insert(partition);
+    pub(crate) fn mark_write_blocked(&self, partition: PartitionId) {
+        let is_new = self.shortages.write_blocked.lock().insert(partition);
         if is_new && self.shortage().is_some() {
             self.alarm.notify_one();
         }
@@ -135,23 +135,25 @@ impl<S: Storage> DirectoryHandle<S> {
     }
 
     /// Whether a partition has hit a shortage that still persists.
-    pub(crate) fn is_starved(&self, partition: PartitionId) -> bool {
-        self.shortage().is_some() && self.shortages.starved.lock().contains(&partition)
-            || self.has_full_link(partition)
+    pub(crate) fn is_write_blocked(&self, partition: PartitionId) -> bool {
+        self.shortage().is_some() && self.shortages.write_blocked.lock().contains(&partition)
+            || self.is_symlink_target_full(partition)
     }
 
     /// The partitions that have hit a shortage.
-    pub(crate) fn starved_partitions(&self) -> BTreeSet<PartitionId> {
-        self.shortages.starved.lock().clone()
+    pub(crate) fn write_blocked_partitions(&self) -> BTreeSet<PartitionId> {
+        self.shortages.write_blocked.lock().clone()
     }
 
-    /// Like [`Self::starved_partitions`], but also clears the set if the shortage is over.
-    pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
+    /// Like [`Self::write_blocked_partitions`], but also clears the set if the shortage is over.
+    pub(crate) fn take_write_blocked(&self) -> BTreeSet<PartitionId> {
         let full_symlink_targets = self.full_symlink_targets();
-        let mut starved = self.shortages.starved.lock();
+        let mut write_blocked = self.shortages.write_blocked.lock();
         match self.shortage() {
-            Some(_) => starved.clone(),
-            None => std::mem::replace(&mut *starved, full_symlink_targets.into_iter().collect()),
+            Some(_) => write_blocked.clone(),
+            None => {
+                std::mem::replace(&mut *write_blocked, full_symlink_targets.into_iter().collect())
+            }
         }
     }
 

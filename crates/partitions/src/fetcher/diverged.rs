@@ -14,7 +14,7 @@ use ottla_types::{ErrorCode, Offset};
 
 use super::{FetchOutcome, FetcherTask, topic_name};
 use crate::directories::{Truncation, Truncations};
-use crate::partition::{FromLeader, Partition};
+use crate::partition::{LeaderFetchResponse, Partition};
 
 /// Special ListOffsets timestamps.
 const LATEST: i64 = -1;
@@ -41,7 +41,7 @@ impl<S: Storage> FetcherTask<S> {
     /// [`FetchOutcome::RestartAt`].
     pub(super) async fn restart_logs(
         &mut self,
-        to_restart: Vec<(Arc<Partition<S>>, Position, Offset, FromLeader)>,
+        to_restart: Vec<(Arc<Partition<S>>, Position, Offset, LeaderFetchResponse)>,
     ) -> Vec<Arc<Partition<S>>> {
         let truncations = to_restart.iter().map(|(partition, sent, first, _)| {
             (partition.clone(), *sent, Truncation::FullyAndStartAt(*first))
@@ -139,7 +139,7 @@ impl<S: Storage> FetcherTask<S> {
         let failed =
             tokio::task::spawn_blocking(move || directories.truncate_logs(truncations)).await;
         // Have the next Fetch reread these positions. A failed log has no position, so it is omitted.
-        keys.into_iter().for_each(|key| self.core.moved(key));
+        keys.into_iter().for_each(|key| self.core.mark_position_changed(key));
         let max_backoff = self.node.config.load().replication.fetch_backoff;
         match failed {
             Ok(failed) => {

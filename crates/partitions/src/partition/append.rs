@@ -9,7 +9,7 @@ use ottla_log::{
     TransactionGuard, TransactionalWrite,
 };
 use ottla_record::Compression;
-use ottla_replica::{Changes, Replica, TooFewInSync};
+use ottla_replica::{Changes, NotEnoughReplicas, Replica};
 use ottla_types::{ErrorCode, Offset, Timestamp, WallTime};
 
 use super::{Partition, PartitionInner};
@@ -246,8 +246,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    fn not_enough_replicas_error(&self, found: TooFewInSync) -> Rejection {
-        let TooFewInSync { in_sync, needed } = found;
+    fn not_enough_replicas_error(&self, found: NotEnoughReplicas) -> Rejection {
+        let NotEnoughReplicas { in_sync, needed } = found;
         let (topic, partition) = (&self.topic_partition.topic, self.topic_partition.partition);
         let text = format!(
             "{in_sync} replicas of {topic}-{partition} are in sync, min.insync.replicas is {needed}"
@@ -290,7 +290,7 @@ fn notify_followers<S: Storage>(state: &mut PartitionInner<S>, before: Offset) {
     let PartitionInner { replica, waiting, .. } = state;
     waiting.replicas.wake(|follower, last_fetch| {
         if let Some(replica) = replica {
-            replica.kept_up(follower, before, last_fetch);
+            replica.record_caught_up(follower, before, last_fetch);
         }
     });
 }

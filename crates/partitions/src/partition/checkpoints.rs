@@ -36,7 +36,7 @@ impl<S: Storage> Partition<S> {
         let replica = state.replica.as_ref()?;
         let offset = match which {
             Checkpoint::RecoveryPoints => replica.log().recovery_point(),
-            Checkpoint::LogStarts => replica.log().requested_start(),
+            Checkpoint::LogStarts => replica.log().requested_log_start_offset(),
             // Cap it at the durable offset, because a follower adopts the leader's high watermark before syncing.
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
             Checkpoint::CleanerOffsets => self.cleaned_to()?,
@@ -49,7 +49,7 @@ impl<S: Storage> Partition<S> {
     /// First step of a truncation to `to` (of the entire log if `empties`): from now on [`Partition::checkpoint`] stays
     /// within the returned limits. The caller must then write the checkpoints before truncating, or a crash could leave
     /// a checkpoint that refers to the removed records.
-    pub(crate) fn announce_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
+    pub(crate) fn prepare_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
         let mut limits = CheckpointLimits { end: to, guaranteed_end: base.unwrap_or_default() };
@@ -59,26 +59,26 @@ impl<S: Storage> Partition<S> {
         }
         state.truncating_to = Some(limits);
         if let Some(replica) = &mut state.replica {
-            replica.distrust_recovery_point();
+            replica.begin_truncation();
         }
         limits
     }
 
     /// Fills in a report for the controller. Returns false if the log has failed, or may still grow because this
     /// replica has not reached the report's leader epoch yet.
-    pub(crate) fn describe(&self, report: &mut ReplicaLog) -> bool {
+    pub(crate) fn fill_log_report(&self, report: &mut ReplicaLog) -> bool {
         let state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
         describe_log(replica.log(), report);
         !replica.log().is_failed() && replica.role().epoch() == report.leader_epoch
     }
 
-    /// Undoes [`Partition::announce_truncation`] without truncating.
+    /// Undoes [`Partition::prepare_truncation`] without truncating.
     pub(crate) fn cancel_truncation(&self) {
         let mut state = self.state.lock();
         state.truncating_to = None;
         if let Some(replica) = &mut state.replica {
-            replica.trust_recovery_point();
+            replica.cancel_truncation();
         }
     }
 }

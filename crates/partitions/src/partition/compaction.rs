@@ -82,7 +82,7 @@ impl<S: Storage> Partition<S> {
     /// Whether the disk is too full to start or continue a pass.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let directory = self.directory.load();
-        directory.is_low_on_space() || directory.has_full_link(self.id())
+        directory.is_low_on_space() || directory.is_symlink_target_full(self.id())
     }
 
     /// Whether the topic is compacted, and the partition's compaction is not running, paused or marked as failed.

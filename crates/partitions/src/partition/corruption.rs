@@ -47,7 +47,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn rebuild_epochs(&self) {
         let mut state = self.state.lock();
         let Ok(replica) = usable_replica(&mut state.replica) else { return };
-        let rebuilt = replica.recount_epochs();
+        let rebuilt = replica.rebuild_leader_epochs();
         drop(state);
         let partition = &self.topic_partition;
         match rebuilt {
@@ -62,7 +62,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. Call
-    /// [`Partition::announce_truncation`] first. On failure, returns the `from` offset for the next attempt.
+    /// [`Partition::prepare_truncation`] first. On failure, returns the `from` offset for the next attempt.
     pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> Result<(), Offset> {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);

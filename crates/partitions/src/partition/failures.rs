@@ -55,7 +55,7 @@ impl<S: Storage> Partition<S> {
             (Some(_), false) => {}
         }
         directory.report_partition_error(self, error);
-        directory.mark_starved(self.id());
+        directory.mark_write_blocked(self.id());
         if failed {
             state.waiting.wake_all();
         }
@@ -94,7 +94,7 @@ impl<S: Storage> Partition<S> {
     /// Whether the disk has space for records. Internal topics may use the reserve.
     pub(super) fn admits_records(&self, is_internal: bool) -> bool {
         let directory = self.directory.load();
-        !directory.has_full_link(self.id())
+        !directory.is_symlink_target_full(self.id())
             && if is_internal {
                 directory.admits_internal_records()
             } else {
@@ -116,7 +116,7 @@ impl<S: Storage> Partition<S> {
     ) -> bool {
         let directory = self.directory.load();
         Shortage::of(error) == Some(Shortage::Space)
-            && !directory.has_full_link(self.id())
+            && !directory.is_symlink_target_full(self.id())
             && directory.reserve().is_some_and(|it| it.release(priority, attempt))
     }
 

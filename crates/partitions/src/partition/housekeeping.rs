@@ -272,7 +272,7 @@ impl<S: Storage> FileOwner for Partition<S> {
         if sync_required && log.flushed_to() < log.end_offset() {
             return false;
         }
-        if !log.is_settled() {
+        if !log.is_synced_in_segments() {
             drop(state);
             self.must_sync_files.store(true, Ordering::Release);
             self.request_flush(false);

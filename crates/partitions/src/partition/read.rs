@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_codec::{Few, FileRange, Part, RecordData};
 use ottla_log::{AbortedTransaction, PartitionLog, ReadBuffers, Storage};
-use ottla_replica::{Fetched, PositionCheck, Replica};
+use ottla_replica::{FollowerFetch, PositionCheck, Replica};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
 
 use super::offsets::DivergingEpoch;
@@ -70,7 +70,7 @@ pub enum Reader {
     },
     /// A follower, with its reported state and the time of its fetch. That pair is `None` when a delayed fetch reads
     /// the partition again, so that the fetch is recorded only once.
-    Replica(NodeId, Option<(Fetched, MonoTime)>),
+    Replica(NodeId, Option<(FollowerFetch, MonoTime)>),
 }
 
 /// Result of a read.
@@ -134,7 +134,7 @@ impl<S: Storage> Partition<S> {
         };
         let offset = Offset::from_wire(spec.offset);
         let last = LeaderEpoch::from_wire(spec.last_fetched_epoch);
-        let diverging = match replica.standing(offset.unwrap_or_default(), last) {
+        let diverging = match replica.check_fetch_position(offset.unwrap_or_default(), last) {
             PositionCheck::Outside => return Err(ErrorCode::OffsetOutOfRange),
             PositionCheck::Diverging(epoch_end) => {
                 Some((Some(epoch_end.epoch), Some(epoch_end.end)))
@@ -171,7 +171,7 @@ impl<S: Storage> Partition<S> {
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
         let upper = spec.isolation.end(replica);
         if let (Reader::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
-            outcome.caught_up = offset == upper && leader.is_settled(node);
+            outcome.caught_up = offset == upper && leader.is_stable_isr_member(node);
         }
         if offset < upper {
             let read =
@@ -226,10 +226,10 @@ impl<S: Storage> Partition<S> {
         &self,
         replica: &mut Replica<S>,
         waiting: &mut Purgatory,
-        (fetched, has_epoch): (&Fetched, bool),
+        (fetched, has_epoch): (&FollowerFetch, bool),
         now: MonoTime,
     ) -> Result<bool, ErrorCode> {
-        let changes = replica.fetched(fetched, now).map_err(|_| match has_epoch {
+        let changes = replica.on_follower_fetch(fetched, now).map_err(|_| match has_epoch {
             // The follower has newer metadata, which this broker will receive shortly; the follower retries.
             true => ErrorCode::UnknownLeaderEpoch,
             false => ErrorCode::NotLeaderOrFollower,

@@ -15,7 +15,7 @@ use ottla_replica::{
 };
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
-use super::{FollowError, FromLeader, Partition, PartitionInner};
+use super::{FollowError, LeaderFetchResponse, Partition, PartitionInner};
 use crate::config::is_internal;
 use crate::purgatory::{Purgatory, RequestWaiter};
 use crate::throttles::QuotaSide;
@@ -92,7 +92,7 @@ impl<S: Storage> Partition<S> {
 
     /// Whether a follower may be throttled. An in-sync follower never is, because it would drop out of the ISR.
     pub fn may_throttle(&self, follower: NodeId) -> bool {
-        self.with_replica(|replica| replica.role().may_hold_up(follower)).unwrap_or_default()
+        self.with_replica(|replica| replica.role().may_throttle(follower)).unwrap_or_default()
     }
 
     /// The preferred read replica for a consumer: the in-sync follower with the most records among those that `is_near`
@@ -137,13 +137,13 @@ impl<S: Storage> Partition<S> {
     pub fn on_isr_response(&self, request: &IsrRequest, response: IsrResponse) -> bool {
         self.update_replica(|replica, waiting| {
             waiting.replicas.mark_changed();
-            replica.isr_answered(request, response)
+            replica.on_isr_response(request, response)
         })
     }
 
     /// The leader and leader epoch, unless this broker is the leader.
     pub(crate) fn remote_leader(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
-        self.with_replica(|replica| replica.role().leader_elsewhere())?
+        self.with_replica(|replica| replica.role().remote_leader())?
     }
 
     /// This replica's fetch position, or `None` if it is not following `leader`.
@@ -156,7 +156,7 @@ impl<S: Storage> Partition<S> {
     pub fn append_from_leader(
         self: &Arc<Self>,
         fetch_position: &Position,
-        mut fetched: FromLeader,
+        mut fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> Result<bool, FollowError> {
         let internal = is_internal(self.topic());
@@ -232,7 +232,9 @@ impl<S: Storage> Partition<S> {
         start: Offset,
         now: WallTime,
     ) -> Result<(), FollowError> {
-        self.apply_truncation(|replica| replica.start_over(fetch_position, start, now))
+        self.apply_truncation(|replica| {
+            replica.truncate_fully_and_start_at(fetch_position, start, now)
+        })
     }
 
     fn apply_truncation(
@@ -303,7 +305,7 @@ mod tests {
         (0..4).for_each(|_| builder.push_pair(Timestamp(1), None, Some(b"x")));
         let high_watermark = Some(Offset(4));
         let records = builder.build().unwrap();
-        let fetched = FromLeader { high_watermark, log_start: Some(Offset(2)), records };
+        let fetched = LeaderFetchResponse { high_watermark, log_start: Some(Offset(2)), records };
         let at = || partition.fetch_position(NodeId(1)).unwrap();
 
         let result = partition.append_from_leader(&at(), fetched.clone(), NOW);
@@ -312,7 +314,7 @@ mod tests {
         let early = partition.truncate_fully_and_start_at(&at(), Offset(0), NOW);
         assert!(matches!(early, Err(FollowError::Moved)), "{early:?}");
 
-        partition.announce_truncation(Offset(0), true);
+        partition.prepare_truncation(Offset(0), true);
         partition.truncate_fully_and_start_at(&at(), Offset(0), NOW).unwrap();
         assert!(partition.append_from_leader(&at(), fetched, NOW).unwrap());
         let now = at();
@@ -325,10 +327,10 @@ mod tests {
         replication.assignment.leader_epoch = LeaderEpoch(1);
         partition.set_replication(&replication, MonoTime::ZERO);
         let (log_start, records) = (Some(Offset(4)), Bytes::new());
-        let fetched = FromLeader { high_watermark, log_start, records };
+        let fetched = LeaderFetchResponse { high_watermark, log_start, records };
         let result = partition.append_from_leader(&at(), fetched.clone(), NOW);
         assert!(matches!(result, Err(FollowError::Begins(Offset(4)))), "{result:?}");
-        partition.announce_truncation(Offset(4), true);
+        partition.prepare_truncation(Offset(4), true);
         partition.truncate_fully_and_start_at(&at(), Offset(4), NOW).unwrap();
         assert!(!partition.append_from_leader(&at(), fetched, NOW).unwrap());
         assert_eq!(at().log_start, Offset(4));

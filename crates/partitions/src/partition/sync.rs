@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Journal, JournalAppend, LogError, Pending, Storage};
+use ottla_log::{Journal, JournalAppend, LogError, Storage, SyncPlan};
 use ottla_sys::threads;
 
 use super::{Partition, PartitionInner};
 use crate::flusher::SyncTarget;
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
-    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
+    fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S> {
         // Clear the flag before reading the log end offset, so that a later append queues the partition again.
         self.flush_queued.store(false, Ordering::Release);
         if self.must_sync_files.swap(false, Ordering::AcqRel) {
-            return Pending::Files;
+            return SyncPlan::Files;
         }
         let mut state = self.state.lock();
-        state
-            .log_mut()
-            .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, max_bytes))
+        state.log_mut().map_or(SyncPlan::Nothing, |log| {
+            log.prepare_journal_append_without_sync(journal, max_bytes)
+        })
     }
 
     fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool {
@@ -31,7 +31,7 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return true;
         };
-        let changes = replica.complete_share(append);
+        let changes = replica.complete_journal_append(append);
         if let Some(changes) = &changes {
             self.notify_waiters(waiting, changes);
         }

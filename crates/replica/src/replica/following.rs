@@ -5,12 +5,12 @@ use ottla_log::{AppendError, LogError, PartitionLog, Storage};
 use ottla_types::{NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
-use crate::follower::{is_forgotten, truncation};
+use crate::follower::{ends_at_leader_log_start, truncation};
 use crate::{EpochEnd, Position, Role};
 
 /// The leader's response to a follower's fetch.
 #[derive(Clone, Debug)]
-pub struct FromLeader {
+pub struct LeaderFetchResponse {
     /// The leader's high watermark.
     pub high_watermark: Option<Offset>,
     /// The leader's log start offset.
@@ -24,9 +24,9 @@ pub struct FromLeader {
 pub enum FollowError {
     /// The role or the log has changed since the fetch was sent.
     Moved,
-    /// The log must be restarted at this offset with [`Replica::start_over`] before the response can be appended.
-    /// Either the first batch begins below the local or the leader's log start offset, or the leader has deleted all
-    /// records that this log has.
+    /// The log must be restarted at this offset with [`Replica::truncate_fully_and_start_at`] before the response can
+    /// be appended. Either the first batch begins below the local or the leader's log start offset, or the leader has
+    /// deleted all records that this log has.
     Begins(Offset),
     /// The log rejected the records. If they were corrupt or the disk was full, a later fetch may succeed.
     Refused(AppendError),
@@ -37,7 +37,7 @@ pub enum FollowError {
 /// Why a follower's log was not truncated.
 #[derive(Debug)]
 pub enum TruncateError {
-    /// The role or the log has changed since the fetch was sent, or [`Replica::distrust_recovery_point`] was not called
+    /// The role or the log has changed since the fetch was sent, or [`Replica::begin_truncation`] was not called
     /// first. The next fetch reveals whether a truncation is still needed.
     Moved,
     /// The log failed during this call or earlier.
@@ -73,19 +73,20 @@ impl<S: Storage> Replica<S> {
     pub fn append_from_leader(
         &mut self,
         sent: &Position,
-        fetched: FromLeader,
+        fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> Result<Changes, FollowError> {
         let (start, before) = (self.log.log_start_offset(), self.log.end_offset());
-        if !self.role.awaits(sent, before) {
+        if !self.role.is_fetch_current(sent, before) {
             return Err(FollowError::Moved);
         }
         if self.log.is_failed() {
             return Err(FollowError::Failed);
         }
-        let FromLeader { high_watermark, log_start, records } = fetched;
-        if log_start.is_some_and(|start| is_forgotten(&self.log_bounds(), sent.leader_epoch, start))
-        {
+        let LeaderFetchResponse { high_watermark, log_start, records } = fetched;
+        if log_start.is_some_and(|start| {
+            ends_at_leader_log_start(&self.log_bounds(), sent.leader_epoch, start)
+        }) {
             return Err(FollowError::Begins(before));
         }
         if !records.is_empty() {
@@ -120,12 +121,18 @@ impl<S: Storage> Replica<S> {
 
     /// Prepares a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
     /// value before truncating, or a power loss could leave a recovery point beyond the log end offset.
-    pub fn distrust_recovery_point(&mut self) {
+    pub fn begin_truncation(&mut self) {
         self.truncation_pending = true;
     }
 
-    /// Undoes [`Self::distrust_recovery_point`].
-    pub fn trust_recovery_point(&mut self) {
+    /// Deprecated alias of [`Self::begin_truncation`].
+    #[deprecated(since = "0.1.2", note = "renamed to `begin_truncation`")]
+    pub fn distrust_recovery_point(&mut self) {
+        self.begin_truncation()
+    }
+
+    /// Undoes [`Self::begin_truncation`].
+    pub fn cancel_truncation(&mut self) {
         self.truncation_pending = false;
     }
 
@@ -150,13 +157,24 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Errors
     /// See [`TruncateError`].
-    pub fn start_over(
+    pub fn truncate_fully_and_start_at(
         &mut self,
         sent: &Position,
         start: Offset,
         now: WallTime,
     ) -> Result<Truncated, TruncateError> {
         self.truncate_if_current(sent, true, |log| log.truncate_fully(start, now))
+    }
+
+    /// Deprecated alias of [`Self::truncate_fully_and_start_at`].
+    #[deprecated(since = "0.1.2", note = "renamed to `truncate_fully_and_start_at`")]
+    pub fn start_over(
+        &mut self,
+        sent: &Position,
+        start: Offset,
+        now: WallTime,
+    ) -> Result<Truncated, TruncateError> {
+        self.truncate_fully_and_start_at(sent, start, now)
     }
 
     fn truncate_if_current(
@@ -166,7 +184,7 @@ impl<S: Storage> Replica<S> {
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
     ) -> Result<Truncated, TruncateError> {
         let announced = std::mem::take(&mut self.truncation_pending);
-        if !self.role.awaits(sent, self.log.end_offset()) || (shortens && !announced) {
+        if !self.role.is_fetch_current(sent, self.log.end_offset()) || (shortens && !announced) {
             return Err(TruncateError::Moved);
         }
         self.apply_truncation(truncate).map_err(TruncateError::Log)

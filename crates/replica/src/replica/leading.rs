@@ -5,11 +5,11 @@ use ottla_log::{AppendError, AppendInfo, PreparedAppend, Storage};
 use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
-use crate::{Fetched, IsrRequest, IsrResponse, Role, UnknownReplica};
+use crate::{FollowerFetch, IsrRequest, IsrResponse, Role, UnknownReplica};
 
 /// The ISR is too small to accept records with `acks=all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooFewInSync {
+pub struct NotEnoughReplicas {
     /// Size of the ISR.
     pub in_sync: usize,
     /// `min.insync.replicas`, or the number of replicas if that is lower.
@@ -21,11 +21,11 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Errors
     /// Fails if the ISR is smaller than `min.insync.replicas`.
-    pub fn check_min_isr(&self) -> Result<(), TooFewInSync> {
+    pub fn check_min_isr(&self) -> Result<(), NotEnoughReplicas> {
         let rules = &self.settings.rules;
         match self.leader() {
-            Some(leader) if leader.is_under_min_isr(rules) => Err(TooFewInSync {
-                in_sync: leader.in_sync(),
+            Some(leader) if leader.is_under_min_isr(rules) => Err(NotEnoughReplicas {
+                in_sync: leader.isr_size(),
                 needed: rules.min_isr.min(leader.replicas()),
             }),
             _ => Ok(()),
@@ -39,29 +39,49 @@ impl<S: Storage> Replica<S> {
         now: WallTime,
     ) -> Option<(Few<Result<AppendInfo, AppendError>>, Changes)> {
         let epoch = self.leader()?.epoch();
-        let results = self.log.append_run(batches, epoch, now);
+        let results = self.log.append_batches(batches, epoch, now);
         let grown = results.iter().flatten().any(|info| !info.duplicate);
         let changes = if grown { self.advance() } else { Changes::default() };
         Some((results, Changes { grown, ..changes }))
     }
 
     /// Records that a follower was caught up at `when`, provided that it had reached `end`; see
-    /// [`Leader::kept_up`](crate::Leader::kept_up).
-    pub fn kept_up(&mut self, follower: NodeId, end: Offset, when: MonoTime) {
+    /// [`Leader::record_caught_up`](crate::Leader::record_caught_up).
+    pub fn record_caught_up(&mut self, follower: NodeId, end: Offset, when: MonoTime) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.kept_up(follower, end, when);
+            leader.record_caught_up(follower, end, when);
         }
+    }
+
+    /// Deprecated alias of [`Self::record_caught_up`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_caught_up`")]
+    pub fn kept_up(&mut self, follower: NodeId, end: Offset, when: MonoTime) {
+        self.record_caught_up(follower, end, when)
     }
 
     /// Handles a follower's fetch at an offset within the log.
     ///
     /// # Errors
     /// Fails if this broker is not the leader, or the follower is not a known replica.
-    pub fn fetched(&mut self, fetched: &Fetched, now: MonoTime) -> Result<Changes, UnknownReplica> {
+    pub fn on_follower_fetch(
+        &mut self,
+        fetched: &FollowerFetch,
+        now: MonoTime,
+    ) -> Result<Changes, UnknownReplica> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Err(UnknownReplica) };
-        let followers_start = leader.fetched(fetched, end, now)?;
+        let followers_start = leader.on_follower_fetch(fetched, end, now)?;
         Ok(Changes { followers_start, ..self.advance_and_expand_isr() })
+    }
+
+    /// Deprecated alias of [`Self::on_follower_fetch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_follower_fetch`")]
+    pub fn fetched(
+        &mut self,
+        fetched: &FollowerFetch,
+        now: MonoTime,
+    ) -> Result<Changes, UnknownReplica> {
+        self.on_follower_fetch(fetched, now)
     }
 
     /// Proposes removing followers that lag too far behind from the ISR. Called periodically.
@@ -75,7 +95,7 @@ impl<S: Storage> Replica<S> {
     /// Records that a broker was fenced, is shutting down or was unregistered.
     pub fn broker_left(&mut self, node: NodeId) -> Changes {
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
-        leader.left(node);
+        leader.on_broker_inactive(node);
         self.advance()
     }
 
@@ -85,12 +105,18 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Handles the controller's response to an ISR change request.
-    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrResponse) -> Changes {
+    pub fn on_isr_response(&mut self, request: &IsrRequest, response: IsrResponse) -> Changes {
         let rejected = response == IsrResponse::Refused;
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
-        leader.answered(request, response);
+        leader.on_isr_response(request, response);
         // After a rejection, leave it to the next fetch or check to request a change again.
         if rejected { self.advance() } else { self.advance_and_expand_isr() }
+    }
+
+    /// Deprecated alias of [`Self::on_isr_response`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_isr_response`")]
+    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrResponse) -> Changes {
+        self.on_isr_response(request, response)
     }
 
     /// The position of a follower that is fetching but not advancing; see

@@ -22,7 +22,7 @@ impl Fixture {
 
     /// Acquires records and formats each range with its delivery count: `0..3x1` is offsets 0 to 2, first delivery.
     fn fetch(&mut self, member: &str, mode: Mode, records: u32) -> String {
-        let Some(wanted) = self.partition.wanted(&self.rules, records) else {
+        let Some(wanted) = self.partition.range_to_read(&self.rules, records) else {
             return String::new();
         };
         let end = Offset(wanted.end.0.next_multiple_of(10));
@@ -77,7 +77,7 @@ fn acquisition_respects_mode_and_in_flight_limit() {
     );
     fixture.save();
     assert_eq!(fixture.fetch("c", Mode::BatchOptimized, 500), "3..5x2");
-    fixture.partition.log_starts_at(Offset(4));
+    fixture.partition.advance_to_log_start(Offset(4));
     fixture.ack("a", &[(0, 3, Ack::Accept)]).unwrap();
     fixture.ack("c", &[(3, 5, Ack::Accept)]).unwrap();
     assert_eq!(fixture.partition.in_flight(), Offset(30)..Offset(30));
@@ -130,7 +130,7 @@ fn poison_record_is_archived_without_its_neighbors() {
 #[test]
 fn huge_gap_is_skipped_in_one_step() {
     let mut fixture = Fixture::new();
-    fixture.partition.pass_over(Offset(0)..Offset(1 << 40));
+    fixture.partition.archive_undeliverable(Offset(0)..Offset(1 << 40));
     assert_eq!(fixture.fetch("a", Mode::RecordLimit, 1), "1099511627776..1099511627777x1");
 }
 
@@ -140,7 +140,10 @@ fn admin_can_release_or_dead_letter_a_record() {
     (fixture.rules.deliveries_max, fixture.rules.dead_letters) = (1, true);
     fixture.fetch("a", Mode::RecordLimit, 3);
     let mut overrule = |at, rejects| {
-        fixture.partition.overrule(&fixture.rules, Offset(at)..Offset(at + 1), rejects).map(drop)
+        fixture
+            .partition
+            .admin_acknowledge(&fixture.rules, Offset(at)..Offset(at + 1), rejects)
+            .map(drop)
     };
     assert_eq!([overrule(0, true), overrule(1, false)], [Ok(()), Ok(())]);
     assert_eq!([overrule(0, false), overrule(3, true)], [Err(ShareError::NotInFlight); 2]);

@@ -184,7 +184,8 @@ impl World {
     fn fetch(&mut self, number: usize) {
         let Some(leader) = &mut self.leader else { return };
         let records = u32::try_from(self.random.below(12)).unwrap() + 1;
-        let Some(wanted) = leader.wanted(&self.rules, records).filter(|it| it.start.0 < RECORDS)
+        let Some(wanted) =
+            leader.range_to_read(&self.rules, records).filter(|it| it.start.0 < RECORDS)
         else {
             return;
         };

@@ -112,7 +112,7 @@ impl Broker {
         self.generation += 1;
         let directory = LogDirectory::open(Arc::new(self.disk.clone()), Path::new(DATA_DIR));
         let directory = directory.expect("the directory can be opened");
-        let marker = directory.take_clean_mark().expect("the disk can be read");
+        let marker = directory.take_clean_shutdown_marker().expect("the disk can be read");
         let checkpoint =
             |kind| directory.read_checkpoint(kind).expect("the checkpoints are intact");
         let startup = StartupState {
@@ -173,7 +173,10 @@ impl Broker {
         }
         process.write_checkpoints();
         let marker = CleanShutdown { broker_epoch: process.epoch };
-        process.directory.write_clean_mark(marker).expect("the simulated disk does not fail");
+        process
+            .directory
+            .write_clean_shutdown_marker(marker)
+            .expect("the simulated disk does not fail");
     }
 
     /// Describes the broker's state for the report of a failed run.
@@ -409,7 +412,7 @@ impl Broker {
             let names = delta.partitions.iter().map(|changed| changed.topic.name.as_str().into());
             let topics = Arc::new(ImageTopics(image.clone()));
             let names: Vec<_> = names.collect();
-            groups.driver.tell(|shard| shard.topics_changed(topics, &names, created));
+            groups.driver.deliver_event(|shard| shard.topics_changed(topics, &names, created));
         }
     }
 

@@ -92,7 +92,7 @@ impl<M: SimCoordinator> Coordinator<M> {
             let state = changed.state.new.as_deref().filter(is_leader);
             let epoch = state.map(|state| state.leader_epoch);
             let current = slot.as_mut().zip(epoch);
-            if current.is_some_and(|(current, epoch)| current.driver.leads_in(epoch)) {
+            if current.is_some_and(|(current, epoch)| current.driver.advance_leader_epoch(epoch)) {
                 continue;
             }
             if let Some(mut unloaded) = slot.take() {

@@ -117,7 +117,7 @@ impl Broker {
             return;
         }
         fetcher.in_flight = None;
-        fetcher.core.answered(0);
+        fetcher.core.advance_session(0);
         let mut truncations: Vec<(Partition, Position, Truncation, Option<PartitionResponse>)> =
             Vec::new();
         for (id, sent, response) in responses {
@@ -130,11 +130,11 @@ impl Broker {
                 }
                 FetchOutcome::Failed => fetcher.core.failed(id, now.mono, BACKOFF),
                 FetchOutcome::Truncate(truncation) => {
-                    replica.distrust_recovery_point();
+                    replica.begin_truncation();
                     truncations.push((id, sent, truncation, None));
                 }
                 FetchOutcome::RestartAt(first) => {
-                    replica.distrust_recovery_point();
+                    replica.begin_truncation();
                     truncations.push((
                         id,
                         sent,

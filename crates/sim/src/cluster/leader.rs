@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_metadata::LeaderRecovery;
 use ottla_metadata::controller::{AlterPartition, AlteredPartition, IsrChange, Request, Response};
 use ottla_quorum::Now;
-use ottla_replica::{Changed, Fetched, IsrRequest, IsrResponse, Position};
+use ottla_replica::{FollowerFetch, IsrRequest, IsrResponse, Position, UpdatedIsrState};
 use ottla_types::{BrokerEpoch, NodeId};
 
 use super::broker::{Broker, CONTROLLER_TIMEOUT};
@@ -107,7 +107,7 @@ impl Broker {
         let mut has_data = false;
         let mut responses = Vec::new();
         for (id, position) in &request.positions {
-            let follower_state = Fetched {
+            let follower_state = FollowerFetch {
                 node: request.node,
                 broker_epoch: request.epoch,
                 offset: position.offset,
@@ -215,7 +215,7 @@ fn parse_isr_response(response: &Response) -> Option<IsrResponse> {
     let Response::PartitionsAltered(altered) = response else { return None };
     match &altered.first()?.2 {
         Ok(AlteredPartition { leader_epoch, isr, recovery, partition_epoch, .. }) => {
-            Some(IsrResponse::Changed(Changed {
+            Some(IsrResponse::Changed(UpdatedIsrState {
                 leader_epoch: *leader_epoch,
                 partition_epoch: *partition_epoch,
                 isr: isr.clone(),

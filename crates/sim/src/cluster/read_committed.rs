@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_coordinator::marker_in;
+use ottla_coordinator::marker_is_commit;
 use ottla_record::{Batches, DecompressLimits};
 use ottla_types::Offset;
 
@@ -40,7 +40,7 @@ impl Replica {
                 .producer_id
                 .zip(header.producer_epoch)
                 .expect("every batch in this topic is transactional");
-            if let Some(committed) = marker_in(&batch).expect("markers are well-formed") {
+            if let Some(committed) = marker_is_commit(&batch).expect("markers are well-formed") {
                 if !committed {
                     aborted_producers.remove(&producer);
                 }

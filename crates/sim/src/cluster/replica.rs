@@ -9,8 +9,9 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{Admission, AppendError, AppendOrigin, Expiry, FlushJob, PartitionLog};
 use ottla_record::{Batch, Batches};
 use ottla_replica::{
-    Changes, Durability, EpochEnd, Fetched, FollowError, FromLeader, IsrRequest, IsrResponse,
-    Position, PositionCheck, Replication, RoleChange, Settings, TruncateError, check_epoch,
+    Changes, Durability, EpochEnd, FollowError, FollowerFetch, IsrRequest, IsrResponse,
+    LeaderFetchResponse, Position, PositionCheck, Replication, RoleChange, Settings, TruncateError,
+    check_epoch,
 };
 use ottla_types::{ErrorCode, MonoTime, NodeId, Offset, WallTime};
 
@@ -205,7 +206,7 @@ impl Replica {
     pub(crate) fn serve(
         &mut self,
         position: &Position,
-        follower_state: Option<&Fetched>,
+        follower_state: Option<&FollowerFetch>,
         now: MonoTime,
     ) -> (PartitionResponse, bool) {
         let rejected = (PartitionResponse::Rejected, false);
@@ -214,7 +215,7 @@ impl Replica {
             return rejected;
         }
         let (start, end) = (self.log().log_start_offset(), self.log().end_offset());
-        match self.core.standing(position.offset, position.last_epoch) {
+        match self.core.check_fetch_position(position.offset, position.last_epoch) {
             PositionCheck::Within => {}
             PositionCheck::Diverging(epoch_end) => {
                 return (PartitionResponse::Diverging(epoch_end), false);
@@ -223,7 +224,9 @@ impl Replica {
         }
         let mut needs_isr_change = false;
         if let Some(follower_state) = follower_state {
-            let Ok(changes) = self.core.fetched(follower_state, now) else { return rejected };
+            let Ok(changes) = self.core.on_follower_fetch(follower_state, now) else {
+                return rejected;
+            };
             needs_isr_change = self.record_changes(&changes);
         }
         let read = |log: &mut PartitionLog<_>| log.read_bytes(position.offset, FETCH_BYTES, end);
@@ -246,7 +249,7 @@ impl Replica {
                 let (high_watermark, log_start) = (Some(high_watermark), Some(log_start));
                 self.append_fetched_records(
                     sent,
-                    FromLeader { high_watermark, log_start, records },
+                    LeaderFetchResponse { high_watermark, log_start, records },
                     now,
                 )
             }
@@ -268,7 +271,7 @@ impl Replica {
     fn append_fetched_records(
         &mut self,
         sent: &Position,
-        fetched: FromLeader,
+        fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> FetchOutcome {
         let before = self.log().end_offset();
@@ -317,7 +320,9 @@ impl Replica {
     pub(crate) fn truncate(&mut self, sent: &Position, truncation: Truncation, now: WallTime) {
         let truncation = match truncation {
             Truncation::To(to) => self.core.truncate(sent, to, now),
-            Truncation::FullyAndStartAt(start) => self.core.start_over(sent, start, now),
+            Truncation::FullyAndStartAt(start) => {
+                self.core.truncate_fully_and_start_at(sent, start, now)
+            }
         };
         match truncation {
             Ok(truncation) => self
@@ -364,7 +369,7 @@ impl Replica {
         request: &IsrRequest,
         response: IsrResponse,
     ) -> bool {
-        let changes = self.core.isr_answered(request, response);
+        let changes = self.core.on_isr_response(request, response);
         self.record_changes(&changes)
     }
 }

@@ -16,7 +16,7 @@ mod state_call;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_group::{GroupId, GroupShard, StateWork};
+use ottla_group::{GroupId, GroupShard, ShareStatePartitions};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_share::{Group, Member, ShareError, ShareKey, ShareShard, StateRequest, Stored};
@@ -241,7 +241,7 @@ impl Broker {
     pub(super) fn initialize_share_state(
         &mut self,
         group: GroupId,
-        work: StateWork,
+        work: ShareStatePartitions,
         now: Now,
         out: &mut StepOutput,
     ) {

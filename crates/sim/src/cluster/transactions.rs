@@ -138,7 +138,7 @@ impl Broker {
         if std::mem::take(&mut process.txn_requests.needs_producer_id)
             && let Some(transactions) = &mut process.transactions
         {
-            transactions.driver.tell(|shard| shard.producer_id(now, first));
+            transactions.driver.deliver_event(|shard| shard.provide_producer_id(now, first));
         }
         self.process_outputs(now, out);
     }
@@ -178,7 +178,9 @@ impl Broker {
         };
         if let (Some(completed), Some(transactions)) = (completed, &mut process.transactions) {
             let Markers { id, producer, partitions, .. } = &completed;
-            transactions.driver.tell(|shard| shard.marked(now, id, *producer, partitions));
+            transactions
+                .driver
+                .deliver_event(|shard| shard.on_markers_written(now, id, *producer, partitions));
         }
         self.process_outputs(now, out);
     }

@@ -137,7 +137,7 @@ impl Thread {
 
 /// Runs `work` for each item on a separate helper thread, while this thread runs `main_work`. `main_work` must complete
 /// any remaining work: a helper that fails to spawn is skipped, and a simulation spawns none.
-pub fn with_helpers<T: Send>(
+pub fn with_helper_threads<T: Send>(
     name: &str,
     items: impl Iterator<Item = T>,
     work: impl Fn(T) + Sync,

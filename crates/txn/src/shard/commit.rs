@@ -135,7 +135,7 @@ impl TxnShard {
 
     /// Reports partitions that now have the marker requested by [`crate::Output::Mark`], or that were deleted. Stale
     /// reports are ignored.
-    pub fn marked<'a>(
+    pub fn on_markers_written<'a>(
         &mut self,
         now: Now,
         id: &TransactionalId,
@@ -155,6 +155,18 @@ impl TxnShard {
         if ending.state.partitions.is_empty() && !self.completion_retries.contains(id) {
             self.write_completion(now, id);
         }
+    }
+
+    /// Deprecated alias of [`Self::on_markers_written`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_markers_written`")]
+    pub fn marked<'a>(
+        &mut self,
+        now: Now,
+        id: &TransactionalId,
+        producer: ProducerIdAndEpoch,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) {
+        self.on_markers_written(now, id, producer, partitions)
     }
 
     /// Writes CompleteCommit or CompleteAbort once all partitions have their marker. If a request to begin the next

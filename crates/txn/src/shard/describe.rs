@@ -1,7 +1,7 @@
 //! DescribeTransactions and ListTransactions.
 
 use super::{RequestOutcome, TxnShard};
-use crate::api::{Described, ListFilter, Listed, Response, TxnError};
+use crate::api::{DescribedTransaction, ListFilter, ListedTransaction, Response, TxnError};
 use crate::shard::init::producer_id_and_epoch;
 use crate::transaction::Stage;
 use crate::types::{Now, TransactionalId};
@@ -13,7 +13,7 @@ impl TxnShard {
         }
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
         let stage = stage.ok_or(TxnError::TransactionalIdNotFound)?;
-        let described = Described {
+        let described = DescribedTransaction {
             producer: producer_id_and_epoch(stage),
             status: stage.status(),
             timeout: stage.timeout(),
@@ -35,10 +35,12 @@ impl TxnShard {
                 && filter.longer_than.is_none_or(is_older_than)
         };
         let stages = self.ids.iter().filter_map(|(id, entry)| Some((id, entry.stage.as_ref()?)));
-        let listed = stages.filter(|(_, stage)| matches_filter(stage)).map(|(id, stage)| Listed {
-            id: id.clone(),
-            producer: stage.producer().id,
-            status: stage.status(),
+        let listed = stages.filter(|(_, stage)| matches_filter(stage)).map(|(id, stage)| {
+            ListedTransaction {
+                id: id.clone(),
+                producer: stage.producer().id,
+                status: stage.status(),
+            }
         });
         RequestOutcome::Respond(Response::List(Ok(listed.collect())))
     }

@@ -84,7 +84,7 @@ fn abort_without_transaction(
     now: Now,
 ) -> Result<RequestOutcome, TxnError> {
     end_with_next_id(spare, idle.producer.is_exhausted(), |next_id| {
-        idle.end_nothing(next_id, now.wall)
+        idle.abort_without_transaction(next_id, now.wall)
     })
 }
 

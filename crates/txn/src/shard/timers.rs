@@ -23,7 +23,7 @@ impl TxnShard {
                 self.write_completion(now, &id);
             }
         }
-        for (token, response) in self.journal.give_up(now.mono) {
+        for (token, response) in self.journal.take_timed_out(now.mono) {
             let response = response.fail(TxnError::CoordinatorNotAvailable);
             self.replies.push_back((token, response));
         }
@@ -34,7 +34,8 @@ impl TxnShard {
     /// When [`Self::handle_timeout`] must be called next.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
         let timers = [self.timers.timeout_check, self.timers.expiration_check, self.timers.retry];
-        let deadlines = self.journal.give_up_at().into_iter().chain(self.waiting.next_deadline());
+        let deadlines =
+            self.journal.next_deadline().into_iter().chain(self.waiting.next_deadline());
         timers.into_iter().flatten().chain(deadlines).min()
     }
 
@@ -60,7 +61,7 @@ impl TxnShard {
             else {
                 continue;
             };
-            if !open.is_late(now.wall) {
+            if !open.has_timed_out(now.wall) {
                 continue;
             }
             let new_id = if open.producer.is_exhausted() {

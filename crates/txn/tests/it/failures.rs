@@ -70,9 +70,9 @@ fn completion_record_is_retried_until_the_append_succeeds() {
     harness.append_failure = Some(AppendFailure::Unavailable);
     // A marker report with another producer epoch is ignored. Then each partition reports its marker.
     let other = (markers.producer.0, ProducerEpoch(99));
-    harness.shard.marked(harness.now, &markers.id, other, &markers.partitions);
+    harness.shard.on_markers_written(harness.now, &markers.id, other, &markers.partitions);
     for partition in &markers.partitions {
-        harness.shard.marked(harness.now, &markers.id, markers.producer, [partition]);
+        harness.shard.on_markers_written(harness.now, &markers.id, markers.producer, [partition]);
     }
     harness.drain_outputs();
     assert_eq!(harness.shard.stats().unfinished, 1);
@@ -126,7 +126,12 @@ fn closed_shard_ignores_late_markers_and_timers() {
     harness.call(end(producer, Outcome::Commit, V2));
     let (markers, written) = (harness.markers.remove(0), harness.log_end());
     harness.shard.close();
-    harness.shard.marked(harness.now, &markers.id, markers.producer, &markers.partitions);
+    harness.shard.on_markers_written(
+        harness.now,
+        &markers.id,
+        markers.producer,
+        &markers.partitions,
+    );
     harness.advance_ms(30 * 24 * 3600 * 1000);
     assert_eq!(
         harness.log_end(),
@@ -167,7 +172,12 @@ fn next_transaction_waits_for_the_previous_to_complete() {
     assert_eq!(harness.responses.len(), 0);
     let (markers, before) = (harness.markers[0].clone(), harness.records.len());
     harness.commits_appends = false;
-    harness.shard.marked(harness.now, &markers.id, markers.producer, &markers.partitions);
+    harness.shard.on_markers_written(
+        harness.now,
+        &markers.id,
+        markers.producer,
+        &markers.partitions,
+    );
     harness.drain_outputs();
     assert_eq!(
         (harness.records.len(), harness.responses.len()),
@@ -189,7 +199,12 @@ fn transaction_completes_after_an_append_shared_with_the_next_fails() {
     let waiting = harness.send(add(shift_epoch(producer, 1), &["a-0"], V2));
     let markers = harness.markers[0].clone();
     harness.append_failure = Some(AppendFailure::Other);
-    harness.shard.marked(harness.now, &markers.id, markers.producer, &markers.partitions);
+    harness.shard.on_markers_written(
+        harness.now,
+        &markers.id,
+        markers.producer,
+        &markers.partitions,
+    );
     harness.drain_outputs();
     assert!(matches!(harness.responses.remove(&waiting), Some(Response::AddPartitions(Err(_)))));
     harness.append_failure = None;

@@ -93,13 +93,13 @@ impl Harness {
                 Output::Mark(markers) => {
                     if self.writes_markers {
                         let (id, producer) = (&markers.id, markers.producer);
-                        self.shard.marked(self.now, id, producer, &markers.partitions);
+                        self.shard.on_markers_written(self.now, id, producer, &markers.partitions);
                     }
                     self.markers.push(markers);
                 }
                 Output::WantProducerId => {
                     self.next_id += 1;
-                    self.shard.producer_id(self.now, ProducerId(self.next_id - 1));
+                    self.shard.provide_producer_id(self.now, ProducerId(self.next_id - 1));
                 }
             }
         }

@@ -166,7 +166,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "the first local offset is checkpointed as the log start offset",
         switches: &[Switch {
             file: "partitions/src/partition/checkpoints.rs",
-            find: "replica.log().requested_start()",
+            find: "replica.log().requested_log_start_offset()",
             replace: "if $on { replica.log().log_start_offset() } else { $found }",
         }],
         is_simulated: true,
@@ -193,7 +193,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "deleting a topic frees no space on a full disk",
         switches: &[Switch {
             file: "partitions/src/directories/delete.rs",
-            find: "        let deleted = match log.set_deleted(name, path, *unique_id) {",
+            find: "        let deleted = match log.rename_for_deletion(name, path, *unique_id) {",
             replace: "if $on && dir.handle.is_low_on_space() { return Ok(()); } $found",
         }],
         is_simulated: true,
@@ -220,10 +220,10 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "one EMFILE fails the journal",
         switches: &[Switch {
             file: "log/src/journal/mod.rs",
-            find: "unless_shortage(self.write(state))",
+            find: "ignore_shortage(self.write(state))",
             replace: "match self.write(state) { \
                       Err(error) if $on && Shortage::of(&error) == Some(Shortage::Descriptors) \
-                      => Err(io::Error::other(error.to_string())), other => unless_shortage(other) }",
+                      => Err(io::Error::other(error.to_string())), other => ignore_shortage(other) }",
         }],
         is_simulated: true,
     },

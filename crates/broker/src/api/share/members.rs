@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_codec::Str;
 use ottla_group::{
     ConsumerAssignment, ConsumerMember, Epoch, GroupId, ShareHeartbeat, ShareRequest,
-    ShareResponse, StateWork,
+    ShareResponse, ShareStatePartitions,
 };
 use ottla_partitions::Rejection;
 use ottla_protocol::share_group_describe_response::{self as described, DescribedGroup};
@@ -92,7 +92,7 @@ fn validate_heartbeat(
 }
 
 /// Initializes share-partition state. The next heartbeat retries any failures.
-async fn initialize(parts: Arc<NodeParts>, group: GroupId, work: StateWork) {
+async fn initialize(parts: Arc<NodeParts>, group: GroupId, work: ShareStatePartitions) {
     ensure_state_topic(&parts);
     let failed = parts.coordinators.shares.initialize(&group, work, |_, _| None).await;
     if let Some((.., rejection)) = failed.iter().flatten().next() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
+use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, ShareStatePartitions};
 use ottla_partitions::Rejection;
 use ottla_protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -61,7 +61,7 @@ async fn request_state_work(
     parts: &NodeParts,
     group: &GroupId,
     request: ShareRequest,
-) -> Result<StateWork, Rejection> {
+) -> Result<ShareStatePartitions, Rejection> {
     match parts.coordinators.groups.submit_share(group, request).await? {
         ShareResponse::Work(state_work) => Ok(state_work),
         _ => unreachable!("expected a Work response"),

@@ -211,7 +211,7 @@ impl AccessQuery {
             explanation.acls.push(AclRow::new(acl));
         }
         if !decision.is_allowed() {
-            let obstacles = authorizer.obstacles(self.client(), self.action());
+            let obstacles = authorizer.denial_reasons(self.client(), self.action());
             explanation.acls.extend(obstacles.denials.iter().map(|acl| AclRow::new(acl)));
             let revoked =
                 obstacles.denials.into_iter().map(|acl| format_acl_command("revoke", acl));

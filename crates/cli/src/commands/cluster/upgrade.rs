@@ -195,7 +195,7 @@ async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
     let mut status = NodeStatus { id: member.id.0, roles: member.roles(), ..NodeStatus::default() };
     match member.connect(admin).await {
         Ok(connection) => {
-            let features = connection.offered().supported_features.iter();
+            let features = connection.api_versions().supported_features.iter();
             status.supports = features
                 .map(|feature| {
                     (feature.name.to_string(), (feature.min_version, feature.max_version))

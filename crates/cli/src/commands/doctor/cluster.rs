@@ -27,7 +27,7 @@ pub(super) async fn check(admin: &Admin, local: Option<&LocalNode>, report: &mut
             return false;
         }
     };
-    let apis = connection.offered().api_keys.len();
+    let apis = connection.api_versions().api_keys.len();
     report.add("bootstrap", Verdict::Ok, format!("{} supports {apis} APIs", connection.address()));
     let metadata = match admin.client().metadata(None, false).await {
         Ok(metadata) => metadata,

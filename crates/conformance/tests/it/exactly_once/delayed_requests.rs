@@ -249,7 +249,7 @@ fn producer_continues_after_its_state_expires() -> Result<()> {
         .with("producer.id.expiration.ms", "500")
         .with("producer.id.expiration.check.interval.ms", "100")
         .with("log.retention.check.interval.ms", "100");
-    let mut setup = Setup::with(options)?;
+    let mut setup = Setup::start_with(options)?;
     setup.create_topic("t", 1)?;
     let producers = |setup: &mut Setup| -> Result<usize> {
         let found = setup.call(json!({"do": "describeProducers", "topic": "t", "partition": 0}))?;

@@ -19,7 +19,7 @@ fn transaction_and_metadata_tools_match_kafka() -> Result<()> {
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with("super.users", "User:ANONYMOUS")
         .with("transaction.state.log.num.partitions", "1");
-    let (mut setup, links) = (Setup::with(options)?, create_tool_links()?);
+    let (mut setup, links) = (Setup::start_with(options)?, create_tool_links()?);
     for name in SIDES.into_iter().chain(["open"]) {
         setup.create_topic(name, 1)?;
         let config = json!({"transactional.id": name, "transaction.timeout.ms": 600_000});

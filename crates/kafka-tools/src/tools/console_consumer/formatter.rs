@@ -50,7 +50,7 @@ impl Formatter {
             "OffsetsMessageFormatter"
             | "GroupMetadataMessageFormatter"
             | "TransactionLogMessageFormatter" => {
-                return Err(EarlyExit::stderr(format!(
+                return Err(EarlyExit::fail_with_stderr(format!(
                     "{class} is not supported; use kafka-dump-log to read internal topics"
                 )));
             }
@@ -177,7 +177,7 @@ impl Deserializer {
             Some("IntegerDeserializer") => Ok(Self::Integer(4)),
             Some("ShortDeserializer") => Ok(Self::Integer(2)),
             Some("BooleanDeserializer") => Ok(Self::Boolean),
-            _ => Err(EarlyExit::stderr(format!(
+            _ => Err(EarlyExit::fail_with_stderr(format!(
                 "the deserializer {class} is not supported; use the String, Long, Integer, Short \
                  or Boolean deserializer from {DESERIALIZER_PACKAGE}*"
             ))),

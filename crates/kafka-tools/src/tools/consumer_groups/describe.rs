@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets};
+use ottla_cli_support::offset_reset::{self, LeaderlessPolicy, PartitionOffsets};
 use ottla_client::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
@@ -114,7 +114,7 @@ pub(in crate::tools) async fn lookup_offsets(
     partitions: &Partitions,
     spec: OffsetSpec,
 ) -> ToolResult<PartitionOffsets> {
-    let found = offset_reset::lookup_offsets(admin, partitions, spec, Leaderless::Skip).await;
+    let found = offset_reset::lookup_offsets(admin, partitions, spec, LeaderlessPolicy::Skip).await;
     found.map_err(runtime_exception)
 }
 

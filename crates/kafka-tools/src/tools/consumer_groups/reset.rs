@@ -211,7 +211,7 @@ pub(in crate::tools) async fn load_reset_plans(
 ) -> ToolResult<OffsetsByGroup> {
     let file_error = |reason: String| {
         let prefix = "Executing consumer group command failed due to";
-        EarlyExit::stdout(format!("\nError: {prefix} {reason}\nNo offset was changed."))
+        EarlyExit::fail_with_stdout(format!("\nError: {prefix} {reason}\nNo offset was changed."))
     };
     match saved_offsets::load(admin.client(), path, groups, group_options).await {
         Ok((plans, warnings)) => {

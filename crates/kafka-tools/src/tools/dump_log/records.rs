@@ -100,8 +100,11 @@ impl Decoder {
     }
 
     fn decode(self, bytes: &[u8]) -> ToolResult<String> {
-        let underflow =
-            || EarlyExit::stderr("Exception in thread \"main\" java.nio.BufferUnderflowException");
+        let underflow = || {
+            EarlyExit::fail_with_stderr(
+                "Exception in thread \"main\" java.nio.BufferUnderflowException",
+            )
+        };
         Ok(match self {
             Self::Text => String::from_utf8_lossy(bytes).into_owned(),
             Self::Long => {

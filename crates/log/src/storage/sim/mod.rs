@@ -2,7 +2,7 @@
 //!
 //! Changes are recorded until they are synced. [`SimStorage::crash`] returns a possible state of the disk after a power
 //! failure: everything that was synced, plus the unsynced changes selected by [`CrashMode`]. [`SimStorage::inject`]
-//! makes calls fail, and [`SimStorage::rot`] corrupts files. All random choices are derived from a given seed.
+//! makes calls fail, and [`SimStorage::corrupt_file`] corrupts files. All random choices are derived from a given seed.
 
 mod crash;
 mod disk;

@@ -34,7 +34,7 @@ impl SimStorage {
     ///
     /// # Errors
     /// There is no such file.
-    pub fn rot(&self, path: &Path, rot: CorruptionKind, seed: u64) -> io::Result<bool> {
+    pub fn corrupt_file(&self, path: &Path, rot: CorruptionKind, seed: u64) -> io::Result<bool> {
         let mut disk = self.guard();
         let node = disk.find_file(path)?;
         let file = disk.file(node);

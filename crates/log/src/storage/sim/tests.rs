@@ -163,7 +163,7 @@ fn rot_corrupts_files_and_reports_changes() {
     for rot in CorruptionKind::ALL {
         let disk = disk.crash(CrashMode::Everything);
         let before = content(&disk, "d/f").unwrap();
-        let changed = disk.rot(Path::new("d/f"), rot, 5).unwrap();
+        let changed = disk.corrupt_file(Path::new("d/f"), rot, 5).unwrap();
         assert_eq!(changed, content(&disk, "d/f").unwrap() != before, "{rot:?}");
         assert!(changed || rot == CorruptionKind::Copy, "{rot:?}");
     }

@@ -42,7 +42,7 @@ fn corruption_never_yields_a_wrong_batch_with_a_valid_crc() {
         {
             for clean in [true, false] {
                 let disk = disk.crash(CrashMode::Everything);
-                if disk.rot(file, *rot, seed).expect("file exists") {
+                if disk.corrupt_file(file, *rot, seed).expect("file exists") {
                     eprintln!("{} {rot:?} {seed} clean {clean}", file.display());
                     open(Arc::new(disk), clean, &appended, &mut outcomes);
                 }

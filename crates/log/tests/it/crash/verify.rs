@@ -96,7 +96,7 @@ fn open_partition(
     }
     let directory =
         LogDirectory::open(Arc::clone(disk), Path::new(PARENT)).expect("the log directory opens");
-    let clean = directory.take_clean_mark().expect("readable").is_some();
+    let clean = directory.take_clean_shutdown_marker().expect("readable").is_some();
     match open_from_checkpoints(disk, &directory, clean, false)? {
         Ok((log, report)) => Some((log, report, false)),
         Err(error) => {
@@ -122,7 +122,7 @@ fn may_be_rejected(error: &OpenError, mode: CrashMode) -> bool {
 
 fn try_open_partition(disk: &Arc<SimStorage>) -> Option<()> {
     let directory = LogDirectory::open(Arc::clone(disk), Path::new(PARENT)).ok()?;
-    let clean = directory.take_clean_mark().ok()?.is_some();
+    let clean = directory.take_clean_shutdown_marker().ok()?.is_some();
     if open_from_checkpoints(disk, &directory, clean, false)?.is_err() {
         open_from_checkpoints(disk, &directory, clean, true)?.ok()?;
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_log::storage::SimStorage;
 use ottla_log::{
     AppendOrigin, Checkpoint, CleanShutdown, Commit, Journal, LogConfig, LogDirectory, OpenInfo,
-    Pending, UnrecoveredLog,
+    SyncPlan, UnrecoveredLog,
 };
 use ottla_record::{BatchBuilder, BatchHeader, Compression, ControlType, NewRecord};
 use ottla_testkit::Random;
@@ -171,7 +171,7 @@ impl WorkloadRunner {
 
     fn open_directory(&self) -> Option<LogDirectory<SimStorage>> {
         let directory = LogDirectory::open(Arc::clone(&self.storage), Path::new(PARENT)).ok()?;
-        directory.take_clean_mark().ok()?;
+        directory.take_clean_shutdown_marker().ok()?;
         Some(directory)
     }
 
@@ -336,18 +336,18 @@ impl WorkloadRunner {
         release_journal: bool,
     ) -> Option<()> {
         let journal = Arc::clone(self.journal.as_ref()?);
-        match log.prepare_share(&journal, 4096) {
-            Pending::Nothing if log.is_failed() => return None,
-            Pending::Nothing => {}
-            Pending::Files => self.flush(log, concurrent_appends)?,
-            Pending::Share(share) => {
+        match log.prepare_journal_append(&journal, 4096) {
+            SyncPlan::Nothing if log.is_failed() => return None,
+            SyncPlan::Nothing => {}
+            SyncPlan::Files => self.flush(log, concurrent_appends)?,
+            SyncPlan::Share(share) => {
                 for _ in 0..concurrent_appends {
                     self.append(log, Some(1), 1)?;
                 }
                 match journal.commit([&share]).ok()? {
                     Commit::Full => self.flush(log, 0)?,
                     Commit::Done { .. } => {
-                        self.model.durable = log.complete_share(&share).ok()?.0;
+                        self.model.durable = log.complete_journal_append(&share).ok()?.0;
                     }
                 }
             }
@@ -446,12 +446,12 @@ impl WorkloadRunner {
         self.model.durable = log.flushed_to().0;
         self.journal.take()?.close().ok()?;
         self.checkpoint(&log, &directory)?;
-        directory.write_clean_mark(CleanShutdown { broker_epoch: None }).ok()?;
+        directory.write_clean_shutdown_marker(CleanShutdown { broker_epoch: None }).ok()?;
         let (start, end) = (log.log_start_offset(), log.end_offset());
         drop((log, directory));
         let directory = LogDirectory::open(Arc::clone(&self.storage), Path::new(PARENT)).ok()?;
         self.journal = Some(Arc::new(directory.journal(JOURNAL_BYTES)));
-        let clean = directory.take_clean_mark().ok()?.is_some();
+        let clean = directory.take_clean_shutdown_marker().ok()?.is_some();
         assert!(clean, "the shutdown was clean");
         let (log, report) = open_from_checkpoints(&self.storage, &directory, clean, false)?.ok()?;
         assert_eq!(report.truncated_bytes, 0);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
-use ottla_log::{Commit, Pending, Storage, StorageFile};
+use ottla_log::{Commit, Storage, StorageFile, SyncPlan};
 use ottla_record::crc32c;
 use ottla_testkit::{Random, cases, seed};
 use ottla_types::Offset;
@@ -185,11 +185,13 @@ fn frame_of_a_failed_commit_does_not_corrupt_the_log() {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
-    let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+    let SyncPlan::Share(pending) = log.prepare_journal_append(&disk.journal, 1 << 20) else {
+        panic!()
+    };
     // The frame is written, and the zeros after it are not.
     disk.storage.inject(Fault::on(Operation::Write).path_ending("01").full().after_bytes(5000));
     assert_eq!(disk.journal.commit([&pending]).unwrap(), Commit::Full);
-    assert_eq!(log.complete_share(&pending).unwrap(), Offset(1));
+    assert_eq!(log.complete_journal_append(&pending).unwrap(), Offset(1));
     log.truncate_fully(Offset(0), at(1)).unwrap();
     append(&mut log, "a longer first record");
     log.flush().unwrap();
@@ -204,14 +206,16 @@ fn records_that_cannot_be_read_back_are_not_durable() {
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
     let appends = logs.each_mut().map(|log| {
         append(log, "second");
-        let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+        let SyncPlan::Share(pending) = log.prepare_journal_append(&disk.journal, 1 << 20) else {
+            panic!()
+        };
         pending
     });
     disk.storage.inject(Fault::on(Operation::Read).path_ending(".log"));
     disk.journal.commit(&appends).unwrap();
     assert!(appends[0].read_error().is_some() && appends[1].read_error().is_none());
-    assert_eq!(logs[0].complete_share(&appends[0]).unwrap(), Offset(1));
-    assert_eq!(logs[1].complete_share(&appends[1]).unwrap(), Offset(2));
+    assert_eq!(logs[0].complete_journal_append(&appends[0]).unwrap(), Offset(1));
+    assert_eq!(logs[1].complete_journal_append(&appends[1]).unwrap(), Offset(2));
 }
 
 #[test]
@@ -221,7 +225,7 @@ fn a_log_does_not_use_the_journal_of_another_directory() {
     let journal = Arc::new(other.unwrap().journal(64 << 10));
     let mut log = disk.create("t-0");
     append(&mut log, "second");
-    assert!(matches!(log.prepare_share(&journal, 1 << 20), Pending::Files));
+    assert!(matches!(log.prepare_journal_append(&journal, 1 << 20), SyncPlan::Files));
 }
 
 #[test]
@@ -230,7 +234,9 @@ fn journal_recovers_from_descriptor_exhaustion_at_any_call() {
         let disk = TestDisk::new();
         let mut log = disk.create("t-0");
         append(&mut log, "second");
-        let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+        let SyncPlan::Share(pending) = log.prepare_journal_append(&disk.journal, 1 << 20) else {
+            panic!()
+        };
         disk.storage.inject(Fault::any().out_of_descriptors().nth(call));
         disk.journal.commit([&pending]).unwrap();
         disk.storage.clear_faults();

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use ottla_log::{
     AppendOrigin, Commit, FsStorage, Journal, LogConfig, LogDirectory, OpenInfo, PartitionLog,
-    Pending, UnrecoveredLog,
+    SyncPlan, UnrecoveredLog,
 };
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{PowerCutDisk, PowerCutFileSystem, Random};
@@ -154,8 +154,8 @@ fn group_commit(
             continue;
         }
         append(&mut logs[index], usize::try_from(random.below(900)).expect("small"))?;
-        match logs[index].prepare_share(journal, 1 << 20) {
-            Pending::Share(group_commit) => appends.push((index, group_commit)),
+        match logs[index].prepare_journal_append(journal, 1 << 20) {
+            SyncPlan::Share(group_commit) => appends.push((index, group_commit)),
             _ => acknowledged[index].store(logs[index].flush().ok()?.0, Ordering::Release),
         }
     }
@@ -163,7 +163,7 @@ fn group_commit(
         Commit::Full => {}
         Commit::Done { .. } => {
             for (index, group_commit) in &appends {
-                let durable = logs[*index].complete_share(group_commit).ok()?;
+                let durable = logs[*index].complete_journal_append(group_commit).ok()?;
                 acknowledged[*index].store(durable.0, Ordering::Release);
             }
         }

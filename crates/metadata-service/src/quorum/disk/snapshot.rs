@@ -71,7 +71,7 @@ fn load_in_chunks(
     let mut reader = SnapshotReader::new(id);
     let mut loader = SnapshotLoader::new(id.end, id.epoch);
     let has_trailing_bytes = for_each_batch(storage, path, chunk_size, |batch| {
-        let batch = batch.map_err(|error| corrupt(reader.damaged(error.into())))?;
+        let batch = batch.map_err(|error| corrupt(reader.batch_error(error.into())))?;
         if let Some(batch) = reader.batch(batch).map_err(corrupt)? {
             for record in batch_records(&batch)? {
                 loader.add(&record)?;
@@ -95,7 +95,7 @@ pub(super) fn last_timestamp(
     let corrupt = |source| MetadataDiskError::Snapshot { id, source };
     let mut reader = SnapshotReader::new(id);
     for_each_batch(storage, &directory.join(id.file_name()), HEADER_CHUNK_SIZE, |batch| {
-        let batch = batch.map_err(|error| corrupt(reader.damaged(error.into())))?;
+        let batch = batch.map_err(|error| corrupt(reader.batch_error(error.into())))?;
         reader.batch(batch).map_err(corrupt)?;
         Ok(false)
     })?;

@@ -33,7 +33,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Makes the current log's directory name durable. Returns false if that fails, because a power loss could then
     /// leave the future log as the only log.
     pub(super) fn make_log_name_durable(&self, partition: &Partition<S>) -> bool {
-        let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
+        let secured = partition.with_log(PartitionLog::restore_dir_name).unwrap_or(Ok(()));
         let dir = self.dirs.get(partition.directory());
         secured
             .inspect_err(|error| dir.iter().for_each(|dir| dir.handle.report_error(error)))

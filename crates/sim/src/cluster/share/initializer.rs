@@ -4,7 +4,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use ottla_group::{GroupId, PartitionSet, Request, ShareRequest, ShareResponse, StateWork};
+use ottla_group::{
+    GroupId, PartitionSet, Request, ShareRequest, ShareResponse, ShareStatePartitions,
+};
 use ottla_share::{ShareError, ShareKey, StateEpoch, StateRequest, Stored};
 use ottla_types::MonoTime;
 
@@ -37,14 +39,14 @@ pub(crate) fn observe_heartbeat(
 
 pub(super) struct Initializer {
     group: GroupId,
-    work: StateWork,
+    work: ShareStatePartitions,
     calls: Vec<StateCall>,
     initialized: PartitionSet,
     deadline: MonoTime,
 }
 
 impl Initializer {
-    pub(super) fn new(group: GroupId, work: StateWork, now: MonoTime) -> Self {
+    pub(super) fn new(group: GroupId, work: ShareStatePartitions, now: MonoTime) -> Self {
         let (request, mut calls) =
             (StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), None), Vec::new());
         for (topic, partitions) in &work.partitions {

@@ -196,10 +196,10 @@ impl Leader {
             return Vec::new();
         };
         let core = &mut active.core;
-        if core.wanted(&rules, max_records).is_some() {
-            core.log_starts_at(replica.log().log_start_offset());
+        if core.range_to_read(&rules, max_records).is_some() {
+            core.advance_to_log_start(replica.log().log_start_offset());
         }
-        let read = core.wanted(&rules, max_records).and_then(|range| {
+        let read = core.range_to_read(&rules, max_records).and_then(|range| {
             let end = end_of_readable_batches(replica, &range)?;
             Some(core.acquire(now, &rules, member, mode, range, end))
         });
