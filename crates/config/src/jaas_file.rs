@@ -251,7 +251,7 @@ mod tests {
             "'out.KafkaServer' { a.PlainLoginModule; };",
             "\"out.KafkaServer\" { a.PlainLoginModule; };",
         ] {
-            assert_eq!(read_settings(quoted, &[listeners]).unwrap().len(), 1, "{quoted}");
+            assert_eq!(read_settings(quoted, &[listeners]).unwrap()[0].0, plain.0, "{quoted}");
         }
     }
 

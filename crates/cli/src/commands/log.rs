@@ -381,7 +381,10 @@ mod tests {
         let mut flipped = intact;
         flipped[70] ^= 1;
         let flipped = dump_to_string("0.log", &flipped);
-        assert!(flipped.contains("BAD CHECKSUM") && flipped.contains("CORRUPT: at 0"), "{flipped}");
+        assert!(
+            flipped.contains("BAD CHECKSUM") && flipped.contains("CORRUPT: at byte 0"),
+            "{flipped}"
+        );
     }
 
     #[test]

@@ -359,6 +359,6 @@ mod tests {
             first("4.3").check().unwrap_err().message,
             "metadata.version 4.3-IV0 is not supported by node 2"
         );
-        assert!(first("3.9").check().unwrap_err().message.contains("since 4.0-IV1 the metadata"));
+        assert!(first("3.9").check().unwrap_err().message.contains("format changed in 4.0-IV1"));
     }
 }
