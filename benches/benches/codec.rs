@@ -15,7 +15,7 @@ use ottla_protocol::produce_request::{PartitionProduceData, ProduceRequest, Topi
 const PRODUCE_VERSION: i16 = 12;
 const FETCH_VERSION: i16 = 12;
 
-fn decode(criterion: &mut Criterion) {
+fn bench_decode(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("codec decode");
     let request = ProduceRequest {
         acks: 1,
@@ -53,7 +53,7 @@ fn decode(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn encode(criterion: &mut Criterion) {
+fn bench_encode(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("codec encode");
     let response = FetchResponse {
         responses: [FetchableTopicResponse {
@@ -75,5 +75,5 @@ fn encode(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, decode, encode);
+criterion_group!(benches, bench_decode, bench_encode);
 criterion_main!(benches);

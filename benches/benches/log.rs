@@ -43,7 +43,7 @@ fn partition() -> TopicPartition {
     TopicPartition::parse("bench-0").unwrap()
 }
 
-fn create(parent: &Path) -> PartitionLog<FsStorage> {
+fn create_log(parent: &Path) -> PartitionLog<FsStorage> {
     let storage = Arc::new(FsStorage::default());
     PartitionLog::create(storage, parent, partition(), None, Offset(0), config(), NOW).unwrap()
 }
@@ -55,7 +55,7 @@ fn fill(log: &mut PartitionLog<FsStorage>, batch: &Bytes, bytes: usize) {
     }
 }
 
-fn append(criterion: &mut Criterion) {
+fn bench_append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log append");
     for (name, records, value_len) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
         let batch = batch(records, value_len);
@@ -67,7 +67,7 @@ fn append(criterion: &mut Criterion) {
         let prepared = config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap();
         group.bench_function(format!("write {name}"), |bencher| {
             let temp_dir = TempDir::new("append");
-            let mut log = create(&temp_dir.0);
+            let mut log = create_log(&temp_dir.0);
             bencher.iter(|| {
                 let appended = log.append(&prepared, LeaderEpoch(0), NOW).unwrap();
                 // Keeps the disk from filling up.
@@ -82,9 +82,9 @@ fn append(criterion: &mut Criterion) {
 
 const LOG_RECORDS_MAX: u64 = 500_000;
 
-fn read(criterion: &mut Criterion) {
+fn bench_read(criterion: &mut Criterion) {
     let temp_dir = TempDir::new("read");
-    let mut log = create(&temp_dir.0);
+    let mut log = create_log(&temp_dir.0);
     fill(&mut log, &batch(16, 1024), 48 << 20);
     let end = log.end_offset();
     let mut group = criterion.benchmark_group("log read");
@@ -106,19 +106,19 @@ fn read(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn recovery(criterion: &mut Criterion) {
+fn bench_recovery(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log recovery");
     group.sample_size(10);
     group.throughput(Throughput::Bytes(RECOVERED_BYTES as u64));
     for (name, value_len) in [("1 KiB records", 1024), ("100 B records", 100)] {
         let temp_dir = TempDir::new("recovery");
-        let mut log = create(&temp_dir.0);
+        let mut log = create_log(&temp_dir.0);
         fill(&mut log, &batch_of_size(16 << 10, value_len), RECOVERED_BYTES);
         let (dir, end) = (log.dir().to_path_buf(), log.end_offset());
         drop(log);
         group.bench_function(name, |bencher| {
             bencher.iter_batched(
-                || open(&dir),
+                || open_unrecovered_log(&dir),
                 |unrecovered| {
                     let (log, _) = unrecovered.recover().unwrap();
                     assert_eq!(log.end_offset(), end);
@@ -131,7 +131,7 @@ fn recovery(criterion: &mut Criterion) {
 }
 
 /// Opens a log as after an unclean shutdown, with recovery point 0, so that recovery validates all of it.
-fn open(dir: &Path) -> UnrecoveredLog<FsStorage> {
+fn open_unrecovered_log(dir: &Path) -> UnrecoveredLog<FsStorage> {
     let info = OpenInfo {
         partition: partition(),
         topic_id: None,
@@ -145,5 +145,5 @@ fn open(dir: &Path) -> UnrecoveredLog<FsStorage> {
     UnrecoveredLog::open(Arc::new(FsStorage::default()), dir.to_path_buf(), info).unwrap()
 }
 
-criterion_group!(benches, append, read, recovery);
+criterion_group!(benches, bench_append, bench_read, bench_recovery);
 criterion_main!(benches);

@@ -10,7 +10,7 @@ use ottla_benches::batch;
 use ottla_record::{Batch, BatchBuilder, Compression, DecompressLimits};
 use ottla_types::Timestamp;
 
-fn read(criterion: &mut Criterion) {
+fn bench_batch_reads(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record read");
     for (name, records, value_len) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
         let bytes = batch(records, value_len);
@@ -33,7 +33,7 @@ fn read(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn codecs(criterion: &mut Criterion) {
+fn bench_codecs(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record codec");
     // Partly repetitive data, similar to JSON.
     let value: Vec<u8> = (0..1024_u32)
@@ -66,5 +66,5 @@ fn codecs(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, read, codecs);
+criterion_group!(benches, bench_batch_reads, bench_codecs);
 criterion_main!(benches);

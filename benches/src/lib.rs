@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// # Panics
 /// If the records do not fit in one batch.
 pub fn batch(records: usize, value_len: usize) -> Bytes {
-    ottla_conformance::load::batch(&vec![b'x'; value_len], records)
+    ottla_conformance::produce_requests::batch(&vec![b'x'; value_len], records)
         .expect("the records fit in one batch")
 }
 

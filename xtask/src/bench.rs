@@ -6,15 +6,15 @@
 
 mod compare;
 mod contestant;
+mod doc_pages;
 mod driver;
 mod failover;
 mod groups;
 mod lifecycle;
 mod log;
 mod overload;
-mod page;
 mod producers;
-mod raw;
+mod raw_data;
 mod results;
 mod scenarios;
 
@@ -61,9 +61,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 fn use_release_binary(workspace: &Workspace) -> Result<()> {
     if std::env::var_os("OTTLA_BIN").is_none() {
         process::run(&mut process::cargo(&workspace.root, &["build", "--release"]))?;
-        ottla_testkit::use_binary(workspace.target.join("release/ottla"));
+        ottla_testkit::set_ottla_binary(workspace.target.join("release/ottla"));
     }
-    ottla_testkit::use_peers(workspace::peers_dir(workspace));
-    eprintln!("{}", peers::table(&peers::prepare_all(workspace)));
+    ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
+    eprintln!("{}", peers::format_status_table(&peers::prepare_all(workspace)));
     Ok(())
 }

@@ -21,9 +21,9 @@ use ottla_schema::Message;
 
 /// Each crate with its schema tables and the generator of its message list, if any.
 const TARGETS: &[(&str, &[&str], Option<lists::ListGenerator>)] = &[
-    ("protocol", &["rpc.schema", "data.schema"], Some(lists::api_keys)),
-    ("metadata", &["metadata.schema"], Some(lists::metadata_records)),
-    ("group", &["group-coordinator.schema"], Some(lists::coordinator_records)),
+    ("protocol", &["rpc.schema", "data.schema"], Some(lists::emit_api_keys)),
+    ("metadata", &["metadata.schema"], Some(lists::emit_metadata_records)),
+    ("group", &["group-coordinator.schema"], Some(lists::emit_coordinator_records)),
     ("txn", &["transaction-coordinator.schema"], None),
     ("share", &["share-coordinator.schema"], None),
     ("record", &["control.schema"], None),
@@ -71,12 +71,12 @@ fn generate(
     let mut exports = String::new();
     for message in messages {
         let module = ottla_schema::rust_name(&message.name);
-        files.insert(format!("{module}.rs"), format(&emit::module(message))?);
+        files.insert(format!("{module}.rs"), format(&emit::emit_module(message))?);
         root.push_str(&format!("pub mod {module};\n"));
         exports.push_str(&format!("pub use {module}::{};\n", message.name));
     }
     root.push_str(&exports);
-    root.push_str(&lists::for_each_message(messages));
+    root.push_str(&lists::emit_for_each_message_macro(messages));
     if let Some(list) = list {
         let (module, text) = list(messages);
         files.insert(format!("{module}.rs"), format(&text)?);

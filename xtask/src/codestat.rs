@@ -18,7 +18,7 @@ pub(crate) struct Arguments {
 
 /// Prints a table of all statistics.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let sources = source::sources(&workspace::root())?;
+    let sources = source::read_sources(&workspace::root())?;
     let mut groups: BTreeMap<String, Vec<&Source>> = BTreeMap::new();
     for source in &sources {
         if arguments.prefixes.is_empty() {
@@ -53,7 +53,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         "t:p"
     );
     for (label, members) in &groups {
-        println!("{}", CodeStats::from_sources(members).row(label));
+        println!("{}", CodeStats::from_sources(members).format_row(label));
     }
     for (label, members) in &groups {
         let stats = CodeStats::from_sources(members);
@@ -116,9 +116,10 @@ impl CodeStats {
         self.module_docs += usize::from(source.text.trim_start().starts_with("//!"));
         self.add_lines(source);
         let code = source.production_code();
-        self.unwraps += count(&code, &[".unwrap(", ".expect("]);
-        self.asserts += count(&code, &["assert!", "assert_eq!", "assert_ne!", "unreachable!"]);
-        self.unsafes += count(&code, &["unsafe {", "unsafe fn", "unsafe impl"]);
+        self.unwraps += count_matches(&code, &[".unwrap(", ".expect("]);
+        self.asserts +=
+            count_matches(&code, &["assert!", "assert_eq!", "assert_ne!", "unreachable!"]);
+        self.unsafes += count_matches(&code, &["unsafe {", "unsafe fn", "unsafe impl"]);
         for function in source.functions() {
             if self.functions.iter().all(|f| *f < function.lines) {
                 self.biggest_function =
@@ -143,7 +144,7 @@ impl CodeStats {
         }
     }
 
-    fn row(&self, label: &str) -> String {
+    fn format_row(&self, label: &str) -> String {
         let lines: usize = self.files.iter().sum();
         let short = self.functions.iter().filter(|f| **f <= 70).count();
         let total = self.code + self.comment;
@@ -158,20 +159,20 @@ impl CodeStats {
             quantile(&self.functions, 90),
             quantile(&self.functions, 99),
             quantile(&self.functions, 100),
-            ratio(100 * short, self.functions.len(), 1),
-            ratio(100 * self.comment, total, 0),
-            ratio(100 * self.doc, total, 0),
-            ratio(100 * self.module_docs, self.files.len(), 0),
-            ratio(1000 * self.unwraps, self.code, 1),
-            ratio(self.asserts, self.functions.len(), 2),
-            ratio(1000 * self.unsafes, self.code, 1),
-            ratio(1000 * self.todos, self.code, 1),
-            ratio(self.test_lines, lines, 2),
+            format_ratio(100 * short, self.functions.len(), 1),
+            format_ratio(100 * self.comment, total, 0),
+            format_ratio(100 * self.doc, total, 0),
+            format_ratio(100 * self.module_docs, self.files.len(), 0),
+            format_ratio(1000 * self.unwraps, self.code, 1),
+            format_ratio(self.asserts, self.functions.len(), 2),
+            format_ratio(1000 * self.unsafes, self.code, 1),
+            format_ratio(1000 * self.todos, self.code, 1),
+            format_ratio(self.test_lines, lines, 2),
         )
     }
 }
 
-fn count(code: &str, patterns: &[&str]) -> usize {
+fn count_matches(code: &str, patterns: &[&str]) -> usize {
     patterns.iter().map(|w| code.matches(w).count()).sum()
 }
 
@@ -181,7 +182,7 @@ fn quantile(sorted: &[usize], percent: usize) -> usize {
 }
 
 /// Formats a ratio with `decimals` decimal places, using integer arithmetic to avoid float rounding errors.
-fn ratio(numerator: usize, denominator: usize, decimals: u32) -> String {
+fn format_ratio(numerator: usize, denominator: usize, decimals: u32) -> String {
     let scale = 10_usize.pow(decimals);
     let scaled = (numerator * scale + denominator / 2) / denominator.max(1);
     if decimals == 0 {
@@ -210,8 +211,8 @@ mod tests {
 
     #[test]
     fn ratios_round_to_nearest() {
-        assert_eq!(ratio(1, 3, 2), "0.33");
-        assert_eq!(ratio(2, 3, 1), "0.7");
-        assert_eq!(ratio(5, 0, 0), "5");
+        assert_eq!(format_ratio(1, 3, 2), "0.33");
+        assert_eq!(format_ratio(2, 3, 1), "0.7");
+        assert_eq!(format_ratio(5, 0, 0), "5");
     }
 }

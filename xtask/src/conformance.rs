@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     setup.run(&mut summary, &environment(arguments), "", |p| {
         p.package == "conformance" && is_selected(arguments, &p.name)
     });
-    setup.report(&summary)
+    setup.print_and_check_summary(&summary)
 }
 
 /// Fuzzes a node over a socket, and every decoder directly.
@@ -91,7 +91,7 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
         // Run only the tests with `corrupt` in their name; the others interpret `OTTLA_CASES` differently.
         setup.run(&mut summary, &environment, "corrupt", |p| p.name.ends_with(" generated"));
     }
-    setup.report(&summary)
+    setup.print_and_check_summary(&summary)
 }
 
 fn environment(arguments: &Arguments) -> Environment {
@@ -137,7 +137,8 @@ impl TestSetup {
         let workspace = workspace::load()?;
         let statuses = peers::prepare_all(&workspace);
         // A missing peer is skipped; a checksum mismatch is an error.
-        peers::check_statuses(&statuses, false).with_context(|| peers::table(&statuses))?;
+        peers::check_statuses(&statuses, false)
+            .with_context(|| peers::format_status_table(&statuses))?;
         let artifacts = test::build(&workspace, packages)?;
         Ok(Self { workspace, statuses, artifacts })
     }
@@ -161,8 +162,8 @@ impl TestSetup {
         );
     }
 
-    fn report(&self, summary: &Summary) -> Result<()> {
-        println!("\n{}\n\n{}", peers::table(&self.statuses), summary.render());
+    fn print_and_check_summary(&self, summary: &Summary) -> Result<()> {
+        println!("\n{}\n\n{}", peers::format_status_table(&self.statuses), summary.render());
         match summary.totals() {
             (0, 0) => bail!("no test program matches the selection"),
             (_, 0) => Ok(()),

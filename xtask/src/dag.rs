@@ -47,7 +47,7 @@ fn crates() -> impl Iterator<Item = (&'static str, &'static str, usize)> {
         .flat_map(|(index, (layer, tier))| tier.iter().map(move |name| (*name, layer, index)))
 }
 
-fn position(name: &str) -> Option<(&'static str, usize)> {
+fn layer_and_tier(name: &str) -> Option<(&'static str, usize)> {
     crates().find(|it| it.0 == name).map(|(_, layer, tier)| (layer, tier))
 }
 
@@ -59,12 +59,14 @@ pub(crate) fn pure_crates() -> Vec<&'static str> {
 
 /// Whether a crate's public functions must use the newtypes of `ottla-types`, such as `Offset`, instead of `i64`.
 pub(crate) fn requires_newtypes(name: &str) -> bool {
-    position(name).is_some_and(|(layer, _)| layer == CORES)
+    layer_and_tier(name).is_some_and(|(layer, _)| layer == CORES)
 }
 
 /// Whether a crate is a library for use outside Ottla, so that its public API must stay backward compatible.
 pub(crate) fn is_embeddable(name: &str) -> bool {
-    position(name).zip(position("client")).is_some_and(|(own, client)| own.1 <= client.1)
+    layer_and_tier(name)
+        .zip(layer_and_tier("client"))
+        .is_some_and(|(own, client)| own.1 <= client.1)
 }
 
 /// Each restricted dependency, the crates that may use it, and the advice printed if any other crate does.
@@ -155,7 +157,7 @@ pub(crate) fn run() -> Result<()> {
 
 fn check(package: &Package) -> Vec<String> {
     let name = package.short_name.as_str();
-    let Some((own_layer, own_tier)) = position(name) else {
+    let Some((own_layer, own_tier)) = layer_and_tier(name) else {
         return vec![format!("{name} is in no layer: add it to LAYERS in xtask/src/dag.rs")];
     };
     let mut violations = Vec::new();
@@ -167,7 +169,7 @@ fn check(package: &Package) -> Vec<String> {
             violations.push(format!("{name} uses {reserved}: {advice}"));
         }
         let Some(used) = dependency.name.strip_prefix("ottla-") else { continue };
-        let Some((layer, tier)) = position(used) else { continue };
+        let Some((layer, tier)) = layer_and_tier(used) else { continue };
         // All tests may use the testkit, and a crate may dev-depend on itself to enable features for its tests.
         let is_exempt = dependency.dev && (used == "testkit" || used == name);
         if (own_tier <= tier || (own_layer, layer) == (TOOLS, NODE)) && !is_exempt {

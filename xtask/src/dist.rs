@@ -45,7 +45,7 @@ impl Architecture {
     const HOST: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
     /// Returns the architecture's Debian and OCI name, and its Rust target triple.
-    fn names(self) -> (&'static str, &'static str) {
+    fn debian_name_and_triple(self) -> (&'static str, &'static str) {
         match self {
             Self::Amd64 => ("amd64", "x86_64-unknown-linux-gnu"),
             Self::Arm64 => ("arm64", "aarch64-unknown-linux-gnu"),
@@ -105,17 +105,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         .find(|(architecture, _)| *architecture == Architecture::HOST)
         .context("no binary for the host architecture")?
         .1;
-    let (share, tools) = (share_tree(host_binary)?, tool_names(host_binary)?);
-    let mut files = vec![chart(&out)?];
+    let (share, tools) = (build_usr_share_tree(host_binary)?, tool_names(host_binary)?);
+    let mut files = vec![pack_helm_chart(&out)?];
     for (architecture, binary) in &binaries {
         let contents = PackageContents {
-            architecture: architecture.names().0,
+            architecture: architecture.debian_name_and_triple().0,
             binary,
             share: share.root(),
             tools: &tools,
         };
         eprintln!("packaging for {}", contents.architecture);
-        let base = peers::image_base(&workspace, contents.architecture)?;
+        let base = peers::fetch_image_base(&workspace, contents.architecture)?;
         files.extend([
             pack_archive(&contents, &out)?,
             debian::pack(&contents, &out)?,
@@ -131,8 +131,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 }
 
 fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
-    let target = architecture.names().1;
-    let libraries = process::output(Command::new("rustc").args([
+    let target = architecture.debian_name_and_triple().1;
+    let libraries = process::capture_stdout(Command::new("rustc").args([
         "--print",
         "target-libdir",
         "--target",
@@ -144,7 +144,9 @@ fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
     );
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(
-        [peers::linker(workspace)?.join("bin")].into_iter().chain(std::env::split_paths(&path)),
+        [peers::fetch_linker(workspace)?.join("bin")]
+            .into_iter()
+            .chain(std::env::split_paths(&path)),
     )?;
     let mut cargo = process::cargo(
         &workspace.root,
@@ -168,7 +170,7 @@ fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
     Ok(binary)
 }
 
-fn share_tree(binary: &Path) -> Result<PackageTree> {
+fn build_usr_share_tree(binary: &Path) -> Result<PackageTree> {
     let share_tree = PackageTree::new()?;
     let pages = share_tree.root().join("man/man1");
     process::run(Command::new(binary).args(["generate", "man", "--dir"]).arg(&pages))?;
@@ -178,8 +180,10 @@ fn share_tree(binary: &Path) -> Result<PackageTree> {
         ("zsh", "zsh/vendor-completions/_ottla"),
         ("fish", "fish/vendor_completions.d/ottla.fish"),
     ] {
-        share_tree
-            .write(file, &process::output(Command::new(binary).args(["completion", shell]))?)?;
+        share_tree.write(
+            file,
+            &process::capture_stdout(Command::new(binary).args(["completion", shell]))?,
+        )?;
     }
     for (file, name) in
         [("LICENSE", "copyright"), ("CHANGELOG.md", "CHANGELOG.md"), ("docs", "manual")]
@@ -191,7 +195,7 @@ fn share_tree(binary: &Path) -> Result<PackageTree> {
 
 fn tool_names(binary: &Path) -> Result<Vec<String>> {
     let links = PackageTree::new()?;
-    process::output(Command::new(binary).arg("link-tools").arg(links.root()))?;
+    process::capture_stdout(Command::new(binary).arg("link-tools").arg(links.root()))?;
     std::fs::read_dir(links.root())?
         .map(|entry| Ok(entry?.file_name().display().to_string()))
         .collect()
@@ -204,7 +208,7 @@ fn pack_archive(contents: &PackageContents<'_>, out: &Path) -> Result<PathBuf> {
     tree.pack(out.join(format!("{name}.tar.gz")))
 }
 
-fn chart(out: &Path) -> Result<PathBuf> {
+fn pack_helm_chart(out: &Path) -> Result<PathBuf> {
     let tree = PackageTree::new()?;
     tree.copy(&workspace::root().join("packaging/helm"), "ottla")?;
     let chart = std::fs::read_to_string(tree.root().join("ottla/Chart.yaml"))?;

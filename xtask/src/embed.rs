@@ -119,7 +119,8 @@ fn build_and_run(workspace: &Workspace, dir: &Path, name: &str, readme: &Readme)
         return Ok(());
     }
     let mut example = std::process::Command::new(workspace.target.join("debug").join(name));
-    let succeeded = process::run_bounded(example.current_dir(dir), EXAMPLE_TIMEOUT, |_| ())?;
+    let succeeded =
+        process::run_with_time_limit(example.current_dir(dir), EXAMPLE_TIMEOUT, |_| ())?;
     ensure!(succeeded, "the README's example failed");
     Ok(())
 }
@@ -129,7 +130,8 @@ fn build_and_run(workspace: &Workspace, dir: &Path, name: &str, readme: &Readme)
 fn check_git_dependency(workspace: &Workspace, dir: &Path, profile: &str) -> Result<()> {
     let file = format!("HEAD:crates/{GIT_CRATE}/README.md");
     let mut command = std::process::Command::new("git");
-    let Ok(text) = process::output(command.args(["show", &file]).current_dir(&workspace.root))
+    let Ok(text) =
+        process::capture_stdout(command.args(["show", &file]).current_dir(&workspace.root))
     else {
         eprintln!("not a git repository; skipping the git dependency check");
         return Ok(());
@@ -137,7 +139,7 @@ fn check_git_dependency(workspace: &Workspace, dir: &Path, profile: &str) -> Res
     let name = format!("fetches-{GIT_CRATE}");
     let url = format!("file://{}", workspace.root.display());
     let mut readme = Readme::parse(&text, &format!("ottla-{GIT_CRATE}"))?;
-    readme.dependencies = readme::with_git(&readme.dependencies, &url);
+    readme.dependencies = readme::to_git_dependencies(&readme.dependencies, &url);
     readme.dependencies.push_str(&format!("\n[workspace]\n\n{profile}"));
     eprintln!("embedding ottla-{GIT_CRATE} from {url}");
     write_program(dir, &name, &readme)?;

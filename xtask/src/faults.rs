@@ -94,7 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 }
 
 /// Returns the command that runs the combined fault test on `binary` until the first failure, or for about `limit`.
-pub(crate) fn campaign_command(binary: &Path, limit: Duration, record: &Path) -> Command {
+pub(crate) fn combined_test_command(binary: &Path, limit: Duration, record: &Path) -> Command {
     let mut command = test_command(COMBINED_TEST);
     command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
     command.env("OTTLA_FAULTS_BINARY", binary).env("OTTLA_RECORD", record);

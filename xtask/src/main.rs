@@ -125,9 +125,9 @@ fn execute(command: Command) -> Result<()> {
         Command::Tidy => tidy::run(),
         Command::Embed(arguments) => embed::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
-        Command::Sim { arguments } => run::sim("ottla-sim", "dev", &arguments),
+        Command::Sim { arguments } => run::run_simulator("ottla-sim", "dev", &arguments),
         Command::StorageSim { arguments } => {
-            run::sim("ottla-storage-sim", "simulation", &arguments)
+            run::run_simulator("ottla-storage-sim", "simulation", &arguments)
         }
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Fuzz(arguments) => conformance::fuzz(&arguments),

@@ -36,7 +36,7 @@ struct Suite {
 
 impl Suite {
     /// The name of the package's integration test target.
-    fn program(&self) -> &'static str {
+    fn test_target_name(&self) -> &'static str {
         if self.package == "ottla-server" { "node" } else { "it" }
     }
 }
@@ -178,7 +178,7 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
     let mut list = Command::new("git");
     list.args(["ls-files", "--cached", "--others", "--exclude-standard"]).current_dir(root);
     let mut copied = BTreeSet::new();
-    for name in process::output(&mut list)?.lines() {
+    for name in process::capture_stdout(&mut list)?.lines() {
         let (from, to) = (root.join(name), to.join(name));
         // The file was deleted, but the deletion is not committed yet.
         if !from.exists() {
@@ -210,7 +210,8 @@ fn remove_stale_files(dir: &Path, copied: &BTreeSet<PathBuf>) -> Result<()> {
 
 fn test_command(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Command {
     let mut command = process::cargo(source_copy, &["test", "--quiet", "--package", suite.package]);
-    let program = if test == "lib" { &["--lib"][..] } else { &["--test", suite.program()] };
+    let program =
+        if test == "lib" { &["--lib"][..] } else { &["--test", suite.test_target_name()] };
     command.args(program).env("CARGO_TARGET_DIR", dir.join("target"));
     command
 }
@@ -226,7 +227,8 @@ fn tests_pass(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Resu
         command.arg(format!("{test}::"));
     }
     // A mutant that crashes the test program counts as detected.
-    Ok(process::run_bounded(command.stderr(Stdio::null()), TEST_TIMEOUT, |_| {}).unwrap_or(false))
+    Ok(process::run_with_time_limit(command.stderr(Stdio::null()), TEST_TIMEOUT, |_| {})
+        .unwrap_or(false))
 }
 
 #[cfg(test)]
@@ -239,7 +241,7 @@ mod tests {
     const END: &str = "<!-- mutations: end -->";
 
     /// Returns the page with the tables between its two markers regenerated.
-    fn with_tables(page: &str) -> String {
+    fn regenerate_tables(page: &str) -> String {
         let (before, rest) = page.split_once(BEGIN).expect("the page contains the begin marker");
         let (_, after) = rest.split_once(END).expect("the page contains the end marker");
         format!("{before}{BEGIN}{}\n{END}{after}", tables())
@@ -258,7 +260,7 @@ mod tests {
                 let test = match *test {
                     "lib" => "",
                     "it" => "it",
-                    module => &format!("{}/{module}.rs", suite.program()),
+                    module => &format!("{}/{module}.rs", suite.test_target_name()),
                 };
                 text.push_str(&format!("| {name} | `{file}` | `{test_dir}/{test}` |\n"));
             }
@@ -277,7 +279,7 @@ mod tests {
         }
         let path = root.join(PAGE);
         let page = std::fs::read_to_string(&path).unwrap();
-        let current = with_tables(&page);
+        let current = regenerate_tables(&page);
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(&path, current).unwrap();
         } else {

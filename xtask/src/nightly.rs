@@ -1,7 +1,7 @@
 //! `cargo xtask nightly fuzz` and `cargo xtask nightly miri`: optional checks that need a nightly toolchain.
 //!
-//! The regular tests do not depend on nightly: the log's `tests/it/arbitrary.rs` opens arbitrary directories on every
-//! toolchain, and only the `sys` crate contains unsafe code.
+//! The regular tests do not depend on nightly: the log's `tests/it/arbitrary_files.rs` opens arbitrary directories on
+//! every toolchain, and only the `sys` crate contains unsafe code.
 
 use std::process::{Command, Stdio};
 

@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use ottla_testkit::Java;
 
-pub(crate) use self::jars::kafka_release;
+pub(crate) use self::jars::fetch_kafka_release;
 use crate::process;
 use crate::workspace::{self, Workspace};
 
@@ -71,7 +71,7 @@ const PEERS: &[Peer] = &[
         required_in_ci: true,
         fetch: |workspace| {
             jars::KAFKA.fetch(workspace)?;
-            ottla_testkit::use_peers(workspace::peers_dir(workspace));
+            ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
             // Class data sharing only speeds up the tests, so an error is not fatal.
             if let Err(error) = Java::find().and_then(|java| java.create_class_archives()) {
                 eprintln!("failed to set up Java class data sharing: {error:#}");
@@ -84,35 +84,35 @@ const PEERS: &[Peer] = &[
         description: "confluent-kafka (librdkafka), kafka-python, aiokafka, jolokia (PyPI)",
         required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::python,
+        fetch: clients::fetch_python_clients,
     },
     Peer {
         name: "python-old",
         description: "librdkafka 2.0.2 in confluent-kafka 2.0.2 (PyPI)",
         required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::python_old,
+        fetch: clients::fetch_old_librdkafka,
     },
     Peer {
         name: "node",
         description: "kafkajs, @platformatic/kafka (npm)",
         required_programs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::node,
+        fetch: clients::fetch_nodejs_clients,
     },
     Peer {
         name: "identity",
         description: "oidc-provider, an identity provider (npm)",
         required_programs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::identity,
+        fetch: clients::fetch_oidc_provider,
     },
     Peer {
         name: "go",
         description: "franz-go, sarama, kafka-go (Go modules)",
         required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::go,
+        fetch: clients::build_go_clients,
     },
     Peer {
         name: "kcat",
@@ -124,7 +124,7 @@ const PEERS: &[Peer] = &[
             ("sh", "dash"),
         ],
         required_in_ci: false,
-        fetch: clients::kcat,
+        fetch: clients::fetch_kcat,
     },
     Peer {
         name: "prometheus",
@@ -136,7 +136,7 @@ const PEERS: &[Peer] = &[
             ("sh", "dash"),
         ],
         required_in_ci: false,
-        fetch: clients::prometheus,
+        fetch: clients::fetch_prometheus,
     },
     Peer {
         name: "kerberos",
@@ -148,14 +148,14 @@ const PEERS: &[Peer] = &[
             ("sh", "dash"),
         ],
         required_in_ci: false,
-        fetch: clients::kerberos,
+        fetch: clients::fetch_kerberos,
     },
     Peer {
         name: "xfs",
         description: "mkfs.xfs 6.1 (Debian 12)",
         required_programs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils")],
         required_in_ci: false,
-        fetch: clients::xfs,
+        fetch: clients::fetch_xfs_tools,
     },
     Peer {
         name: "kafka-clients",
@@ -178,14 +178,14 @@ const PEERS: &[Peer] = &[
             ("systemd-analyze", "systemd"),
         ],
         required_in_ci: false,
-        fetch: clients::containers,
+        fetch: clients::fetch_container_tools,
     },
     Peer {
         name: "kubernetes",
         description: "Helm 4.2.0 (conda-forge), Kubernetes' types (Go modules)",
         required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
         required_in_ci: false,
-        fetch: clients::kubernetes,
+        fetch: clients::fetch_kubernetes_tools,
     },
 ];
 
@@ -212,7 +212,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         |p: &&Peer| arguments.names.is_empty() || arguments.names.iter().any(|n| n == p.name);
     let statuses: Vec<_> =
         PEERS.iter().filter(is_selected).map(|p| (p, p.prepare(&workspace))).collect();
-    println!("{}", table(&statuses));
+    println!("{}", format_status_table(&statuses));
     let missing = statuses.iter().any(|(_, s)| !matches!(s, PeerStatus::Ready));
     if missing && !arguments.names.is_empty() {
         bail!("some of the requested peers are unavailable");
@@ -233,21 +233,22 @@ pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
         .with_context(|| format!("unknown peer `{name}`"))?;
     match peer.prepare(workspace) {
         PeerStatus::Ready => Ok(()),
-        other => bail!("peer {name} is unavailable\n{}", table(&[(peer, other)])),
+        other => bail!("peer {name} is unavailable\n{}", format_status_table(&[(peer, other)])),
     }
 }
 
 /// Fetches zig and cargo-zigbuild, and returns their directory.
-pub(crate) fn linker(workspace: &Workspace) -> Result<PathBuf> {
-    clients::linker(workspace)
+pub(crate) fn fetch_linker(workspace: &Workspace) -> Result<PathBuf> {
+    clients::fetch_linker(workspace)
         .map_err(FetchError::into_error)
         .context("failed to fetch the linker, which requires python3 and pip")?;
     Ok(workspace::peers_dir(workspace).join("linker"))
 }
 
 /// Fetches and unpacks the Debian packages for the container image, and returns their directory.
-pub(crate) fn image_base(workspace: &Workspace, architecture: &str) -> Result<PathBuf> {
-    let fetched = clients::image_base(workspace, architecture).map_err(FetchError::into_error);
+pub(crate) fn fetch_image_base(workspace: &Workspace, architecture: &str) -> Result<PathBuf> {
+    let fetched =
+        clients::fetch_image_base(workspace, architecture).map_err(FetchError::into_error);
     fetched.context("failed to fetch the image's libraries, which requires Debian's apt-get")?;
     Ok(workspace::peers_dir(workspace).join(format!("image-{architecture}")))
 }
@@ -300,7 +301,7 @@ pub(crate) fn unreachable_env_var(statuses: &[(&Peer, PeerStatus)]) -> (&'static
 }
 
 /// Formats one line for each peer: its name, whether it is available, and the reason if not.
-pub(crate) fn table(statuses: &[(&Peer, PeerStatus)]) -> String {
+pub(crate) fn format_status_table(statuses: &[(&Peer, PeerStatus)]) -> String {
     let mut text = format!("{:<14}{:<10}{}", "peer", "", "details");
     for (peer, status) in statuses {
         let (label, details) = match status {
@@ -321,7 +322,7 @@ impl Peer {
         let missing: Vec<_> = self
             .required_programs
             .iter()
-            .filter(|(program, _)| !process::exists(program))
+            .filter(|(program, _)| !process::is_on_path(program))
             .collect();
         if !missing.is_empty() {
             let descriptions: Vec<_> = missing
@@ -346,7 +347,7 @@ fn install_system(arguments: &Arguments) -> Result<()> {
         .iter()
         .filter(is_selected)
         .flat_map(|p| p.required_programs)
-        .filter(|(program, _)| !process::exists(program))
+        .filter(|(program, _)| !process::is_on_path(program))
         .map(|(_, package)| *package)
         .collect();
     packages.sort_unstable();
@@ -396,7 +397,7 @@ mod tests {
         let statuses =
             [(&optional, timed_out()), (&optional, missing), (&required_in_ci, timed_out())];
         assert_eq!(unreachable_env_var(&statuses).1, "p");
-        let text = table(&[(&optional, PeerStatus::Unreachable("timeout".into()))]);
+        let text = format_status_table(&[(&optional, PeerStatus::Unreachable("timeout".into()))]);
         assert!(text.contains("SKIPPED") && text.contains("timeout"), "{text}");
     }
 
@@ -407,7 +408,11 @@ mod tests {
         assert!(
             check_statuses(&statuses, false).is_err() && check_statuses(&statuses, true).is_err()
         );
-        assert!(table(&statuses).contains("REJECTED  a.jar has"), "{}", table(&statuses));
+        assert!(
+            format_status_table(&statuses).contains("REJECTED  a.jar has"),
+            "{}",
+            format_status_table(&statuses)
+        );
     }
 
     #[test]

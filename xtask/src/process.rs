@@ -32,7 +32,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Runs a command to completion and returns its stdout; stderr is inherited.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub(crate) fn capture_stdout(command: &mut Command) -> Result<String> {
     let command_line = format_command(command);
     let output = command
         .stderr(Stdio::inherit())
@@ -48,7 +48,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 /// Runs a command with a time limit, passing each line of stdout to `on_line`. Returns whether it exited with code 0.
 ///
 /// The child is killed at the limit, so that a hanging test cannot block the run.
-pub(crate) fn run_bounded(
+pub(crate) fn run_with_time_limit(
     command: &mut Command,
     limit: Duration,
     mut on_line: impl FnMut(&str),
@@ -86,7 +86,7 @@ pub(crate) fn run_bounded(
 }
 
 /// Whether a program with this name is on the `PATH`.
-pub(crate) fn exists(program: &str) -> bool {
+pub(crate) fn is_on_path(program: &str) -> bool {
     let Some(path) = std::env::var_os("PATH") else { return false };
     std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn hanging_program_is_killed_at_the_limit() {
         let start = Instant::now();
-        let succeeded = run_bounded(
+        let succeeded = run_with_time_limit(
             Command::new("tail").args(["-f", "/dev/null"]),
             Duration::from_millis(50),
             |_| (),

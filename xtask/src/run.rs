@@ -36,7 +36,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     Err(error).with_context(|| format!("failed to start {}", binary.display()))
 }
 
-pub(crate) fn sim(package: &str, profile: &str, arguments: &[String]) -> Result<()> {
+pub(crate) fn run_simulator(package: &str, profile: &str, arguments: &[String]) -> Result<()> {
     let run = ["run", "--quiet", "--profile", profile, "--package", package, "--"];
     let mut command = process::cargo(&workspace::root(), &run);
     let status = command.args(arguments).status().context("failed to start cargo")?;

@@ -30,7 +30,7 @@ pub(crate) struct Function {
 
 impl Source {
     pub(crate) fn parse(path: &str, text: String) -> Self {
-        let blanked = blank(&text);
+        let blanked = strip_comments_and_literals(&text);
         let lines = text.lines().count();
         let mut source = Self {
             path: path.to_string(),
@@ -118,10 +118,10 @@ pub(crate) fn is_test_path(path: &str) -> bool {
 }
 
 /// Returns the sorted paths of all tracked and untracked, non-ignored files with this suffix.
-pub(crate) fn files(root: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn list_files(root: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let mut command = std::process::Command::new("git");
     command.current_dir(root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
-    let listed = crate::process::output(&mut command);
+    let listed = crate::process::capture_stdout(&mut command);
     let mut paths: Vec<PathBuf> = match listed {
         Ok(text) => text.lines().map(PathBuf::from).collect(),
         // A source archive is not a git repository, so this falls back to walking the directories.
@@ -134,9 +134,9 @@ pub(crate) fn files(root: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Reads and parses every Rust source of the repository.
-pub(crate) fn sources(root: &Path) -> Result<Vec<Source>> {
+pub(crate) fn read_sources(root: &Path) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
-    for path in files(root, ".rs")? {
+    for path in list_files(root, ".rs")? {
         let text = std::fs::read_to_string(root.join(&path))
             .with_context(|| path.display().to_string())?;
         sources.push(Source::parse(&path.to_string_lossy(), text));
@@ -161,7 +161,7 @@ fn walk(root: &Path, subdir: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-struct Blanked {
+struct StrippedSource {
     code: Vec<char>,
     comment: Vec<usize>,
     doc: Vec<usize>,
@@ -178,10 +178,13 @@ fn line_flags(lines: usize, set: &[usize]) -> Vec<bool> {
 }
 
 /// Blanks out comments and literals, preserving newlines.
-fn blank(text: &str) -> Blanked {
+fn strip_comments_and_literals(text: &str) -> StrippedSource {
     let input: Vec<char> = text.chars().collect();
-    let mut out =
-        Blanked { code: Vec::with_capacity(input.len()), comment: Vec::new(), doc: Vec::new() };
+    let mut out = StrippedSource {
+        code: Vec::with_capacity(input.len()),
+        comment: Vec::new(),
+        doc: Vec::new(),
+    };
     let mut at = 0;
     let mut line = 0;
     while at < input.len() {
@@ -205,7 +208,7 @@ fn blank(text: &str) -> Blanked {
     out
 }
 
-fn record_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut Blanked) {
+fn record_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut StrippedSource) {
     let starts_line =
         input[..at].iter().rev().take_while(|c| **c != '\n').all(|c| c.is_whitespace());
     if !starts_line {

@@ -31,7 +31,7 @@ struct Step {
 
 impl Summary {
     /// Runs a check and records its result.
-    pub(crate) fn check(&mut self, name: &str, check: impl FnOnce() -> Result<()>) -> Outcome {
+    pub(crate) fn run_check(&mut self, name: &str, check: impl FnOnce() -> Result<()>) -> Outcome {
         eprintln!("==> {name}");
         let start = Instant::now();
         let failed = match check() {
@@ -104,8 +104,8 @@ mod tests {
     #[test]
     fn last_line_shows_the_totals() {
         let mut summary = Summary::default();
-        summary.check("one", || Ok(()));
-        summary.check("two", || anyhow::bail!("no"));
+        summary.run_check("one", || Ok(()));
+        summary.run_check("two", || anyhow::bail!("no"));
         summary.record("three", 40, 1, Duration::from_secs(2));
         assert!(summary.render().ends_with("41 passed, 2 failed"), "{}", summary.render());
     }

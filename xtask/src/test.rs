@@ -66,17 +66,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         return run_selected(&workspace, arguments);
     }
     let mut summary = Summary::default();
-    static_checks(&workspace, &mut summary);
+    run_static_checks(&workspace, &mut summary);
     // Peers are fetched while cargo compiles everything for the first time.
     let statuses = std::thread::scope(|scope| {
         let statuses = scope.spawn(|| peers::prepare_all(&workspace));
-        summary.check("clippy", || {
+        summary.run_check("clippy", || {
             let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
             process::run(&mut process::cargo(&workspace.root, &clippy))
         });
         join_thread(statuses)
     });
-    summary.check("peers", || peers::check_statuses(&statuses, peers::is_ci()));
+    summary.run_check("peers", || peers::check_statuses(&statuses, peers::is_ci()));
     let start = Instant::now();
     match build(&workspace, &[]) {
         Ok(artifacts) => {
@@ -93,7 +93,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             summary.record("build", 0, 1, start.elapsed());
         }
     }
-    println!("\n{}\n\n{}", peers::table(&statuses), summary.render());
+    println!("\n{}\n\n{}", peers::format_status_table(&statuses), summary.render());
     let (_, failed) = summary.totals();
     if failed == 0 { Ok(()) } else { bail!("{failed} checks or tests failed") }
 }
@@ -102,9 +102,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 fn run_selected(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let changed =
         arguments.changed.as_deref().map(|it| changed_files(workspace, it)).transpose()?;
-    let packages = select(workspace, &arguments.package, &changed.unwrap_or_default())?;
+    let packages = select_crates(workspace, &arguments.package, &changed.unwrap_or_default())?;
     let mut summary = Summary::default();
-    static_checks(workspace, &mut summary);
+    run_static_checks(workspace, &mut summary);
     if packages.is_empty() {
         eprintln!("no crate has changed");
     } else {
@@ -125,14 +125,18 @@ fn run_selected(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
 /// Returns the changed and untracked files, one per line, relative to the repository root.
 fn changed_files(workspace: &Workspace, revision: &str) -> Result<String> {
     let git = |arguments: &[&str]| {
-        process::output(Command::new("git").current_dir(&workspace.root).args(arguments))
+        process::capture_stdout(Command::new("git").current_dir(&workspace.root).args(arguments))
     };
     let tracked = git(&["diff", "--name-only", "--no-renames", revision, "--"])?;
     Ok(format!("{tracked}\n{}", git(&["ls-files", "--others", "--exclude-standard"])?))
 }
 
 /// Returns the crates that are listed in `names` or contain a changed file.
-fn select<'a>(workspace: &'a Workspace, names: &[String], changed: &str) -> Result<Vec<&'a str>> {
+fn select_crates<'a>(
+    workspace: &'a Workspace,
+    names: &[String],
+    changed: &str,
+) -> Result<Vec<&'a str>> {
     let packages = &workspace.packages;
     if let Some(unknown) =
         names.iter().find(|name| packages.iter().all(|it| it.short_name != **name))
@@ -146,13 +150,13 @@ fn select<'a>(workspace: &'a Workspace, names: &[String], changed: &str) -> Resu
     Ok(selected.map(|it| it.short_name.as_str()).collect())
 }
 
-fn static_checks(workspace: &Workspace, summary: &mut Summary) {
-    summary.check("fmt", || {
+fn run_static_checks(workspace: &Workspace, summary: &mut Summary) {
+    summary.run_check("fmt", || {
         process::run(&mut process::cargo(&workspace.root, &["fmt", "--all", "--check"]))
     });
-    summary.check("codegen --check", || codegen::run(true));
-    summary.check("dag", dag::run);
-    summary.check("tidy", tidy::run);
+    summary.run_check("codegen --check", || codegen::run(true));
+    summary.run_check("dag", dag::run);
+    summary.run_check("tidy", tidy::run);
 }
 
 fn join_thread<T>(thread: ScopedJoinHandle<'_, T>) -> T {
@@ -185,7 +189,7 @@ fn run_compile_checks(workspace: &Workspace, arguments: &Arguments) -> Summary {
     let mut summary = Summary::default();
     run_doc_tests(workspace, &mut summary);
     if !arguments.no_embed {
-        summary.check("embed --all", || embed::run(&embed::Arguments::all_crates()));
+        summary.run_check("embed --all", || embed::run(&embed::Arguments::all_crates()));
     }
     summary
 }
@@ -206,7 +210,7 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<BuildArt
             .arg("--package")
             .arg(&known.with_context(|| format!("unknown crate {package}"))?.name);
     }
-    let text = process::output(&mut command)?;
+    let text = process::capture_stdout(&mut command)?;
     let mut artifacts = BuildArtifacts { programs: Vec::new(), server: None };
     for line in text.lines() {
         let Ok(message) = serde_json::from_str::<Value>(line) else { continue };
@@ -215,8 +219,8 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<BuildArt
     let programs = std::mem::take(&mut artifacts.programs);
     for program in programs {
         if program.name.ends_with(" it") {
-            let list = process::output(Command::new(&program.executable).arg("--list"))?;
-            artifacts.programs.extend(modules(&program, &list));
+            let list = process::capture_stdout(Command::new(&program.executable).arg("--list"))?;
+            artifacts.programs.extend(split_by_module(&program, &list));
         } else {
             artifacts.programs.push(program);
         }
@@ -225,7 +229,7 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<BuildArt
 }
 
 /// Splits a test program into its modules, based on its `--list` output.
-fn modules(program: &TestProgram, list: &str) -> Vec<TestProgram> {
+fn split_by_module(program: &TestProgram, list: &str) -> Vec<TestProgram> {
     let mut modules: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for test in list.lines().filter_map(|line| line.strip_suffix(": test")) {
         let module = test.split("::").next().unwrap_or(test);
@@ -322,7 +326,7 @@ fn run_program(
         command.env("OTTLA_BIN", server);
     }
     let mut counts = None;
-    let succeeded = process::run_bounded(&mut command, PROGRAM_TIMEOUT, |line| {
+    let succeeded = process::run_with_time_limit(&mut command, PROGRAM_TIMEOUT, |line| {
         text.push_str(line);
         text.push('\n');
         counts = counts.or_else(|| summary::parse_counts(line));
@@ -336,7 +340,7 @@ fn run_doc_tests(workspace: &Workspace, summary: &mut Summary) {
     let start = Instant::now();
     let mut command = process::cargo(&workspace.root, &["test", "--workspace", "--doc"]);
     let (mut passed, mut failed, mut text) = (0, 0, String::new());
-    let result = process::run_bounded(&mut command, PROGRAM_TIMEOUT, |line| {
+    let result = process::run_with_time_limit(&mut command, PROGRAM_TIMEOUT, |line| {
         text.push_str(line);
         text.push('\n');
         if let Some((crate_passed, crate_failed)) = summary::parse_counts(line) {
@@ -362,10 +366,10 @@ mod tests {
     fn changed_files_and_names_select_their_crates() -> Result<()> {
         let workspace = workspace::load()?;
         let changed = "crates/storage-sim/src/lib.rs\ndocs/cli.md\n\nxtask/Cargo.toml";
-        let mut selected = select(&workspace, &["log".to_owned()], changed)?;
+        let mut selected = select_crates(&workspace, &["log".to_owned()], changed)?;
         selected.sort_unstable();
         assert_eq!(selected, ["log", "storage-sim", "xtask"]);
-        assert!(select(&workspace, &["lgo".to_owned()], "").is_err());
+        assert!(select_crates(&workspace, &["lgo".to_owned()], "").is_err());
         Ok(())
     }
 
@@ -398,8 +402,10 @@ mod tests {
         };
         let list =
             "crash::model::a: test\nmodel::b: test\ncrash::c: test\n\n3 tests, 0 benchmarks\n";
-        let parts: Vec<_> =
-            modules(&program, list).into_iter().map(|p| (p.name, p.tests.join(" "))).collect();
+        let parts: Vec<_> = split_by_module(&program, list)
+            .into_iter()
+            .map(|p| (p.name, p.tests.join(" ")))
+            .collect();
         let expected = [("log crash", "crash::model::a crash::c"), ("log model", "model::b")];
         assert_eq!(parts, expected.map(|(name, tests)| (name.to_string(), tests.to_string())));
     }

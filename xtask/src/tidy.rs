@@ -2,8 +2,8 @@
 //!
 //! Module `rules` checks single source files, and `tree` the whole repository.
 
+mod repository_rules;
 mod rules;
-mod tree;
 
 use anyhow::{Result, bail};
 
@@ -22,13 +22,13 @@ pub(crate) struct Violation {
 /// Prints the violations, and fails if there are any.
 pub(crate) fn run() -> Result<()> {
     let workspace = workspace::load()?;
-    let sources = source::sources(&workspace.root)?;
+    let sources = source::read_sources(&workspace.root)?;
     let mut violations = Vec::new();
     for source in &sources {
         rules::check(source, &mut violations);
     }
-    rules::unused_exceptions(&sources, &mut violations);
-    tree::check(&workspace, &sources, &mut violations)?;
+    rules::check_unused_exceptions(&sources, &mut violations);
+    repository_rules::check(&workspace, &sources, &mut violations)?;
     for Violation { location, problem, advice } in &violations {
         println!("{location}: {problem}; {advice}");
     }

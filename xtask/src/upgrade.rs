@@ -40,12 +40,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(version) = &arguments.from_kafka {
         tests
             .arg("upgrade::rolling::kafka")
-            .env("OTTLA_UPGRADE_FROM", peers::kafka_release(&workspace, version)?);
+            .env("OTTLA_UPGRADE_FROM", peers::fetch_kafka_release(&workspace, version)?);
     } else {
         let dir = build(&workspace, &arguments.from)?;
         let binary = dir.join("target/debug/ottla");
         if arguments.record {
-            let version_output = process::output(Command::new(&binary).arg("--version"))?;
+            let version_output = process::capture_stdout(Command::new(&binary).arg("--version"))?;
             let baseline_dir = workspace.root.join("crates/conformance/released").join(
                 version_output
                     .split_whitespace()
@@ -53,8 +53,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
                     .context("`ottla --version` printed no version")?,
             );
             std::fs::create_dir_all(&baseline_dir)?;
-            let uses = api::uses(&dir.join("source"), &dir.join("doc"))?;
-            std::fs::write(baseline_dir.join("api.txt"), api::new_uses(&uses, &baseline_dir)?)?;
+            let uses = api::generate_api_usages(&dir.join("source"), &dir.join("doc"))?;
+            std::fs::write(
+                baseline_dir.join("api.txt"),
+                api::filter_new_usages(&uses, &baseline_dir)?,
+            )?;
             tests
                 .args(["upgrade::golden::", "upgrade::journal::", "released_interface::"])
                 .env("OTTLA_RECORD", baseline_dir);
@@ -81,7 +84,7 @@ fn build(workspace: &Workspace, revision: &str) -> Result<PathBuf> {
         git.current_dir(&workspace.root);
         git
     };
-    let commit = process::output(git().args([
+    let commit = process::capture_stdout(git().args([
         "rev-parse",
         "--verify",
         "--short=12",

@@ -42,7 +42,7 @@ pub(crate) fn root() -> PathBuf {
 /// Reads the workspace from `cargo metadata`.
 pub(crate) fn load() -> Result<Workspace> {
     let root = root();
-    let text = process::output(&mut process::cargo(
+    let text = process::capture_stdout(&mut process::cargo(
         &root,
         &["metadata", "--no-deps", "--format-version", "1"],
     ))?;

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use crate::fixtures::{EPOCH, NOW, batch, config, create, fill, prepare};
+use crate::fixtures::{EPOCH, NOW, batch, config, create_log, fill, prepare_append};
 use crate::harness::{Harness, TempDir, timed};
 use crate::stores::{Fjall, Redb};
 
@@ -27,13 +27,13 @@ pub(crate) fn run(harness: &mut Harness) {
             report("pwrite", timed(|| (0..count).for_each(write)).0);
         };
         let append = move |dir: &TempDir| {
-            let mut log = create(dir.path(), 0, config);
+            let mut log = create_log(dir.path(), 0, config);
             report("ottla", timed(|| fill(&mut log, batch, count * batch.len())).0);
         };
         let validate_and_append = move |dir: &TempDir| {
-            let mut log = create(dir.path(), 0, config);
+            let mut log = create_log(dir.path(), 0, config);
             let append = |_| {
-                log.append(&prepare(config, batch), EPOCH, NOW).unwrap();
+                log.append(&prepare_append(config, batch), EPOCH, NOW).unwrap();
             };
             report("ottla, checked", timed(|| (0..count).for_each(append)).0);
         };

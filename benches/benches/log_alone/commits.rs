@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_log::{FlushJob, FsStorage, LogConfig, PreparedAppend};
 
-use crate::fixtures::{EPOCH, Log, NOW, batch, config, create, prepare};
+use crate::fixtures::{EPOCH, Log, NOW, batch, config, create_log, prepare_append};
 use crate::harness::{Harness, TempDir};
 use crate::stores::{Fjall, Redb};
 
@@ -35,15 +35,18 @@ fn run_workload(harness: &Harness, workload: &'static str, threads: usize) {
         Box::new(move |dir: &TempDir| {
             report(
                 "pwrite, fdatasync",
-                group_commit(RawLog::new(dir.path(), batch), threads, limit),
+                count_group_commits(RawLog::new(dir.path(), batch), threads, limit),
             );
         }),
         Box::new(move |dir: &TempDir| {
-            report("ottla", group_commit(OttlaLog::new(dir.path(), batch, false), threads, limit));
+            report(
+                "ottla",
+                count_group_commits(OttlaLog::new(dir.path(), batch, false), threads, limit),
+            );
         }),
         Box::new(move |dir: &TempDir| {
             let log = OttlaLog::new(dir.path(), batch, true);
-            report("ottla, preallocated", group_commit(log, threads, limit));
+            report("ottla, preallocated", count_group_commits(log, threads, limit));
         }),
         Box::new(move |dir: &TempDir| {
             let store = Fjall::open(dir.path());
@@ -119,7 +122,7 @@ struct OttlaLog {
 impl OttlaLog {
     fn new(dir: &Path, batch: &Bytes, preallocate: bool) -> Self {
         let config = Arc::new(LogConfig { preallocate, ..*config(1 << 30) });
-        Self { log: create(dir, 0, &config), prepared: prepare(&config, batch) }
+        Self { log: create_log(dir, 0, &config), prepared: prepare_append(&config, batch) }
     }
 }
 
@@ -144,12 +147,12 @@ impl DurableLog for OttlaLog {
 }
 
 struct GroupCommit<C> {
-    state: Mutex<State<C>>,
+    state: Mutex<CommitState<C>>,
     appended: Condvar,
     durable: Condvar,
 }
 
-struct State<C> {
+struct CommitState<C> {
     log: C,
     end: u64,
     durable: u64,
@@ -157,8 +160,8 @@ struct State<C> {
 }
 
 /// Counts the commits of all threads within `limit`. Each thread waits until its append is durable.
-fn group_commit<C: DurableLog>(log: C, threads: usize, limit: Duration) -> u64 {
-    let state = State { log, end: 0, durable: 0, stopped: false };
+fn count_group_commits<C: DurableLog>(log: C, threads: usize, limit: Duration) -> u64 {
+    let state = CommitState { log, end: 0, durable: 0, stopped: false };
     let group_commit =
         GroupCommit { state: Mutex::new(state), appended: Condvar::new(), durable: Condvar::new() };
     std::thread::scope(|scope| {

@@ -8,7 +8,7 @@ use ottla_log::{AppendOrigin, LogConfig, MapSettings};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 
-use crate::fixtures::{EPOCH, Log, NOW, VALUE_BYTES, create};
+use crate::fixtures::{EPOCH, Log, NOW, VALUE_BYTES, create_log};
 use crate::harness::{Harness, Rng, Scale, timed};
 
 const TOTAL_BYTES: usize = 512 << 20;
@@ -26,7 +26,7 @@ pub(crate) fn run(harness: &mut Harness) {
     let mut old_segments = Vec::new();
     let (time, ()) = timed(|| {
         let mut map = job.offset_map(MapSettings { memory: 128 << 20, load: 0.9, seed: 0 });
-        job.index(&mut map, &mut throttle).unwrap();
+        job.build_offset_map(&mut map, &mut throttle).unwrap();
         while let Some(cleaned) = job.clean_next(&map, &mut throttle).unwrap() {
             old_segments.push(log.complete_compaction(cleaned).unwrap());
         }
@@ -50,14 +50,14 @@ fn build_keyed_log(parent: &Path, scale: Scale) -> Log {
         delete: false,
         ..LogConfig::default()
     });
-    let mut log = create(parent, 0, &config);
+    let mut log = create_log(parent, 0, &config);
     let mut rng = Rng::new();
     let values = rng.bytes(VALUE_BYTES * RECORDS_PER_BATCH);
     let keys = scale.apply(usize::try_from(KEY_COUNT).unwrap()) as u64;
     while log.size_bytes() < scale.apply(TOTAL_BYTES) {
         let mut builder = BatchBuilder::new(Compression::None);
         for value in values.chunks_exact(VALUE_BYTES) {
-            let key = format!("key-{:010}", rng.below(keys));
+            let key = format!("key-{:010}", rng.next_below(keys));
             builder.push_pair(Timestamp(1), Some(key.as_bytes()), Some(value));
         }
         let batch = builder.build().unwrap();

@@ -28,7 +28,7 @@ pub(crate) fn partition(number: usize) -> TopicPartition {
     TopicPartition::parse(&format!("bench-{number}")).unwrap()
 }
 
-pub(crate) fn create(parent: &Path, number: usize, config: &Arc<LogConfig>) -> Log {
+pub(crate) fn create_log(parent: &Path, number: usize, config: &Arc<LogConfig>) -> Log {
     let storage = Arc::new(FsStorage::default());
     let (partition, config) = (partition(number), Arc::clone(config));
     PartitionLog::create(storage, parent, partition, None, Offset(0), config, NOW).unwrap()
@@ -44,13 +44,13 @@ pub(crate) fn batch(bytes: usize) -> Bytes {
     builder.build().unwrap()
 }
 
-pub(crate) fn prepare(config: &LogConfig, batch: &Bytes) -> PreparedAppend {
+pub(crate) fn prepare_append(config: &LogConfig, batch: &Bytes) -> PreparedAppend {
     config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap()
 }
 
 /// Appends `batch` repeatedly, up to `bytes` bytes in total, and returns the number of appends.
 pub(crate) fn fill(log: &mut Log, batch: &Bytes, bytes: usize) -> usize {
-    let prepared = prepare(log.config(), batch);
+    let prepared = prepare_append(log.config(), batch);
     let count = bytes / batch.len();
     for _ in 0..count {
         log.append(&prepared, EPOCH, NOW).unwrap();
@@ -58,7 +58,7 @@ pub(crate) fn fill(log: &mut Log, batch: &Bytes, bytes: usize) -> usize {
     count
 }
 
-pub(crate) fn open(
+pub(crate) fn open_log(
     storage: &Arc<FsStorage>,
     dir: &Path,
     number: usize,

@@ -12,7 +12,7 @@ use ottla_log::{
     Commit, FlushJob, FsStorage, Journal, JournalFile, LogDirectory, PreparedAppend, SyncPlan,
 };
 
-use crate::fixtures::{EPOCH, Log, NOW, batch, config, create, prepare};
+use crate::fixtures::{EPOCH, Log, NOW, batch, config, create_log, prepare_append};
 use crate::harness::{Harness, TempDir};
 
 const BATCH_BYTES: usize = 1 << 10;
@@ -64,10 +64,10 @@ fn sync_single_file(dir: &Path, batch: &Bytes, limit: Duration) -> usize {
     })
 }
 
-fn logs(dir: &Path, batch: &Bytes) -> (Vec<Log>, PreparedAppend) {
+fn create_warmed_logs(dir: &Path, batch: &Bytes) -> (Vec<Log>, PreparedAppend) {
     let config = config(1 << 30);
-    let mut logs: Vec<_> = (0..PARTITIONS).map(|number| create(dir, number, &config)).collect();
-    let prepared = prepare(&config, batch);
+    let mut logs: Vec<_> = (0..PARTITIONS).map(|number| create_log(dir, number, &config)).collect();
+    let prepared = prepare_append(&config, batch);
     // The first append and flush also write metadata (directory entries, a leader epoch), so they are not measured.
     append(&mut logs, &prepared);
     flush(&mut logs);
@@ -87,7 +87,7 @@ fn flush(logs: &mut [Log]) {
 }
 
 fn sync_each_log(dir: &Path, batch: &Bytes, limit: Duration) -> usize {
-    let (mut logs, prepared) = logs(dir, batch);
+    let (mut logs, prepared) = create_warmed_logs(dir, batch);
     count_rounds(limit, || {
         append(&mut logs, &prepared);
         flush(&mut logs);
@@ -96,7 +96,7 @@ fn sync_each_log(dir: &Path, batch: &Bytes, limit: Duration) -> usize {
 
 /// Commits through the journal. A background thread syncs the logs that a full journal file covers, as in a broker.
 fn sync_through_journal(dir: &Path, batch: &Bytes, limit: Duration) -> usize {
-    let (mut logs, prepared) = logs(dir, batch);
+    let (mut logs, prepared) = create_warmed_logs(dir, batch);
     let directory = LogDirectory::open(Arc::new(FsStorage::default()), dir).unwrap();
     let journal = Arc::new(directory.journal(JOURNAL_BYTES));
     let mut background_flush: Option<(JournalFile, JoinHandle<Vec<FlushJob<FsStorage>>>)> = None;

@@ -133,7 +133,7 @@ impl Rng {
         self.0
     }
 
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
+    pub(crate) fn next_below(&mut self, end: u64) -> u64 {
         // Multiply and shift, because a division would cost more than some of the measured operations.
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
     }

@@ -6,7 +6,7 @@ use ottla_log::{
     Checkpoint, FsStorage, LogConfig, LogDirectory, Offsets, PartitionDir, PartitionDirKind,
 };
 
-use crate::fixtures::{batch, config, create, fill, open};
+use crate::fixtures::{batch, config, create_log, fill, open_log};
 use crate::harness::{Harness, timed};
 
 const PARTITIONS: usize = 10_000;
@@ -19,7 +19,7 @@ pub(crate) fn run(harness: &mut Harness) {
     let storage = Arc::new(FsStorage::default());
     let mut recovery_points = Offsets::new();
     for number in 0..count {
-        let mut log = create(dir.path(), number, &config);
+        let mut log = create_log(dir.path(), number, &config);
         fill(&mut log, &batch, 2 * batch.len());
         // Like a clean shutdown, but without the 10,000 fsyncs, which are slow and do not affect how the logs are
         // opened.
@@ -58,7 +58,7 @@ fn open_all(
         let PartitionDirKind::Live(partition) = &dir.kind else { continue };
         let number = usize::try_from(partition.partition.0).unwrap();
         let end = recovery_points.get(partition).copied();
-        logs.push(open(storage, &dir.path, number, config, end).recover().unwrap().0);
+        logs.push(open_log(storage, &dir.path, number, config, end).recover().unwrap().0);
     }
     logs.len()
 }

@@ -11,7 +11,7 @@ use ottla_log::FsStorage;
 use ottla_record::format::HEADER_LEN;
 use ottla_types::Offset;
 
-use crate::fixtures::{Log, batch, config, create, fill, open};
+use crate::fixtures::{Log, batch, config, create_log, fill, open_log};
 use crate::harness::{Harness, Rng, TempDir, timed};
 use crate::stores::{Fjall, Redb};
 
@@ -52,20 +52,20 @@ pub(crate) fn run(harness: &mut Harness) {
 /// Builds a log, then closes and reopens it, so that all its indexes are memory-mapped.
 fn reopened_log(parent: &Path, batch: &Bytes, total: usize) -> Log {
     let config = config(SEGMENT_BYTES);
-    let mut log = create(parent, 0, &config);
+    let mut log = create_log(parent, 0, &config);
     fill(&mut log, batch, total);
     log.close().unwrap();
     let (end, dir) = (log.end_offset(), log.dir().to_path_buf());
     drop(log);
     let storage = Arc::new(FsStorage::default());
-    open(&storage, &dir, 0, &config, Some(end)).recover().unwrap().0
+    open_log(&storage, &dir, 0, &config, Some(end)).recover().unwrap().0
 }
 
 fn measure_read_plans(harness: &Harness, log: &mut Log) {
     let end = log.end_offset();
     let mut rng = Rng::new();
     let lookup = |_| {
-        black_box(log.indexed_position(Offset(rng.below(end.0))).unwrap());
+        black_box(log.indexed_position(Offset(rng.next_below(end.0))).unwrap());
     };
     harness.report_mean_time(
         "index lookup, anywhere",
@@ -76,7 +76,9 @@ fn measure_read_plans(harness: &Harness, log: &mut Log) {
     // The last 1% of the log, where caught-up consumers read.
     let hot_start = end.0 - end.0 / 100;
     let lookup = |_| {
-        black_box(log.indexed_position(Offset(hot_start + rng.below(end.0 - hot_start))).unwrap());
+        black_box(
+            log.indexed_position(Offset(hot_start + rng.next_below(end.0 - hot_start))).unwrap(),
+        );
     };
     harness.report_mean_time(
         "index lookup",
@@ -96,7 +98,7 @@ fn measure_read_plans(harness: &Harness, log: &mut Log) {
         timed(|| (0..CALLS).for_each(read_sequential)).0,
     );
     let read_random = |_| {
-        black_box(log.read(Offset(rng.below(end.0)), CHUNK_BYTES, end, true).unwrap());
+        black_box(log.read(Offset(rng.next_below(end.0)), CHUNK_BYTES, end, true).unwrap());
     };
     harness.report_mean_time(
         "read plan, anywhere",
@@ -131,7 +133,7 @@ fn measure_raw_reads(harness: &Harness, dir: &Path, batch: &Bytes, count: usize)
     let file = File::open(&path).unwrap();
     let mut rng = Rng::new();
     let read_header = |_| {
-        let at = rng.below(count as u64) * len as u64;
+        let at = rng.next_below(count as u64) * len as u64;
         file.read_exact_at(&mut [0; HEADER_LEN], at).unwrap();
     };
     // A read plan reads at least one batch header, so one such read is the lower bound.
@@ -169,7 +171,7 @@ fn measure_point_reads(
     let calls = CALLS / 10;
     let mut rng = Rng::new();
     let (time, bytes_read) =
-        timed(|| (0..calls).map(|_| get(rng.below(count as u64))).sum::<usize>());
+        timed(|| (0..calls).map(|_| get(rng.next_below(count as u64))).sum::<usize>());
     assert!(bytes_read >= calls * BATCH_BYTES / 2, "{contestant} read {bytes_read} bytes");
     harness.report_mean_time("read of one batch of 16 KiB", contestant, calls, time);
 }

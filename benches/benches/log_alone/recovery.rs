@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_log::{FsStorage, SegmentCheck};
 use ottla_types::Offset;
 
-use crate::fixtures::{batch, config, create, fill, open};
+use crate::fixtures::{batch, config, create_log, fill, open_log};
 use crate::harness::{Harness, timed};
 
 const TOTAL_BYTES: usize = 512 << 20;
@@ -20,14 +20,14 @@ const WORKLOAD: &str = "recovery";
 pub(crate) fn run(harness: &mut Harness) {
     let temp_dir = harness.temp_dir();
     let config = config(SEGMENT_BYTES);
-    let mut log = create(temp_dir.path(), 0, &config);
+    let mut log = create_log(temp_dir.path(), 0, &config);
     fill(&mut log, &batch(16 << 10), harness.scale.apply(TOTAL_BYTES));
     let (dir, end, bytes) = (log.dir().to_path_buf(), log.end_offset(), log.size_bytes());
     drop(log);
     let harness = &*harness;
     let storage = &Arc::new(FsStorage::default());
     let recover = |contestant, run: &dyn Fn(&mut [SegmentCheck<FsStorage>])| {
-        let log = open(storage, &dir, 0, &config, None);
+        let log = open_log(storage, &dir, 0, &config, None);
         let (time, (log, report)) = timed(|| log.recover_with(run).unwrap());
         assert_eq!((log.end_offset(), report.checked_bytes), (end, bytes as u64));
         harness.report_rate(WORKLOAD, contestant, bytes, time);

@@ -13,11 +13,11 @@ const ACLS: u64 = 10_000;
 /// Builds an authorizer with `ACLS` ACLs, each generated from its index.
 fn authorizer(acl: impl Fn(u64) -> Acl) -> Authorizer {
     let mut authorizer = Authorizer::new([Principal::user("admin")], false);
-    authorizer.change([], (0..ACLS).map(|at| (Uuid::from_parts(1, at), acl(at))));
+    authorizer.apply_changes([], (0..ACLS).map(|at| (Uuid::from_parts(1, at), acl(at))));
     authorizer
 }
 
-fn topic(at: u64) -> String {
+fn topic_name(at: u64) -> String {
     format!("shop.orders.{at:05}")
 }
 
@@ -28,20 +28,20 @@ fn allow_read(principal: Principal, name: &str) -> Acl {
 fn bench_authorize(c: &mut Criterion) {
     let user = |at: u64| Principal::user(&format!("CN=service-{at:05},O=Shop"));
     let distributions: [(&str, Authorizer); 4] = [
-        ("a topic for each user", authorizer(|at| allow_read(user(at), &topic(at)))),
-        ("all topics for one user", authorizer(|at| allow_read(user(0), &topic(at)))),
-        ("all users of one topic", authorizer(|at| allow_read(user(at), &topic(0)))),
+        ("a topic for each user", authorizer(|at| allow_read(user(at), &topic_name(at)))),
+        ("all topics for one user", authorizer(|at| allow_read(user(0), &topic_name(at)))),
+        ("all users of one topic", authorizer(|at| allow_read(user(at), &topic_name(0)))),
         (
             "prefixes for one user",
             authorizer(|at| Acl {
                 pattern_type: PatternType::Prefixed,
-                ..allow_read(user(0), &topic(at))
+                ..allow_read(user(0), &topic_name(at))
             }),
         ),
     ];
     let host = host_name([10, 0, 0, 1].into());
     let users: Vec<Principal> = (0..ACLS).map(user).collect();
-    let topics: Vec<String> = (0..ACLS).map(topic).collect();
+    let topics: Vec<String> = (0..ACLS).map(topic_name).collect();
     let mut group = c.benchmark_group("authorize");
     for (name, authorizer) in &distributions {
         let mut at = 0;
@@ -61,7 +61,7 @@ fn bench_authorize(c: &mut Criterion) {
     group.finish();
     let mut authorizer = distributions[1].1.clone();
     c.bench_function("add one ACL to a user with 10,000", |b| {
-        b.iter(|| authorizer.change([], [(Uuid::ONE, allow_read(user(0), "bills"))]));
+        b.iter(|| authorizer.apply_changes([], [(Uuid::ONE, allow_read(user(0), "bills"))]));
     });
 }
 

@@ -101,7 +101,7 @@ fn table_index(kind: ResourceType) -> usize {
     kind as usize
 }
 
-type ByPrincipal =
+type RulesByPrincipal =
     GenericHashMap<Principal, Rules, BuildHasherDefault<PrehashedHasher>, DefaultSharedPtr>;
 
 /// The ACLs of a cluster, indexed for authorization.
@@ -111,7 +111,7 @@ type ByPrincipal =
 pub struct Authorizer {
     super_users: Arc<[Principal]>,
     by_id: OrdMap<Uuid, Arc<StoredAcl>>,
-    by_principal: ByPrincipal,
+    by_principal: RulesByPrincipal,
     /// The rules of `User:*`.
     everyone: Rules,
     /// The combined rules of all principals, to find out whether a resource has any ACL. `None` unless
@@ -158,7 +158,7 @@ impl Authorizer {
     /// Removes and adds ACLs. Unknown ids in `removed` are ignored; an added ACL replaces any ACL with the same id.
     ///
     /// Each call rebuilds the affected tables, at a cost proportional to their size, so pass many changes in one call.
-    pub fn change(
+    pub fn apply_changes(
         &mut self,
         removed: impl IntoIterator<Item = Uuid>,
         added: impl IntoIterator<Item = (Uuid, Acl)>,
@@ -194,6 +194,16 @@ impl Authorizer {
         }
     }
 
+    /// Deprecated alias of [`Self::apply_changes`].
+    #[deprecated(since = "0.1.2", note = "renamed to `apply_changes`")]
+    pub fn change(
+        &mut self,
+        removed: impl IntoIterator<Item = Uuid>,
+        added: impl IntoIterator<Item = (Uuid, Acl)>,
+    ) {
+        self.apply_changes(removed, added)
+    }
+
     /// Decides whether `client` may perform `action`.
     pub fn authorize(&self, client: Client<'_>, action: Action<'_>) -> Decision<'_> {
         if self.super_users.contains(client.principal) {
@@ -202,7 +212,9 @@ impl Authorizer {
         let mut allowed = None;
         for table in self.tables(client.principal, action.resource_type) {
             let Action { operation, name, .. } = action;
-            if let Some(acl) = table.decide(name, operation, client.host, &mut allowed) {
+            if let Some(acl) =
+                table.find_deny_or_record_allow(name, operation, client.host, &mut allowed)
+            {
                 return Decision::Denied(acl);
             }
         }

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     /// Formats the parsed modules and their options, or the error.
-    fn parsed(text: &str) -> String {
+    fn parse_to_string(text: &str) -> String {
         let modules = match JaasModule::parse_all(text) {
             Ok(modules) => modules,
             Err(error) => return error.to_string(),
@@ -169,7 +169,7 @@ mod tests {
             ),
             (r#"a.B required "quoted key"="1";"#, "a.B quoted key=1"),
         ] {
-            assert_eq!(parsed(text), expected, "{text}");
+            assert_eq!(parse_to_string(text), expected, "{text}");
         }
     }
 
@@ -196,7 +196,7 @@ mod tests {
             (";", JaasError::Empty),
             ("a.B required;;", JaasError::Empty),
         ] {
-            assert_eq!(parsed(text), expected.to_string(), "{text}");
+            assert_eq!(parse_to_string(text), expected.to_string(), "{text}");
         }
     }
 
@@ -205,7 +205,7 @@ mod tests {
     fn errors_do_not_leak_password_fragments() {
         let text = r#"a.B required username="alice" password="hun"ter2";"#;
         assert_eq!(
-            parsed(text),
+            parse_to_string(text),
             "option 3 of login module 1 has no value: use `name=\"value\"`; quote any value that is not a \
              single word, and escape quotes inside it with a backslash"
         );

@@ -1,6 +1,6 @@
 //! Maps TLS distinguished names and Kerberos principals to Kafka principals, using rules from the broker configuration.
 
-mod java;
+mod java_regex;
 mod kerberos;
 mod tls;
 

@@ -52,7 +52,7 @@ pub enum OAuthError {
 }
 
 impl OAuthError {
-    fn token(reason: impl Into<String>) -> Self {
+    fn invalid_token(reason: impl Into<String>) -> Self {
         Self::Token(reason.into())
     }
 

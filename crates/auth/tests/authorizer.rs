@@ -144,7 +144,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     prop::collection::vec(change, 1..6)
 }
 
-fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
+fn assert_same_decisions(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
     // The long names differ only after their first eight bytes, so the index alone cannot tell them apart.
     let names = [
         "a",
@@ -170,7 +170,7 @@ fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
             {
                 for name in names {
                     let action = Action { operation, resource_type, name };
-                    compare_action(naive, authorizer, client, action);
+                    assert_same_decision_for_action(naive, authorizer, client, action);
                 }
                 let decision =
                     authorizer.authorize_by_resource_type(client, operation, resource_type);
@@ -187,7 +187,7 @@ fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
     }
 }
 
-fn compare_action(
+fn assert_same_decision_for_action(
     naive: &NaiveAuthorizer,
     authorizer: &Authorizer,
     client: Client<'_>,
@@ -205,7 +205,7 @@ fn compare_action(
     assert_eq!(obstacles == Default::default(), expected);
     let removed = naive.acls.iter().filter(|(_, acl)| obstacles.denials.contains(acl));
     let mut changed = authorizer.clone();
-    changed.change(
+    changed.apply_changes(
         removed.map(|(&id, _)| id),
         obstacles.missing.map(|acl| (Uuid::from_parts(2, 0), acl)),
     );
@@ -222,10 +222,10 @@ proptest! {
         for (removed, added) in changes {
             let before = authorizer.clone();
             let count = before.len();
-            authorizer.change(removed.iter().copied(), added.iter().cloned());
+            authorizer.apply_changes(removed.iter().copied(), added.iter().cloned());
             naive.acls.retain(|id, _| !removed.contains(id));
             naive.acls.extend(added);
-            compare(&naive, &authorizer);
+            assert_same_decisions(&naive, &authorizer);
             prop_assert_eq!(authorizer.len(), naive.acls.len());
             prop_assert_eq!(before.len(), count);
         }
@@ -242,7 +242,8 @@ fn decision_reports_the_matching_rule() {
         ..Acl::allow(Principal::everyone(), Operation::Read, ResourceType::Topic, "or")
     };
     let mut authorizer = Authorizer::new([Principal::user("root")], true);
-    authorizer.change([], [(Uuid::ONE, allow.clone()), (Uuid::from_parts(0, 2), deny.clone())]);
+    authorizer
+        .apply_changes([], [(Uuid::ONE, allow.clone()), (Uuid::from_parts(0, 2), deny.clone())]);
     let decide = |principal: &Principal, operation, name| {
         let action = Action { operation, resource_type: ResourceType::Topic, name };
         authorizer.authorize(Client { principal, host: "10.0.0.1" }, action).to_string()

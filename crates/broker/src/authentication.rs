@@ -87,7 +87,7 @@ impl AuthState {
     }
 
     /// Returns the client's identity if it may send this API now.
-    pub(crate) fn admit(
+    pub(crate) fn identity_for_api(
         &self,
         api: ApiKey,
         now: MonoTime,
@@ -365,7 +365,7 @@ impl Authentication {
     }
 
     /// The listener's authentication setup, if it uses SASL.
-    pub(crate) fn sasl(&self, listener: &str) -> Option<Arc<ListenerAuth>> {
+    pub(crate) fn sasl_listener_auth(&self, listener: &str) -> Option<Arc<ListenerAuth>> {
         self.listener_auth(listener).filter(|it| it.settings.protocol.has_sasl())
     }
 
@@ -503,7 +503,7 @@ mod tests {
                 .unwrap()
         };
         let authentication = Authentication::new(&with(""), [0; 32]).unwrap();
-        let issuer = authentication.sasl("IN").unwrap().issuer.clone().unwrap();
+        let issuer = authentication.sasl_listener_auth("IN").unwrap().issuer.clone().unwrap();
         for (extra, is_kept) in
             [("connections.max.reauth.ms=9", true), ("sasl.oauthbearer.expected.issuer=a", false)]
         {
@@ -525,8 +525,8 @@ mod tests {
         for (now, is_valid) in [(5, true), (6, false)] {
             let now = MonoTime::from_millis(now);
             assert_eq!(state.valid_identity("a Raft message", now).is_ok(), is_valid);
-            assert_eq!(state.admit(ApiKey::Fetch, now).is_ok(), is_valid);
-            assert!(state.admit(ApiKey::SaslHandshake, now).is_ok());
+            assert_eq!(state.identity_for_api(ApiKey::Fetch, now).is_ok(), is_valid);
+            assert!(state.identity_for_api(ApiKey::SaslHandshake, now).is_ok());
         }
     }
 

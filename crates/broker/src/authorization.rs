@@ -1,11 +1,11 @@
 //! Authorizes requests against the cluster's ACLs.
 //!
 //! Every decision uses the current ACLs, so a request that has waited never uses stale ones. Handlers authorize through
-//! the methods of [`RequestContext`]; [`table`] lists the permissions that each API requires.
+//! the methods of [`RequestContext`]; [`api_permissions`] lists the permissions that each API requires.
 
 mod acls;
+mod api_permissions;
 mod audit;
-mod table;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -23,9 +23,9 @@ use ottla_types::{ErrorCode, MonoTime, TopicId};
 use crate::authentication::ClientIdentity;
 use crate::request::RequestContext;
 use acls::{AclState, AclStore};
+use api_permissions::OnDenial;
 pub use audit::AUDIT_LOGGER;
 use audit::{AuditEntry, AuditLog};
-use table::OnDenial;
 
 /// The node's authorizer; everything is allowed if none is configured.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Authorization {
     /// Completes when the ACLs are loaded.
     pub(crate) async fn wait_until_loaded(&self) {
         if let Some(state) = &self.0 {
-            state.acls.loaded().await;
+            state.acls.wait_until_loaded().await;
         }
     }
 
@@ -161,7 +161,7 @@ impl Permissions {
     }
 
     /// Whether the client is denied everything for now, because the ACLs are not loaded.
-    pub(crate) fn awaits_acls(&self) -> bool {
+    pub(crate) fn is_waiting_for_acls(&self) -> bool {
         self.state.as_ref().is_some_and(|state| {
             matches!(&**state.acls.current(), AclState::Loading(users) if !users.contains(&self.identity.principal))
         })
@@ -308,7 +308,8 @@ impl RequestContext {
         if !self.permissions.has_authorizer() {
             return Ok(());
         }
-        let requirements = table::required_permissions(self.api).unwrap_or_default().iter();
+        let requirements =
+            api_permissions::required_permissions(self.api).unwrap_or_default().iter();
         for requirement in requirements.filter(|requirement| requirement.kind == kind) {
             let is_logged =
                 matches!(requirement.on_denial, OnDenial::FailRequest | OnDenial::FailItem);
@@ -319,7 +320,7 @@ impl RequestContext {
                 break;
             }
         }
-        Err(table::error_code(kind))
+        Err(api_permissions::error_code(kind))
     }
 }
 
@@ -395,7 +396,7 @@ mod tests {
                     permissions.allows(Operation::Write, ResourceType::Topic, "t"),
                     permissions.allows_on_cluster(Operation::Describe),
                     permissions.allows_on_any(Operation::Write, ResourceType::Topic),
-                    !permissions.awaits_acls(),
+                    !permissions.is_waiting_for_acls(),
                 ]
             };
             assert_eq!(decisions(), [is_allowed; 4]);
@@ -405,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_follow_the_table_row_of_the_api() {
+    fn checks_use_the_permissions_that_the_api_requires() {
         let (cluster, topic) = (ResourceType::Cluster, ResourceType::Topic);
         let with_acl = |api, operation, kind, name| {
             testing::request_context(api, 0, Some(&[(operation, kind, name)]))

@@ -130,9 +130,9 @@ impl Service for Dispatcher {
         let received = self.parts.node.clock.now();
         match self.read_header(session, connection, &frame, received) {
             Ok(ParsedHeader::Request(ctx, body))
-                if ctx.permissions.awaits_acls() && !is_allowed_before_auth(ctx.api) =>
+                if ctx.permissions.is_waiting_for_acls() && !is_allowed_before_auth(ctx.api) =>
             {
-                route_when_loaded(self.parts.clone(), ctx, body)
+                route_after_acls_load(self.parts.clone(), ctx, body)
             }
             Ok(ParsedHeader::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
             Ok(ParsedHeader::Response(response)) => Handled::Now(response),
@@ -210,7 +210,7 @@ fn handle(
 /// How long a request to a controller waits for the ACLs to load before it is denied. A normal startup is faster.
 const ACL_LOADING_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn route_when_loaded(parts: Arc<NodeParts>, mut ctx: RequestContext, body: Reader) -> Handled {
+fn route_after_acls_load(parts: Arc<NodeParts>, mut ctx: RequestContext, body: Reader) -> Handled {
     Handled::later(async move {
         let _ = tokio::time::timeout(ACL_LOADING_TIMEOUT, parts.authorization.wait_until_loaded())
             .await;
@@ -234,7 +234,7 @@ impl Dispatcher {
             Err(reason) => return ServiceResponse::Close(reason),
         };
         let permissions = self.parts.authorization.permissions(identity, "Raft", now);
-        if permissions.awaits_acls() {
+        if permissions.is_waiting_for_acls() {
             let principal = &permissions.identity.principal;
             let text = format!(
                 "{principal} sent a Raft message, which only super users may do until this controller has \
@@ -253,8 +253,8 @@ impl Dispatcher {
             Err(error) => return ServiceResponse::Close(header_error(&error)),
         };
         match header.request_api_version {
-            HELLO_VERSION => self.parts.quorum.peer_hello(body.rest()),
-            RAFT_MESSAGE_VERSION => self.parts.quorum.peer_message(body.rest()),
+            HELLO_VERSION => self.parts.quorum.deliver_peer_hello(body.rest()),
+            RAFT_MESSAGE_VERSION => self.parts.quorum.deliver_peer_message(body.rest()),
             newer => {
                 let text = format!(
                     "a controller sent a Raft message of version {newer}, but this release supports only \
@@ -297,7 +297,7 @@ impl Dispatcher {
         let replies =
             api::produce::handle_pipelined(parts, contexts.iter().zip(requests).collect());
         let handled = contexts.into_iter().zip(replies).zip(timers);
-        Some(handled.map(|((ctx, reply), timer)| complete_reply(ctx, reply, timer)).collect())
+        Some(handled.map(|((ctx, reply), timer)| reply_to_handled(ctx, reply, timer)).collect())
     }
 
     fn read_header(
@@ -323,7 +323,7 @@ impl Dispatcher {
                 format!("{name} version {version} is not supported on this listener").into()
             );
         }
-        let identity = session.auth_state.lock().admit(api, received)?;
+        let identity = session.auth_state.lock().identity_for_api(api, received)?;
         let mut body = Reader::with_budget(frame.clone(), decode_budget(frame.len()));
         let header = RequestHeader::decode(&mut body, api.request_header_version(version))
             .map_err(|error| header_error(&error))?;
@@ -386,10 +386,10 @@ where
     drop(body);
     let timer = RequestTimer::start(parts, &ctx, sender(&ctx, &request));
     let reply = handler(P::from_parts(parts), &ctx, request);
-    complete_reply(ctx, reply, timer)
+    reply_to_handled(ctx, reply, timer)
 }
 
-fn complete_reply<R>(ctx: RequestContext, reply: Reply<R>, mut timer: RequestTimer) -> Handled
+fn reply_to_handled<R>(ctx: RequestContext, reply: Reply<R>, mut timer: RequestTimer) -> Handled
 where
     R: Message + Send + 'static,
 {
@@ -398,14 +398,14 @@ where
             timer.end_local_time();
             Handled::later(async move {
                 let reply = wait.await;
-                finish_reply(&ctx, reply, timer)
+                encode_ready_reply(&ctx, reply, timer)
             })
         }
-        reply => Handled::Now(finish_reply(&ctx, reply, timer)),
+        reply => Handled::Now(encode_ready_reply(&ctx, reply, timer)),
     }
 }
 
-fn finish_reply<R: Message>(
+fn encode_ready_reply<R: Message>(
     ctx: &RequestContext,
     reply: Reply<R>,
     mut timer: RequestTimer,

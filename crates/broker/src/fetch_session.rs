@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_codec::Few;
+use ottla_codec::InlineVec;
 use ottla_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 use ottla_types::{ErrorCode, MonoTime};
 use parking_lot::Mutex;
@@ -105,7 +105,7 @@ impl FetchSession {
     }
 
     /// The partitions to read now, in serving order.
-    fn targets(&self) -> Few<FetchTarget> {
+    fn targets(&self) -> InlineVec<FetchTarget> {
         assert_eq!(
             self.order.len(),
             self.partitions.len(),
@@ -155,11 +155,11 @@ impl FetchSession {
 #[derive(Debug)]
 pub(crate) enum FetchContext {
     /// No session; the response includes every partition.
-    Sessionless(Few<FetchTarget>),
+    Sessionless(InlineVec<FetchTarget>),
     /// Opens a session if the cache has space; the response includes every partition.
-    Full { targets: Few<FetchTarget>, uses_ids: bool },
+    Full { targets: InlineVec<FetchTarget>, uses_ids: bool },
     /// Continues a session; the response includes only changed partitions.
-    Incremental { session: Arc<Mutex<FetchSession>>, targets: Few<FetchTarget> },
+    Incremental { session: Arc<Mutex<FetchSession>>, targets: InlineVec<FetchTarget> },
 }
 
 impl FetchContext {
@@ -208,7 +208,11 @@ impl FetchContext {
     }
 
     /// Whether the response must include a partition; see [`FetchSession::record_result`].
-    pub(crate) fn should_include(&self, key: &PartitionKey, summary: PartitionSummary) -> bool {
+    pub(crate) fn record_and_check_inclusion(
+        &self,
+        key: &PartitionKey,
+        summary: PartitionSummary,
+    ) -> bool {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => true,
             Self::Incremental { session, .. } => session.lock().record_result(key, summary),
@@ -246,7 +250,7 @@ impl FetchSessionCache {
     }
 
     /// The total number of partitions in all sessions.
-    pub(crate) fn partitions(&self) -> usize {
+    pub(crate) fn partition_count(&self) -> usize {
         self.sessions.values().map(|slot| slot.size).sum()
     }
 
@@ -255,12 +259,12 @@ impl FetchSessionCache {
     /// # Errors
     /// Fails with `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`, each a
     /// top-level error.
-    pub(crate) fn context(
+    pub(crate) fn resolve_context(
         &mut self,
         now: MonoTime,
         (id, epoch): (i32, i32),
         uses_ids: bool,
-        targets: Few<FetchTarget>,
+        targets: InlineVec<FetchTarget>,
         forget: &[PartitionKey],
     ) -> Result<FetchContext, ErrorCode> {
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
@@ -290,7 +294,7 @@ impl FetchSessionCache {
         slot.size = session.partitions.len();
         if session.partitions.is_empty() {
             self.sessions.remove(&id);
-            return Ok(FetchContext::Sessionless(Few::new()));
+            return Ok(FetchContext::Sessionless(InlineVec::new()));
         }
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         let targets = session.targets();
@@ -302,7 +306,7 @@ impl FetchSessionCache {
     ///
     /// `summaries` are the results of a full fetch, in order. `changed` tracks the changed partitions of a follower's
     /// session. `new_id` generates a random positive session id.
-    pub(crate) fn finish(
+    pub(crate) fn open_session_if_requested(
         &mut self,
         now: MonoTime,
         context: &FetchContext,
@@ -394,9 +398,9 @@ mod tests {
 
     fn open(cache: &mut FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {
         let targets = (0..partitions).map(|p| target(p, 0)).collect();
-        let context = cache.context(now, (0, 0), false, targets, &[]).unwrap();
+        let context = cache.resolve_context(now, (0, 0), false, targets, &[]).unwrap();
         let summaries: Vec<_> = (0..partitions).map(|p| (key(p), summary(5, false))).collect();
-        cache.finish(now, &context, &summaries, None, || id)
+        cache.open_session_if_requested(now, &context, &summaries, None, || id)
     }
 
     #[test]
@@ -404,16 +408,20 @@ mod tests {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         assert_eq!(open(&mut cache, now, 7, 3), 7);
-        let context =
-            cache.context(now, (7, 1), false, Few::from_buf([target(1, 9)]), &[key(2)]).unwrap();
+        let context = cache
+            .resolve_context(now, (7, 1), false, InlineVec::from_buf([target(1, 9)]), &[key(2)])
+            .unwrap();
         let offsets: Vec<_> = context.targets().iter().map(|t| t.params.fetch_offset).collect();
         assert_eq!(offsets, [0, 9]);
-        assert!(!context.should_include(&key(0), summary(5, false)), "nothing changed");
-        assert!(context.should_include(&key(1), summary(6, false)), "the high watermark moved");
-        assert!(context.should_include(&key(0), summary(6, true)), "records");
-        assert_eq!(cache.finish(now, &context, &[], None, || 0), 7);
+        assert!(!context.record_and_check_inclusion(&key(0), summary(5, false)), "nothing changed");
+        assert!(
+            context.record_and_check_inclusion(&key(1), summary(6, false)),
+            "the high watermark moved"
+        );
+        assert!(context.record_and_check_inclusion(&key(0), summary(6, true)), "records");
+        assert_eq!(cache.open_session_if_requested(now, &context, &[], None, || 0), 7);
         // The partition that returned records now comes last.
-        let context = cache.context(now, (7, 2), false, Few::new(), &[]).unwrap();
+        let context = cache.resolve_context(now, (7, 2), false, InlineVec::new(), &[]).unwrap();
         let order: Vec<_> = context.targets().iter().map(|t| t.key.1).collect();
         assert_eq!(order, [1, 0]);
     }
@@ -424,31 +432,35 @@ mod tests {
         let now = MonoTime::ZERO;
         let changed = ChangedPartitions::new(NodeId(2), now);
         let context = cache
-            .context(now, (0, 0), false, (0..1000).map(|p| target(p, 0)).collect(), &[])
+            .resolve_context(now, (0, 0), false, (0..1000).map(|p| target(p, 0)).collect(), &[])
             .unwrap();
         // The follower is behind on one partition.
         let summaries: Vec<_> = (0..1000).map(|p| (key(p), summary(5, p == 7))).collect();
-        assert_eq!(cache.finish(now, &context, &summaries, Some(&changed), || 7), 7);
+        assert_eq!(
+            cache.open_session_if_requested(now, &context, &summaries, Some(&changed), || 7),
+            7
+        );
         let partitions_read = |context: &FetchContext| -> Vec<i32> {
             context.targets().iter().map(|target| target.key.1).collect()
         };
-        let listed = Few::from_buf([target(9, 1)]);
-        let context = cache.context(now, (7, 1), false, listed, &[]).unwrap();
+        let listed = InlineVec::from_buf([target(9, 1)]);
+        let context = cache.resolve_context(now, (7, 1), false, listed, &[]).unwrap();
         assert_eq!(
             partitions_read(&context),
             [9, 7],
             "the most recently served partition comes last"
         );
-        assert!(!context.should_include(&key(7), summary(5, false)));
-        assert!(!context.should_include(&key(9), summary(5, false)));
+        assert!(!context.record_and_check_inclusion(&key(7), summary(5, false)));
+        assert!(!context.record_and_check_inclusion(&key(9), summary(5, false)));
         changed.add(key(500));
         changed.add(key(501));
-        let mut context = cache.context(now, (7, 2), false, Few::new(), &[key(501)]).unwrap();
+        let mut context =
+            cache.resolve_context(now, (7, 2), false, InlineVec::new(), &[key(501)]).unwrap();
         assert_eq!(partitions_read(&context), [500], "partition 501 was removed from the session");
         changed.add(key(2));
         context.add_changed_partitions();
         assert_eq!(partitions_read(&context), [500, 2]);
-        assert_eq!(cache.partitions(), 999);
+        assert_eq!(cache.partition_count(), 999);
     }
 
     #[test]
@@ -456,8 +468,9 @@ mod tests {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         open(&mut cache, now, 7, 1);
-        let mut error_for =
-            |session, ids| cache.context(now, session, ids, Few::new(), &[]).unwrap_err();
+        let mut error_for = |session, ids| {
+            cache.resolve_context(now, session, ids, InlineVec::new(), &[]).unwrap_err()
+        };
         assert_eq!(error_for((8, 1), false), ErrorCode::FetchSessionIdNotFound);
         assert_eq!(error_for((7, 2), false), ErrorCode::InvalidFetchSessionEpoch);
         assert_eq!(error_for((7, 1), true), ErrorCode::FetchSessionTopicIdError);
@@ -468,12 +481,14 @@ mod tests {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         open(&mut cache, now, 7, 1);
-        let context =
-            cache.context(now, (7, -1), false, Few::from_buf([target(0, 0)]), &[]).unwrap();
+        let context = cache
+            .resolve_context(now, (7, -1), false, InlineVec::from_buf([target(0, 0)]), &[])
+            .unwrap();
         assert!(matches!(context, FetchContext::Sessionless(targets) if targets.len() == 1));
         assert_eq!(cache.len(), 0);
         open(&mut cache, now, 8, 1);
-        let context = cache.context(now, (8, 1), false, Few::new(), &[key(0)]).unwrap();
+        let context =
+            cache.resolve_context(now, (8, 1), false, InlineVec::new(), &[key(0)]).unwrap();
         assert_eq!((context.targets().len(), cache.len()), (0, 0));
     }
 
@@ -484,11 +499,11 @@ mod tests {
         open(&mut cache, at(0), 1, 5);
         open(&mut cache, at(0), 2, 1);
         assert_eq!(open(&mut cache, at(1), 3, 9), 0, "both sessions are too recent to evict");
-        cache.context(at(130), (1, 1), false, Few::new(), &[]).unwrap();
+        cache.resolve_context(at(130), (1, 1), false, InlineVec::new(), &[]).unwrap();
         assert_eq!(open(&mut cache, at(130), 3, 1), 3, "session 2 was idle");
-        cache.context(at(251), (1, 2), false, Few::new(), &[]).unwrap();
-        cache.context(at(251), (3, 1), false, Few::new(), &[]).unwrap();
+        cache.resolve_context(at(251), (1, 2), false, InlineVec::new(), &[]).unwrap();
+        cache.resolve_context(at(251), (3, 1), false, InlineVec::new(), &[]).unwrap();
         assert_eq!(open(&mut cache, at(251), 4, 2), 4, "session 3 is smaller");
-        assert_eq!((cache.evictions, cache.partitions()), (2, 7));
+        assert_eq!((cache.evictions, cache.partition_count()), (2, 7));
     }
 }

@@ -17,15 +17,16 @@ pub(crate) fn restrict_metadata_files(root: &Path) {
         let extra_files =
             [BOOTSTRAP_FILE, ottla_metadata_service::quorum::WAL_FILE].map(|it| Ok(root.join(it)));
         let log = entries.into_iter().flatten().map(|entry| Ok(entry?.path()));
-        log.chain(extra_files)
-            .try_for_each(|path: io::Result<_>| if_exists(restrict(&path?)).map(drop))
+        log.chain(extra_files).try_for_each(|path: io::Result<_>| {
+            if_exists(remove_other_permissions(&path?)).map(drop)
+        })
     });
     if let Err(error) = restricted {
         tracing::warn!(dir = %root.display(), %error, "other users may be able to read the credentials in the metadata log; run chmod -R o-rwx on the directory");
     }
 }
 
-fn restrict(path: &Path) -> io::Result<()> {
+fn remove_other_permissions(path: &Path) -> io::Result<()> {
     match fs::metadata(path)?.permissions().mode() {
         mode if mode & 0o007 == 0 => Ok(()),
         mode => fs::set_permissions(path, Permissions::from_mode(mode & !0o007)),

@@ -11,7 +11,7 @@ use ottla_metadata_service::quorum::{MetadataDiskError, QuorumThread};
 use ottla_net::{BindError, BoundListener, Server};
 use ottla_node_context::{BrokerPhase, Clock, ListenerSecurityError, NodeContext, NodeIdentity};
 use ottla_partitions::{HousekeepingTask, MoverThread, OpenedDirectory};
-use ottla_telemetry::{self as telemetry, BoundHttp, HttpError, HttpServer};
+use ottla_telemetry::{self as telemetry, BoundHttpPort, HttpError, HttpServer};
 use ottla_types::IncarnationId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -195,7 +195,7 @@ impl Node {
         // Kafka config files set no HTTP port, so two brokers on one machine would collide on the default port.
         let optional = options.http_optional || !settings.contains(certificates::HTTP_LISTENER);
         let http =
-            BoundHttp::bind(&config, certificates::http_certificate(&certificates), optional)?;
+            BoundHttpPort::bind(&config, certificates::http_certificate(&certificates), optional)?;
         let (requested_id, format_options) = (options.cluster_id.as_deref(), options.formatting);
         if (options.format || requested_id.is_some() || format_options.is_some())
             && failed.is_empty()
@@ -216,7 +216,8 @@ impl Node {
         let metadata =
             metadata::open_metadata(&config, &listeners, &directories, cluster, &layers, clock)
                 .inspect_err(|error| format::restore_clean_shutdown_markers(&directories, error))?;
-        let (data, metadata_directory) = format::in_configured_order(&config, directories, failed);
+        let (data, metadata_directory) =
+            format::sort_by_log_dirs_order(&config, directories, failed);
         let node = Arc::new(NodeContext::new(clock, identity, layers, config, outgoing));
         let publisher = Publisher::default();
         let (parts, quorum) = assemble::assemble(assemble::AssemblyInputs {
@@ -234,13 +235,13 @@ impl Node {
         // Capture the static listeners now, because the publisher applies dynamic configs once it starts.
         let static_listeners = StaticListeners::capture(&parts);
         let publisher_parts = parts.clone();
-        let apply = move |last: &_, image: &_| metadata::apply(&publisher_parts, last, image);
+        let apply = move |last: &_, image: &_| metadata::apply_image(&publisher_parts, last, image);
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
         let (server, lifecycle, mut tasks) = Self::serve(&parts, listeners, static_listeners);
         tasks.push(metadata::spawn_partition_retries(&parts, publisher));
         let directories = parts.replicas.directories.clone();
         tasks.push(tokio::spawn(async move { directories.send_leader_checks().await }));
-        tasks.extend(metadata_directory.as_ref().map(metadata::maintain_reserve));
+        tasks.extend(metadata_directory.as_ref().map(metadata::spawn_reserved_space_task));
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
@@ -325,7 +326,7 @@ impl Node {
                 let _ = phase.wait_for(|phase| *phase >= BrokerPhase::Running).await;
             }
             None => {
-                let mut committed = self.parts.controllers.committed();
+                let mut committed = self.parts.controllers.watch_committed_offset();
                 let _ = committed.wait_for(|end| end.0 > 0).await;
             }
         }
@@ -366,7 +367,7 @@ impl Node {
         // Respond to group members that are waiting for a rebalance, or they would delay the server's shutdown.
         coordinators.close();
         // Likewise, respond to fetches that are waiting for records.
-        self.parts.stop_waiting();
+        self.parts.wake_fetches_for_shutdown();
         let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
@@ -381,7 +382,7 @@ impl Node {
             replicas.scrub.stop();
             publisher.stop();
             handle.stop();
-            let unclean = (!quorum.join()).then(|| handle.space().dir());
+            let unclean = (!quorum.join()).then(|| handle.disk_space().dir());
             replicas.directories.shut_down(epoch, unclean);
         });
         if closed.await.is_err() {

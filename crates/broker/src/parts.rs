@@ -16,7 +16,7 @@ use ottla_metadata::ClusterImage;
 use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
 use ottla_net::LimitsHandle;
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
-use ottla_partitions::{DiskReads, ReplicaManager};
+use ottla_partitions::{PageCacheLoader, ReplicaManager};
 use ottla_telemetry::Telemetry;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
@@ -56,7 +56,7 @@ pub(crate) struct NodeParts {
     /// Buffers for small fetch reads.
     pub(crate) read_buffers: Arc<ReadBuffers>,
     /// Fetch reads that are waiting for the disk.
-    pub(crate) disk_reads: DiskReads,
+    pub(crate) disk_reads: PageCacheLoader,
     pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) quotas: Arc<Quotas>,
@@ -135,14 +135,14 @@ pub(crate) struct BrokerEndpoint {
 
 impl NodeParts {
     /// Wakes all waiting fetches at shutdown, and stops new ones from waiting.
-    pub(crate) fn stop_waiting(&self) {
+    pub(crate) fn wake_fetches_for_shutdown(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.stop.notify_waiters();
         self.replicas.partitions.all().iter().for_each(|partition| partition.wake_readers());
     }
 
     /// Completes when the node shuts down.
-    pub(crate) async fn stopped(&self) {
+    pub(crate) async fn wait_for_shutdown(&self) {
         let mut stop = std::pin::pin!(self.stop.notified());
         stop.as_mut().enable();
         if !self.stopping.load(Ordering::SeqCst) {

@@ -121,7 +121,8 @@ impl Quotas {
         let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return Duration::ZERO;
         };
-        let (window, usage) = (quota_window(&config.clients), self.usage(kind, &quota, now));
+        let (window, usage) =
+            (quota_window(&config.clients), self.get_or_create_sensor(kind, &quota, now));
         let mut meter = usage.meter.lock();
         meter.rate.record(amount, &window, now);
         let throttle = meter.rate.throttle_time(quota.limit, &window, now);
@@ -144,7 +145,8 @@ impl Quotas {
         let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return (true, Duration::ZERO);
         };
-        let (window, usage) = (quota_window(&config.clients), self.usage(kind, &quota, now));
+        let (window, usage) =
+            (quota_window(&config.clients), self.get_or_create_sensor(kind, &quota, now));
         let mut meter = usage.meter.lock();
         let was_idle = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
@@ -209,7 +211,11 @@ impl Quotas {
     }
 
     /// Maximum number of bytes that a consumer's quota allows in one response, regardless of earlier usage.
-    pub(crate) fn fetch_max(&self, ctx: &RequestContext, config: &QuotaConfig) -> Option<usize> {
+    pub(crate) fn max_fetch_bytes(
+        &self,
+        ctx: &RequestContext,
+        config: &QuotaConfig,
+    ) -> Option<usize> {
         let limits = self.limits.load();
         let quota = limits.clients.find(QuotaKind::Fetch, ctx.user(), ctx.client_id_or_empty())?;
         let QuotaWindow { samples, sample_length } = config.clients;
@@ -230,7 +236,7 @@ impl Quotas {
         let limits = self.limits.load();
         let quota = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty())?;
         Some(Arc::new(ClientMutationQuota {
-            sensor: self.usage(kind, &quota, now),
+            sensor: self.get_or_create_sensor(kind, &quota, now),
             limit: quota.limit,
             window: quota_window(&config.controller),
             strict: strict_since <= ctx.version,
@@ -238,7 +244,12 @@ impl Quotas {
         }))
     }
 
-    fn usage(&self, kind: QuotaKind, quota: &Quota<'_>, now: MonoTime) -> Arc<QuotaSensor> {
+    fn get_or_create_sensor(
+        &self,
+        kind: QuotaKind,
+        quota: &Quota<'_>,
+        now: MonoTime,
+    ) -> Arc<QuotaSensor> {
         let key = (kind, Box::from(quota.user), Box::from(quota.client_id));
         let existing = self.usage.get(&key).map(|sensor| sensor.clone());
         let sensor = existing.unwrap_or_else(|| {
@@ -366,7 +377,7 @@ mod tests {
             let name = name.to_string();
             let quota = Quota { user: "", client_id: &name, limit: 1.0 };
             quotas
-                .usage(QuotaKind::Produce, &quota, now)
+                .get_or_create_sensor(QuotaKind::Produce, &quota, now)
                 .meter
                 .lock()
                 .rate

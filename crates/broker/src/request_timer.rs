@@ -77,7 +77,7 @@ impl RequestTimer {
     pub(crate) fn finish(&self, errors: Option<&ErrorTally>) {
         for (code, count) in errors.into_iter().flat_map(ErrorTally::iter) {
             let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-            self.request.errors(error.name(), count);
+            self.request.record_errors(error.name(), count);
         }
         let now = self.parts.node.clock.now();
         let elapsed = now.since(self.started);
@@ -91,7 +91,7 @@ impl RequestTimer {
         self.request.record_request(self.version, self.bytes, &phases);
         if let Some(traced) = &self.traced {
             let (traces, clock) = (&self.parts.telemetry.requests.traces, self.parts.node.clock);
-            traces.end(traced, clock, self.received, &phases, errors);
+            traces.finish_span(traced, clock, self.received, &phases, errors);
         }
     }
 }

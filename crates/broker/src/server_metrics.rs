@@ -28,7 +28,7 @@ impl ServerMetrics for ServerMetricsSource {
         let sessions = self.sessions.lock();
         FetchSessionStats {
             open: sessions.len(),
-            partitions: sessions.partitions(),
+            partitions: sessions.partition_count(),
             evictions: sessions.evictions,
         }
     }

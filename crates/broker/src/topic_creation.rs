@@ -120,7 +120,7 @@ impl AutoTopicCreator {
                 );
             }
             if &**name == SHARE_TOPIC {
-                return share_topic(name, &config.topics.share_log);
+                return share_state_topic(name, &config.topics.share_log);
             }
             if &**name == TRANSACTION_TOPIC {
                 let topic = &config.topics.transaction_log;
@@ -146,7 +146,7 @@ impl AutoTopicCreator {
 }
 
 /// Defines the share state topic. It has no retention limit, because share coordinators delete old records themselves.
-fn share_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
+fn share_state_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
     let (segment, min_isr) =
         (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());
     let configs = [

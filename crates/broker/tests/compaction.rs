@@ -71,7 +71,7 @@ impl TestBroker {
         self.node.shutdown(TIMEOUT).await;
     }
 
-    async fn create(&self, topic: &str, configs: &[(&str, &str)]) {
+    async fn create_topic(&self, topic: &str, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: Str::from(*name),
             value: Some(Str::from(*value)),
@@ -91,7 +91,7 @@ impl TestBroker {
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
     }
 
-    async fn delete(&self, topic: &str) {
+    async fn delete_topic(&self, topic: &str) {
         let topics = vec![DeleteTopicState { name: Some(Str::from(topic)), ..Default::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
         let response = self.client.send(&request).await.unwrap();
@@ -222,7 +222,7 @@ fn latest_values(records: &[(u64, String, String)]) -> BTreeMap<&str, &str> {
     records.iter().map(|(_, key, value)| (key.as_str(), value.as_str())).collect()
 }
 
-fn checkpoint(dir: &Path) -> String {
+fn read_cleaner_checkpoint(dir: &Path) -> String {
     std::fs::read_to_string(dir.join("data/cleaner-offset-checkpoint")).unwrap_or_default()
 }
 
@@ -238,8 +238,8 @@ fn log_files(dir: &Path, topic: &str) -> Vec<PathBuf> {
 async fn compacted_topic_shrinks_and_keeps_the_latest_value_per_key() {
     let dir = TempDir::new("compaction").unwrap();
     let broker = TestBroker::start(dir.path(), &[]).await;
-    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
-    broker.create("d", &[("internal.segment.bytes", "2000"), ("retention.ms", "-1")]).await;
+    broker.create_topic("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create_topic("d", &[("internal.segment.bytes", "2000"), ("retention.ms", "-1")]).await;
     broker.fill("c").await;
     broker.fill("d").await;
     let records = broker.wait_until_compacted("c").await;
@@ -247,8 +247,10 @@ async fn compacted_topic_shrinks_and_keeps_the_latest_value_per_key() {
     assert!(latest_values(&records).values().all(|value| *value == "19"), "{records:?}");
     assert!(records.is_sorted_by(|a, b| a.0 < b.0));
     assert_eq!(broker.consume("d").await.len(), 200, "the non-compacted topic is unchanged");
-    broker.wait_until("a checkpoint", async || checkpoint(dir.path()).contains("\nc 0 ")).await;
-    assert!(!checkpoint(dir.path()).contains("\nd 0 "));
+    broker
+        .wait_until("a checkpoint", async || read_cleaner_checkpoint(dir.path()).contains("\nc 0 "))
+        .await;
+    assert!(!read_cleaner_checkpoint(dir.path()).contains("\nd 0 "));
     broker
         .wait_until("metrics", async || {
             broker.metric("kafka_log_logcleaner_cleaner_recopy_percent ").await > 0.0
@@ -259,14 +261,16 @@ async fn compacted_topic_shrinks_and_keeps_the_latest_value_per_key() {
     assert_eq!(broker.metric("kafka_log_logcleaner_deadthreadcount ").await, 0.0);
     broker.stop().await;
     // After a restart, the cleaner resumes from its checkpoint.
-    let before = checkpoint(dir.path());
+    let before = read_cleaner_checkpoint(dir.path());
     let broker = TestBroker::start(dir.path(), &[]).await;
     let after_restart = broker.consume("c").await;
     assert_eq!(latest_values(&after_restart), latest_values(&records));
     broker.fill("c").await;
     let records = broker.wait_until_compacted("c").await;
     assert!(records.first().unwrap().0 > 100 && latest_values(&records).len() == 10, "{records:?}");
-    broker.wait_until("another checkpoint", async || checkpoint(dir.path()) != before).await;
+    broker
+        .wait_until("another checkpoint", async || read_cleaner_checkpoint(dir.path()) != before)
+        .await;
     broker.stop().await;
 }
 
@@ -279,7 +283,7 @@ async fn offsets_topic_is_compacted() {
         ("log.segment.delete.delay.ms", "0"),
     ];
     let broker = TestBroker::start(dir.path(), &extra).await;
-    broker.create("t", &[]).await;
+    broker.create_topic("t", &[]).await;
     broker.produce("t", &["k".to_owned()], "v").await;
     let commit = |offset| OffsetCommitRequest {
         group_id: Str::from("g"),
@@ -342,8 +346,8 @@ async fn corrupt_log_does_not_block_compaction_of_other_logs() {
     let dir = TempDir::new("compaction").unwrap();
     // Start with the cleaner disabled, so that nothing is compacted yet.
     let broker = TestBroker::start(dir.path(), &[("log.cleaner.enable", "false")]).await;
-    broker.create("bad", COMPACTED_TOPIC_CONFIGS).await;
-    broker.create("good", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create_topic("bad", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create_topic("good", COMPACTED_TOPIC_CONFIGS).await;
     broker.fill("bad").await;
     broker.fill("good").await;
     broker.stop().await;
@@ -370,7 +374,7 @@ async fn slow_compaction_does_not_block_clients() {
     let dir = TempDir::new("compaction").unwrap();
     let slow = [("log.cleaner.io.max.bytes.per.second", "1"), ("log.cleaner.io.buffer.size", "2")];
     let broker = TestBroker::start(dir.path(), &slow).await;
-    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create_topic("c", COMPACTED_TOPIC_CONFIGS).await;
     broker.fill("c").await;
     // Cleaning is in progress: the dirty ratio was computed, and the throttled cleaner has been busy since.
     broker
@@ -380,14 +384,14 @@ async fn slow_compaction_does_not_block_clients() {
         .await;
     broker.fill("c").await;
     assert_eq!(broker.consume("c").await.len(), 400);
-    broker.delete("c").await;
+    broker.delete_topic("c").await;
     let is_partition_dir = |entry: &std::io::Result<std::fs::DirEntry>| {
         entry.as_ref().unwrap().file_name().to_string_lossy() == "c-0"
     };
     let dir_exists =
         || std::fs::read_dir(dir.path().join("data")).unwrap().any(|e| is_partition_dir(&e));
     broker.wait_until("deleted", async || !dir_exists()).await;
-    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create_topic("c", COMPACTED_TOPIC_CONFIGS).await;
     broker.fill("c").await;
     assert_eq!(broker.consume("c").await.len(), 200);
     let started = std::time::Instant::now();

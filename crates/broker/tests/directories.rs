@@ -35,10 +35,10 @@ struct TestBroker {
 }
 
 fn options(root: &Path, dirs: &[&str]) -> StartOptions {
-    options_with(root, dirs, "")
+    options_with_cordoned(root, dirs, "")
 }
 
-fn options_with(root: &Path, dirs: &[&str], cordoned: &str) -> StartOptions {
+fn options_with_cordoned(root: &Path, dirs: &[&str], cordoned: &str) -> StartOptions {
     let paths: Vec<String> = dirs.iter().map(|dir| path(root, dir)).collect();
     let overrides = [
         ("cordoned.log.dirs", cordoned),
@@ -87,7 +87,7 @@ impl TestBroker {
     }
 
     /// Creates a topic and waits until it is writable.
-    async fn create(&self, topic: &str, configs: &[(&str, &str)]) {
+    async fn create_topic(&self, topic: &str, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: Str::from(*name),
             value: Some(Str::from(*value)),
@@ -108,7 +108,7 @@ impl TestBroker {
         self.wait_for_produce_result(topic, ErrorCode::None).await;
     }
 
-    async fn delete(&self, topic: &str) {
+    async fn delete_topic(&self, topic: &str) {
         let name = Some(Str::from(topic));
         let request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState { name, ..Default::default() }],
@@ -204,7 +204,7 @@ impl TestBroker {
 
     /// The directories that hold a replica of the topic, with `>` appended for a future replica. Failed directories are
     /// listed with `!`.
-    async fn describe(&self, topic: &str) -> Vec<String> {
+    async fn replica_log_dirs(&self, topic: &str) -> Vec<String> {
         let request = DescribeLogDirsRequest { topics: None };
         let response = self.client.send(&request).await.unwrap();
         let mut dirs = Vec::new();
@@ -228,12 +228,12 @@ impl TestBroker {
 
     async fn wait_for_log_dirs(&self, topic: &str, expected: &[&str]) {
         let wait = async {
-            while self.describe(topic).await != expected {
+            while self.replica_log_dirs(topic).await != expected {
                 tokio::task::yield_now().await;
             }
         };
         let waited = tokio::time::timeout(TIMEOUT, wait).await;
-        assert!(waited.is_ok(), "{:?} instead of {expected:?}", self.describe(topic).await);
+        assert!(waited.is_ok(), "{:?} instead of {expected:?}", self.replica_log_dirs(topic).await);
     }
 
     async fn set_config(&self, kind: i8, resource: &str, name: &str, value: &str) {
@@ -305,13 +305,13 @@ impl TestBroker {
     }
 
     /// Names of the directories that are reported as cordoned.
-    async fn cordoned(&self) -> Vec<String> {
+    async fn cordoned_dirs(&self) -> Vec<String> {
         let response = self.client.send(&DescribeLogDirsRequest { topics: None }).await.unwrap();
         let cordoned = response.results.iter().filter(|result| result.is_cordoned);
         cordoned.map(|result| result.log_dir.rsplit('/').next().unwrap().to_owned()).collect()
     }
 
-    async fn throttle(&self, bytes: u64) {
+    async fn set_move_throttle(&self, bytes: u64) {
         self.set_config(4, "", THROTTLE, &bytes.to_string()).await;
     }
 }
@@ -324,30 +324,30 @@ fn other_dir(dirs: &[String]) -> &'static str {
 async fn replica_moves_between_log_dirs_while_producing() {
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    broker.create("orders", &[]).await;
+    broker.create_topic("orders", &[]).await;
     for _ in 0..40 {
         assert_eq!(broker.produce("orders", 100_000).await, ErrorCode::None);
     }
-    let from = broker.describe("orders").await;
+    let from = broker.replica_log_dirs("orders").await;
     let to = other_dir(&from);
-    broker.throttle(1).await;
+    broker.set_move_throttle(1).await;
     let target = path(root.path(), to);
     assert_eq!(broker.alter_log_dir("orders", 0, &target).await, ErrorCode::None);
     let mut both = vec![from[0].clone(), format!("{to}>")];
     both.sort();
-    assert_eq!(broker.describe("orders").await, both);
+    assert_eq!(broker.replica_log_dirs("orders").await, both);
     // Repeating the request is allowed, and so is cancelling the move.
     assert_eq!(broker.alter_log_dir("orders", 0, &target).await, ErrorCode::None);
     let back = path(root.path(), &from[0]);
     assert_eq!(broker.alter_log_dir("orders", 0, &back).await, ErrorCode::None);
-    assert_eq!(broker.describe("orders").await, from);
+    assert_eq!(broker.replica_log_dirs("orders").await, from);
     let leftovers = partition_dirs(root.path(), to, "orders");
     assert!(leftovers.len() == 1 && leftovers[0].ends_with("-delete"), "{leftovers:?}");
 
     assert_eq!(broker.alter_log_dir("orders", 0, &target).await, ErrorCode::None);
-    broker.throttle(1 << 30).await;
+    broker.set_move_throttle(1 << 30).await;
     let mut sent = broker.end_offset("orders").await;
-    while broker.describe("orders").await != [to] {
+    while broker.replica_log_dirs("orders").await != [to] {
         assert_eq!(broker.produce("orders", 50_000).await, ErrorCode::None);
         sent += 1;
         assert!(sent < 100_000, "the move must finish");
@@ -362,7 +362,7 @@ async fn replica_moves_between_log_dirs_while_producing() {
     broker.stop().await;
 
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    assert_eq!(broker.describe("orders").await, [to]);
+    assert_eq!(broker.replica_log_dirs("orders").await, [to]);
     assert_eq!(broker.end_offset("orders").await, sent + 1);
     broker.stop().await;
 }
@@ -371,16 +371,17 @@ async fn replica_moves_between_log_dirs_while_producing() {
 async fn move_resumes_after_restart_and_is_cancelled_by_topic_deletion() {
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    broker.throttle(1).await;
+    broker.set_move_throttle(1).await;
     for topic in ["orders", "gone"] {
-        broker.create(topic, &[]).await;
+        broker.create_topic(topic, &[]).await;
         assert_eq!(broker.produce(topic, 500_000).await, ErrorCode::None);
-        let to = other_dir(&broker.describe(topic).await);
+        let to = other_dir(&broker.replica_log_dirs(topic).await);
         assert_eq!(broker.alter_log_dir(topic, 0, &path(root.path(), to)).await, ErrorCode::None);
     }
-    let (orders, gone) = (broker.describe("orders").await, broker.describe("gone").await);
+    let (orders, gone) =
+        (broker.replica_log_dirs("orders").await, broker.replica_log_dirs("gone").await);
     assert!(orders.len() == 2 && gone.len() == 2, "{orders:?} {gone:?}");
-    broker.delete("gone").await;
+    broker.delete_topic("gone").await;
     broker.wait_for_log_dirs("gone", &[]).await;
     for dir in ["a", "b"] {
         let leftovers = partition_dirs(root.path(), dir, "gone");
@@ -390,8 +391,8 @@ async fn move_resumes_after_restart_and_is_cancelled_by_topic_deletion() {
     broker.stop().await;
 
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    assert_eq!(broker.describe("orders").await, orders);
-    broker.throttle(1 << 30).await;
+    assert_eq!(broker.replica_log_dirs("orders").await, orders);
+    broker.set_move_throttle(1 << 30).await;
     let to = orders.iter().find_map(|dir| dir.strip_suffix('>')).unwrap().to_owned();
     broker.wait_for_log_dirs("orders", &[&to]).await;
     assert_eq!(broker.end_offset("orders").await, end);
@@ -403,7 +404,7 @@ async fn move_resumes_after_restart_and_is_cancelled_by_topic_deletion() {
 async fn recreated_topic_does_not_inherit_the_recovery_point() {
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a"]).await;
-    broker.create("orders", &[]).await;
+    broker.create_topic("orders", &[]).await;
     for _ in 0..6 {
         assert_eq!(broker.produce("orders", 10).await, ErrorCode::None);
     }
@@ -416,8 +417,8 @@ async fn recreated_topic_does_not_inherit_the_recovery_point() {
 
     let broker = TestBroker::start(root.path(), &["a"]).await;
     assert_eq!(broker.end_offset("orders").await, end);
-    broker.delete("orders").await;
-    broker.create("orders", &[]).await;
+    broker.delete_topic("orders").await;
+    broker.create_topic("orders", &[]).await;
     assert!(!has_recovery_point());
     broker.stop().await;
 }
@@ -426,7 +427,7 @@ async fn recreated_topic_does_not_inherit_the_recovery_point() {
 async fn invalid_moves_are_rejected_in_kafkas_order() {
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    broker.create("orders", &[]).await;
+    broker.create_topic("orders", &[]).await;
     let to = path(root.path(), "b");
     let long = "x".repeat(249);
     for (topic, partition, dir, expected) in [
@@ -441,7 +442,7 @@ async fn invalid_moves_are_rejected_in_kafkas_order() {
     // A topic that is created later uses the requested directory.
     for topic in ["later", "much-later"] {
         assert_eq!(broker.alter_log_dir(topic, 0, &to).await, ErrorCode::UnknownTopicOrPartition);
-        broker.create(topic, &[]).await;
+        broker.create_topic(topic, &[]).await;
         broker.wait_for_log_dirs(topic, &["b"]).await;
     }
     // Cordoned directories accept no new replicas, and can be changed dynamically.
@@ -455,8 +456,8 @@ async fn invalid_moves_are_rejected_in_kafkas_order() {
     };
     tokio::time::timeout(TIMEOUT, cordoned).await.unwrap();
     for topic in ["c1", "c2", "c3"] {
-        broker.create(topic, &[]).await;
-        assert_eq!(broker.describe(topic).await, ["a"]);
+        broker.create_topic(topic, &[]).await;
+        assert_eq!(broker.replica_log_dirs(topic).await, ["a"]);
     }
     broker.stop().await;
 }
@@ -472,25 +473,25 @@ async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
     ];
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    broker.create("orders", &[]).await;
-    assert!(broker.cordoned().await.is_empty());
+    broker.create_topic("orders", &[]).await;
+    assert!(broker.cordoned_dirs().await.is_empty());
     let all = ["a", "b"].map(|dir| path(root.path(), dir)).join(",");
     for value in ["*", &all] {
         broker.set_config(4, "1", "cordoned.log.dirs", value).await;
         broker.wait_for_placement_errors("orders", ALL_CORDONED_ERRORS).await;
-        assert_eq!(broker.cordoned().await, ["a", "b"]);
+        assert_eq!(broker.cordoned_dirs().await, ["a", "b"]);
         // Existing replicas stay in service.
         assert_eq!(broker.produce("orders", 10).await, ErrorCode::None);
         broker.set_config(4, "1", "cordoned.log.dirs", &path(root.path(), "a")).await;
         broker.wait_for_placement_errors("orders", [ErrorCode::None; 4]).await;
-        assert_eq!(broker.cordoned().await, ["a"]);
+        assert_eq!(broker.cordoned_dirs().await, ["a"]);
     }
     broker.set_config(4, "1", "cordoned.log.dirs", "").await;
     broker.stop().await;
 
     // The static value applies until a dynamic value overrides it.
     let cordoned = TempDir::new("directories").unwrap();
-    let options = options_with(cordoned.path(), &["a", "b"], "*");
+    let options = options_with_cordoned(cordoned.path(), &["a", "b"], "*");
     let broker = TestBroker::start_from(options).await;
     let unknown = ErrorCode::UnknownTopicOrPartition;
     broker
@@ -500,7 +501,7 @@ async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
         )
         .await;
     broker.set_config(4, "1", "cordoned.log.dirs", "").await;
-    broker.create("orders", &[]).await;
+    broker.create_topic("orders", &[]).await;
     broker.stop().await;
 }
 
@@ -510,7 +511,7 @@ async fn failed_directory_takes_only_its_partitions_offline() {
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
     for (topic, dir) in [("safe", "a"), ("lost", "b")] {
         broker.alter_log_dir(topic, 0, &path(root.path(), dir)).await;
-        broker.create(topic, &[]).await;
+        broker.create_topic(topic, &[]).await;
     }
     broker.wait_for_log_dirs("lost", &["b"]).await;
     let end = broker.end_offset("lost").await;
@@ -550,14 +551,14 @@ async fn failed_directory_takes_only_its_partitions_offline() {
     let (code, offline) = tokio::time::timeout(TIMEOUT, leader).await.unwrap();
     assert_eq!(ErrorCode::from_code(code), Some(ErrorCode::LeaderNotAvailable));
     assert_eq!(offline, [1]);
-    broker.create("new", &[]).await;
-    assert_eq!(broker.describe("new").await, ["a", "b!"]);
+    broker.create_topic("new", &[]).await;
+    assert_eq!(broker.replica_log_dirs("new").await, ["a", "b!"]);
     broker.stop().await;
 
     // At the next startup the directory is still missing, with a file at its path.
     std::fs::write(&original, "no directory").unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
-    assert_eq!(broker.describe("lost").await, ["b!"]);
+    assert_eq!(broker.replica_log_dirs("lost").await, ["b!"]);
     broker.wait_for_produce_result("safe", ErrorCode::None).await;
     let error = broker.produce("lost", 10).await;
     assert!(
@@ -571,7 +572,7 @@ async fn failed_directory_takes_only_its_partitions_offline() {
     std::fs::rename(&moved, &original).unwrap();
     let broker = TestBroker::start(root.path(), &["a", "b"]).await;
     broker.wait_for_produce_result("lost", ErrorCode::None).await;
-    assert_eq!(broker.describe("lost").await, ["b"]);
+    assert_eq!(broker.replica_log_dirs("lost").await, ["b"]);
     assert!(end <= broker.end_offset("lost").await);
     broker.stop().await;
 }
@@ -580,7 +581,7 @@ async fn failed_directory_takes_only_its_partitions_offline() {
 async fn node_fails_without_any_usable_directory() {
     let root = TempDir::new("directories").unwrap();
     let broker = TestBroker::start(root.path(), &["a"]).await;
-    broker.create("orders", &[]).await;
+    broker.create_topic("orders", &[]).await;
     let (original, moved) = (root.path().join("a/orders-0"), root.path().join("away"));
     std::fs::rename(&original, &moved).unwrap();
     for _ in 0..30 {

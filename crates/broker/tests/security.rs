@@ -91,7 +91,7 @@ impl TestBroker {
     }
 
     /// Creates a SCRAM credential for `ada`.
-    async fn add_ada(&self) {
+    async fn create_test_scram_user(&self) {
         let port = self.node.bootstrap_addresses()[0].port();
         let options = ClientOptions::new(vec![HostPort::new("127.0.0.1".to_owned(), port)]);
         let password = ScramAlteration::Set {
@@ -174,7 +174,7 @@ async fn delete_topics(client: &Connection, topics: Vec<DeleteTopicState>) -> Ve
 async fn acls_control_topic_and_acl_changes() {
     use ErrorCode::{ClusterAuthorizationFailed, InvalidRequest, None, TopicAuthorizationFailed};
     let broker = TestBroker::start().await;
-    broker.add_ada().await;
+    broker.create_test_scram_user().await;
     let (root, ada) = (
         broker.connect_as_super_user().await,
         broker.connect_with_scram("ada", "pencil", "").await.unwrap(),
@@ -257,7 +257,7 @@ async fn acls_control_topic_and_acl_changes() {
 #[tokio::test]
 async fn delegation_token_is_issued_to_its_requester_until_expired() {
     let broker = TestBroker::start().await;
-    broker.add_ada().await;
+    broker.create_test_scram_user().await;
     let ada = broker.connect_with_scram("ada", "pencil", "").await.unwrap();
     let renewer = |kind: &str| CreatableRenewers {
         principal_type: Str::from(kind),

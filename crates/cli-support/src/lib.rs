@@ -8,7 +8,6 @@
 #![allow(clippy::print_stderr, reason = "waits are reported on stderr")]
 
 mod controller_file;
-mod lookup;
 mod messages;
 mod metadata_files;
 pub mod offset_reset;
@@ -18,17 +17,18 @@ mod random;
 pub mod saved_offsets;
 pub mod segment_file;
 mod signals;
+mod system_lookup;
 mod text_file;
 pub mod throttle;
 mod wait;
 
 pub use controller_file::ControllerFile;
-pub use lookup::{SystemLookup, apply_java_trust_store, checks_revocation};
 pub use messages::{pluralize, unknown_topic};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use outage::Outage;
 pub use random::random_uuid;
 pub use signals::Signals;
+pub use system_lookup::{SystemLookup, apply_java_trust_store, is_revocation_check_enabled};
 pub use text_file::{LineError, decode_text, read_text};
 pub use wait::{
     MAX_STARTUP_TIME, METADATA_MAX_AGE, report_waits, startup_timeout, wait_until_sent,

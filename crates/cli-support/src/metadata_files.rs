@@ -47,7 +47,8 @@ impl MetadataFiles {
         let (limit, mut read) = (limit.unwrap_or(Offset(u64::MAX)), Self::default());
         let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
         if !path.is_dir() {
-            let result = if is_log(path) { read.replay(path, limit) } else { read.load(path) };
+            let result =
+                if is_log(path) { read.replay(path, limit) } else { read.load_snapshot(path) };
             return result.map(|()| read).map_err(error_at(path));
         }
         let inner = path.join("__cluster_metadata-0");
@@ -59,7 +60,7 @@ impl MetadataFiles {
             snapshot_id(path).is_some_and(|(end, _)| Offset::ZERO < end && end <= limit)
         };
         if let Some(newest) = files.iter().rfind(is_usable_snapshot) {
-            read.load(newest).map_err(error_at(newest))?;
+            read.load_snapshot(newest).map_err(error_at(newest))?;
         }
         for log in files.iter().filter(|path| is_log(path)) {
             read.replay(log, limit).map_err(error_at(log))?;
@@ -67,18 +68,18 @@ impl MetadataFiles {
         Ok(read)
     }
 
-    fn load(&mut self, path: &Path) -> io::Result<()> {
+    fn load_snapshot(&mut self, path: &Path) -> io::Result<()> {
         let (end, epoch) = snapshot_id(path).unwrap_or_default();
         let mut loader = SnapshotLoader::new(end, epoch);
-        let corruption = walk(path, |batch, valid| {
+        let corruption = try_walk_batches(path, |batch, valid| {
             if !valid || batch.header().attributes.is_control() {
                 return Ok(());
             }
             self.last_timestamp = batch.header().max_timestamp;
-            records(batch)?.iter().try_for_each(|record| loader.add(record).map_err(invalid))
+            records(batch)?.iter().try_for_each(|record| loader.add(record).map_err(invalid_data))
         })?;
         self.image = loader.finish();
-        corruption.map_or(Ok(()), |reason| Err(invalid(reason)))
+        corruption.map_or(Ok(()), |reason| Err(invalid_data(reason)))
     }
 
     /// Applies a segment's batches from the image's end offset up to `limit`. An incomplete last batch is ignored,
@@ -92,19 +93,19 @@ impl MetadataFiles {
             }
             self.last_timestamp = header.max_timestamp;
             if !valid {
-                Err(invalid(format!("the batch at offset {base} is corrupt")))
+                Err(invalid_data(format!("the batch at offset {base} is corrupt")))
             } else if end < base {
-                Err(invalid(format!(
+                Err(invalid_data(format!(
                     "the records from offset {end} to just before {base} are missing"
                 )))
             } else if header.attributes.is_control() {
                 self.image.advance(header.next_offset(), epoch);
                 Ok(())
             } else {
-                self.image.apply_batch(base, epoch, &records(batch)?).map_err(invalid)
+                self.image.apply_batch(base, epoch, &records(batch)?).map_err(invalid_data)
             }
         };
-        walk(path, apply).map(drop)
+        try_walk_batches(path, apply).map(drop)
     }
 }
 
@@ -115,7 +116,7 @@ fn snapshot_id(path: &Path) -> Option<(Offset, LeaderEpoch)> {
 }
 
 /// Like [`walk_batches`], but stops calling `each` after its first error.
-fn walk(
+fn try_walk_batches(
     path: &Path,
     mut each: impl FnMut(&Batch, bool) -> io::Result<()>,
 ) -> io::Result<Option<String>> {
@@ -129,14 +130,15 @@ fn walk(
 }
 
 fn records(batch: &Batch) -> io::Result<Vec<Record>> {
-    let records = batch.records(&DecompressLimits::default()).map_err(invalid)?;
+    let records = batch.records(&DecompressLimits::default()).map_err(invalid_data)?;
     records
         .map(|record| {
-            Record::decode(record.map_err(invalid)?.value.unwrap_or_default()).map_err(invalid)
+            Record::decode(record.map_err(invalid_data)?.value.unwrap_or_default())
+                .map_err(invalid_data)
         })
         .collect()
 }
 
-fn invalid(reason: impl ToString) -> io::Error {
+fn invalid_data(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }

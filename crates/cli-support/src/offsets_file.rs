@@ -29,7 +29,7 @@ pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 ///
 /// # Errors
 /// Fails at the first invalid line, or if the file contains no offsets.
-pub(crate) fn rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
+pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
     let lines: Vec<(usize, &str)> =
         (1..).zip(text.lines()).filter(|(_, line)| !is_blank_line(line)).collect();
     let mut headers = lines.iter().filter(|(_, line)| Columns::from_header(line).is_some());
@@ -42,7 +42,7 @@ pub(crate) fn rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             continue;
         }
         let read = match &columns {
-            Some(columns) => columns.row(number, line),
+            Some(columns) => columns.parse_row(number, line),
             None => parse_headerless_row(number, line),
         };
         let error = match read {
@@ -66,7 +66,7 @@ pub(crate) fn rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
         let is_title = number < first_header
             && [',', ';', '\t']
                 .iter()
-                .all(|separator| cells(line, *separator).is_ok_and(|it| it.len() == 1));
+                .all(|separator| split_cells(line, *separator).is_ok_and(|it| it.len() == 1));
         if !is_title && !line.trim_start().starts_with('#') {
             return Err(error);
         }
@@ -89,7 +89,7 @@ fn is_blank_line(line: &str) -> bool {
 ///
 /// # Errors
 /// Fails if a row has no group and `only` is `None`.
-pub(crate) fn by_group(
+pub(crate) fn offsets_by_group(
     rows: Vec<OffsetRow>,
     only: Option<&str>,
 ) -> Result<(BTreeMap<String, Offsets>, Vec<LineError>), LineError> {
@@ -119,7 +119,8 @@ const SEPARATORS: [char; 5] = [',', ';', '\t', ':', ' '];
 fn parse_headerless_row(number: usize, line: &str) -> Result<Option<OffsetRow>, LineError> {
     let mut first_error = None;
     for separator in SEPARATORS {
-        let cells = cells(line, separator).map_err(|message| LineError::new(number, message))?;
+        let cells =
+            split_cells(line, separator).map_err(|message| LineError::new(number, message))?;
         let columns = match cells.len() {
             width @ 3 => {
                 Columns { separator, width, group: None, topic: 0, partition: 1, offset: 2 }
@@ -129,7 +130,7 @@ fn parse_headerless_row(number: usize, line: &str) -> Result<Option<OffsetRow>, 
             }
             _ => continue,
         };
-        match columns.read(number, &cells) {
+        match columns.parse_cells(number, &cells) {
             Ok(row) => return Ok(Some(row)),
             Err(error) => _ = first_error.get_or_insert(error),
         }
@@ -155,7 +156,7 @@ impl Columns {
     /// Parses a header line; `None` if the line is not a header.
     fn from_header(line: &str) -> Option<Self> {
         SEPARATORS.into_iter().find_map(|separator| {
-            let names: Vec<String> = cells(line, separator)
+            let names: Vec<String> = split_cells(line, separator)
                 .ok()?
                 .iter()
                 .map(|cell| cell.to_lowercase().replace(['_', ' '], "-"))
@@ -176,9 +177,9 @@ impl Columns {
         })
     }
 
-    fn row(&self, number: usize, line: &str) -> Result<Option<OffsetRow>, LineError> {
+    fn parse_row(&self, number: usize, line: &str) -> Result<Option<OffsetRow>, LineError> {
         let cells =
-            cells(line, self.separator).map_err(|message| LineError::new(number, message))?;
+            split_cells(line, self.separator).map_err(|message| LineError::new(number, message))?;
         // Tables show a dash where a group has no offset.
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
@@ -197,10 +198,10 @@ impl Columns {
             );
             return Err(LineError::new(number, message));
         }
-        self.read(number, &cells).map(Some)
+        self.parse_cells(number, &cells).map(Some)
     }
 
-    fn read(&self, line: usize, cells: &[String]) -> Result<OffsetRow, LineError> {
+    fn parse_cells(&self, line: usize, cells: &[String]) -> Result<OffsetRow, LineError> {
         let cell = |at: usize, column: &str| {
             let cell = cells.get(at).map(String::as_str).filter(|cell| !cell.is_empty());
             cell.ok_or_else(|| LineError::new(line, format!("missing {column}")))
@@ -242,7 +243,7 @@ const OFFSET_HEADERS: [&str; 6] =
 const MAX_EXCERPT_CHARS: usize = 80;
 
 /// Splits a line into trimmed cells, dropping trailing empty ones.
-fn cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
+fn split_cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
     if separator == ' ' {
         return Ok(line.split_whitespace().map(str::to_owned).collect());
     }
@@ -252,11 +253,11 @@ fn cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
         let (cell, after) = match rest.trim_start_matches([' ', '\u{a0}']).strip_prefix('"') {
             Some(quoted) => {
                 let (cell, after) = unquote(quoted)?;
-                let (more, after) = split(after, separator);
+                let (more, after) = split_first_cell(after, separator);
                 (cell + more.trim(), after)
             }
             None => {
-                let (cell, after) = split(rest, separator);
+                let (cell, after) = split_first_cell(rest, separator);
                 (cell.trim().to_owned(), after)
             }
         };
@@ -271,12 +272,12 @@ fn cells(line: &str, separator: char) -> Result<Vec<String>, &'static str> {
     }
     // A spreadsheet that did not split the line into cells quotes the entire line.
     match &found[..] {
-        [whole] if line.contains('"') && whole.contains(separator) => cells(whole, separator),
+        [whole] if line.contains('"') && whole.contains(separator) => split_cells(whole, separator),
         _ => Ok(found),
     }
 }
 
-fn split(text: &str, separator: char) -> (&str, Option<&str>) {
+fn split_first_cell(text: &str, separator: char) -> (&str, Option<&str>) {
     text.split_once(separator).map_or((text, None), |(cell, rest)| (cell, Some(rest)))
 }
 
@@ -306,7 +307,7 @@ mod tests {
             let group = row.group.as_ref().map(|group| format!("{group}/")).unwrap_or_default();
             format!("{group}{}-{}={}", row.topic, row.partition, row.offset)
         };
-        match rows(text) {
+        match parse_rows(text) {
             Ok(rows) => rows.iter().map(row).collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),
         }
@@ -386,10 +387,10 @@ mod tests {
     #[test]
     fn by_group_keeps_last_duplicate_and_requires_group() {
         let (plans, duplicates) =
-            by_group(rows("t,0,1\nt,0,2\nt,0,2").unwrap(), Some("g")).unwrap();
+            offsets_by_group(parse_rows("t,0,1\nt,0,2\nt,0,2").unwrap(), Some("g")).unwrap();
         assert_eq!(plans["g"][&("t".to_owned(), PartitionIndex(0))], (Offset(2), 3));
         assert_eq!(duplicates[0].to_string(), "line 2: t-0: offset 2 overrides 1 from line 1");
         assert_eq!(duplicates.len(), 1);
-        assert_eq!(by_group(rows("\nt,0,1").unwrap(), None).unwrap_err().line, 2);
+        assert_eq!(offsets_by_group(parse_rows("\nt,0,1").unwrap(), None).unwrap_err().line, 2);
     }
 }

@@ -23,7 +23,7 @@ impl Outage {
     ///
     /// # Errors
     /// Returns `error` once the outage has exceeded the timeout.
-    pub async fn wait(
+    pub async fn back_off(
         &mut self,
         error: ClientError,
         warn: impl FnOnce(String),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::{Client, ClientError, ClusterMetadata};
 
 use crate::offset_reset::PartitionOffsets;
-use crate::offsets_file::{Offsets, by_group, rows};
+use crate::offsets_file::{Offsets, offsets_by_group, parse_rows};
 use crate::text_file::{LineError, read_text};
 use crate::unknown_topic;
 
@@ -39,7 +39,7 @@ pub async fn load(
         _ => None,
     };
     let with_path = |error: &dyn std::fmt::Display| format!("{path}, {error}");
-    let read = rows(&text).and_then(|rows| by_group(rows, only));
+    let read = parse_rows(&text).and_then(|rows| offsets_by_group(rows, only));
     let (mut plans, duplicates) =
         read.map_err(|error| LoadOffsetsError::Invalid(vec![with_path(&error)]))?;
     let is_missing = |group: &&&str| !plans.contains_key(**group);

@@ -43,18 +43,18 @@ pub fn read_text(path: &str) -> Result<String, String> {
 /// Fails if the bytes are neither UTF-8 nor UTF-16.
 pub fn decode_text(bytes: &[u8]) -> Result<String, LineError> {
     let text = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest)?,
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
         // UTF-16 without a byte order mark: the first character is ASCII, so one of its two bytes is zero.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes)?,
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
+        [first, 0, ..] if *first != 0 => decode_utf16(bytes, u16::from_le_bytes)?,
+        [0, second, ..] if *second != 0 => decode_utf16(bytes, u16::from_be_bytes)?,
+        _ => decode_utf8(bytes)?,
     };
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, LineError> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, LineError> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let (before, rest) = bytes.split_at(error.valid_up_to());
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
@@ -63,7 +63,7 @@ fn utf8(bytes: &[u8]) -> Result<String, LineError> {
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, LineError> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, LineError> {
     let (pairs, _) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     for ch in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {

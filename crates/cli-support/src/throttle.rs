@@ -26,7 +26,7 @@ pub struct PartitionMove {
 pub type MoveMap = BTreeMap<TopicPartition, PartitionMove>;
 
 /// Combines the ongoing reassignments (`current`) with the `proposed` ones; `replicas` is the present assignment.
-pub fn moves(
+pub fn merge_moves(
     current: &[Reassignment],
     proposed: &[(TopicPartition, Vec<i32>)],
     replicas: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -108,7 +108,7 @@ pub async fn apply_to_log_dirs(
 ///
 /// # Errors
 /// Fails if a broker config cannot be altered.
-pub async fn clear_brokers(
+pub async fn clear_broker_throttles(
     admin: &Admin,
     brokers: impl IntoIterator<Item = i32>,
 ) -> Result<(), ClientError> {
@@ -124,7 +124,7 @@ pub async fn clear_brokers(
 ///
 /// # Errors
 /// Fails if a topic config cannot be altered.
-pub async fn clear_topics(
+pub async fn clear_topic_throttles(
     admin: &Admin,
     topics: impl IntoIterator<Item = &str>,
 ) -> Result<(), ClientError> {
@@ -173,7 +173,7 @@ mod tests {
         let at = |index| TopicPartition::new("t", PartitionIndex(index));
         let replicas = BTreeMap::from([(at(0), vec![1, 2]), (at(1), vec![2, 3])]);
         let proposed = [(at(0), vec![1, 4]), (at(1), vec![3, 2])];
-        let moves = moves(&[], &proposed, &replicas);
+        let moves = merge_moves(&[], &proposed, &replicas);
         let entries = |ends| throttled_replicas(&moves, ends).remove("t").unwrap();
         assert_eq!(entries(|moving| &moving.sources), "0:1,0:2,1:2,1:3");
         assert_eq!(entries(|moving| &moving.destinations), "0:4");

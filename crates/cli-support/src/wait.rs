@@ -24,7 +24,7 @@ pub async fn wait_until_sent(client: &Client, topic: &str) {
     let leaders: BTreeSet<NodeId> =
         metadata.partitions.iter().filter_map(|partition| partition.leader).collect();
     for leader in leaders {
-        if let Ok(connection) = client.node(leader).await {
+        if let Ok(connection) = client.connect_to_broker(leader).await {
             let empty_request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
             // Ignore errors: acks=0 tolerates lost records.
             let _ = connection.send(&empty_request).await;

@@ -11,15 +11,15 @@ use crate::args::ConnectionArgs;
 use crate::exit::Failure;
 
 /// Creates a client for the brokers in `args`.
-pub(crate) fn client(args: &ConnectionArgs) -> Result<Client, Failure> {
-    let client = Client::new(options(args)?);
+pub(crate) fn create_client(args: &ConnectionArgs) -> Result<Client, Failure> {
+    let client = Client::new(build_client_options(args)?);
     if !args.quiet {
         report_waits(&client);
     }
     Ok(client)
 }
 
-pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
+pub(crate) fn build_client_options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     let bootstrap = HostPort::parse_list(&args.brokers).map_err(|error| {
         Failure::usage(error.to_string()).with_hint("Set the brokers with -b or OTTLA_BROKERS.")
     })?;
@@ -40,7 +40,7 @@ pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
 /// Reads the TLS and SASL settings from a client properties file.
 fn read_security(path: &Path) -> Result<Security, Failure> {
     let invalid = |error: &dyn std::error::Error| {
-        let (file, text) = (path.display(), ottla_types::with_causes(error));
+        let (file, text) = (path.display(), ottla_types::format_with_causes(error));
         Failure::usage(format!("{file}: {text}"))
             .with_hint(format!("{file} was specified by --command-config or OTTLA_CLIENT_CONFIG."))
     };
@@ -52,9 +52,9 @@ fn read_security(path: &Path) -> Result<Security, Failure> {
     Security::from_properties(&properties).map_err(|error| invalid(&error))
 }
 
-/// Like [`client`], but wraps the client in an [`Admin`].
-pub(crate) fn admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
-    Ok(Admin::new(client(args)?))
+/// Like [`create_client`], but wraps the client in an [`Admin`].
+pub(crate) fn create_admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
+    Ok(Admin::new(create_client(args)?))
 }
 
 /// Upper bound on the connect timeout; a broker that takes longer is down, or the address is wrong.

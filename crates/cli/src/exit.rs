@@ -4,7 +4,7 @@ use std::fmt;
 
 use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
-pub use ottla_types::with_causes;
+pub use ottla_types::format_with_causes;
 
 /// Exit codes; scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,10 +98,10 @@ impl From<ClientError> for Failure {
         let exit = match (&error, error.code()) {
             (ClientError::Invalid(_), _) => Exit::Usage,
             (_, Some(code)) => exit_for_code(code),
-            _ if error.is_connection() => Exit::Connection,
+            _ if error.is_connection_failure() => Exit::Connection,
             _ => Exit::Failed,
         };
-        Self { exit, message: with_causes(&error), hint: error.hint() }
+        Self { exit, message: format_with_causes(&error), hint: error.hint() }
     }
 }
 

@@ -10,10 +10,10 @@ use crate::exit::Failure;
 
 /// A parsed format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Format(Vec<Piece>);
+pub(crate) struct RecordFormat(Vec<FormatPiece>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum FormatPiece {
     Literal(Vec<u8>),
     Topic,
     Partition,
@@ -26,7 +26,7 @@ enum Piece {
     ValueLen,
 }
 
-impl Format {
+impl RecordFormat {
     /// Parses a format string; the failure names the invalid specifier or escape.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let mut pieces = Vec::new();
@@ -34,11 +34,11 @@ impl Format {
         let mut chars = text.chars();
         while let Some(next) = chars.next() {
             match next {
-                '%' => match specifier(chars.next())? {
-                    Piece::Literal(bytes) => literal.extend(bytes),
+                '%' => match parse_specifier(chars.next())? {
+                    FormatPiece::Literal(bytes) => literal.extend(bytes),
                     piece => {
                         if !literal.is_empty() {
-                            pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+                            pieces.push(FormatPiece::Literal(std::mem::take(&mut literal)));
                         }
                         pieces.push(piece);
                     }
@@ -48,7 +48,7 @@ impl Format {
             }
         }
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(literal));
+            pieces.push(FormatPiece::Literal(literal));
         }
         Ok(Self(pieces))
     }
@@ -56,35 +56,41 @@ impl Format {
     pub(crate) fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         for piece in &self.0 {
             match piece {
-                Piece::Literal(bytes) => out.extend_from_slice(bytes),
-                Piece::Topic => out.extend_from_slice(record.topic.as_bytes()),
-                Piece::Partition => out.extend_from_slice(record.partition.to_string().as_bytes()),
-                Piece::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
-                Piece::Key => out.extend_from_slice(record.key.as_deref().unwrap_or_default()),
-                Piece::Value => out.extend_from_slice(record.value.as_deref().unwrap_or_default()),
-                Piece::Headers => write_headers(record, out),
-                Piece::Timestamp => {
+                FormatPiece::Literal(bytes) => out.extend_from_slice(bytes),
+                FormatPiece::Topic => out.extend_from_slice(record.topic.as_bytes()),
+                FormatPiece::Partition => {
+                    out.extend_from_slice(record.partition.to_string().as_bytes())
+                }
+                FormatPiece::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
+                FormatPiece::Key => {
+                    out.extend_from_slice(record.key.as_deref().unwrap_or_default())
+                }
+                FormatPiece::Value => {
+                    out.extend_from_slice(record.value.as_deref().unwrap_or_default())
+                }
+                FormatPiece::Headers => write_headers(record, out),
+                FormatPiece::Timestamp => {
                     out.extend_from_slice(record.timestamp.0.to_string().as_bytes())
                 }
-                Piece::KeyLen => write_len(record.key.as_deref(), out),
-                Piece::ValueLen => write_len(record.value.as_deref(), out),
+                FormatPiece::KeyLen => write_len(record.key.as_deref(), out),
+                FormatPiece::ValueLen => write_len(record.value.as_deref(), out),
             }
         }
     }
 }
 
-fn specifier(letter: Option<char>) -> Result<Piece, Failure> {
+fn parse_specifier(letter: Option<char>) -> Result<FormatPiece, Failure> {
     Ok(match letter {
-        Some('t') => Piece::Topic,
-        Some('p') => Piece::Partition,
-        Some('o') => Piece::Offset,
-        Some('k') => Piece::Key,
-        Some('v' | 's') => Piece::Value,
-        Some('h') => Piece::Headers,
-        Some('T' | 'd') => Piece::Timestamp,
-        Some('K') => Piece::KeyLen,
-        Some('V' | 'S') => Piece::ValueLen,
-        Some('%') => Piece::Literal(b"%".to_vec()),
+        Some('t') => FormatPiece::Topic,
+        Some('p') => FormatPiece::Partition,
+        Some('o') => FormatPiece::Offset,
+        Some('k') => FormatPiece::Key,
+        Some('v' | 's') => FormatPiece::Value,
+        Some('h') => FormatPiece::Headers,
+        Some('T' | 'd') => FormatPiece::Timestamp,
+        Some('K') => FormatPiece::KeyLen,
+        Some('V' | 'S') => FormatPiece::ValueLen,
+        Some('%') => FormatPiece::Literal(b"%".to_vec()),
         other => {
             let specifier = other.map(String::from).unwrap_or_default();
             return Err(Failure::usage(format!("unknown format specifier %{specifier}"))
@@ -151,7 +157,7 @@ mod tests {
 
     fn render(format: &str, record: &ConsumedRecord) -> String {
         let mut out = Vec::new();
-        Format::parse(format).unwrap().write(record, &mut out);
+        RecordFormat::parse(format).unwrap().write(record, &mut out);
         String::from_utf8(out).unwrap()
     }
 
@@ -167,7 +173,7 @@ mod tests {
 
     #[test]
     fn error_names_invalid_specifier_or_escape() {
-        let message = |format| Format::parse(format).unwrap_err().message;
+        let message = |format| RecordFormat::parse(format).unwrap_err().message;
         assert_eq!(message("%z"), "unknown format specifier %z");
         assert_eq!(message("%"), "unknown format specifier %");
         assert_eq!(message("\\q"), "unknown escape \\q in format");

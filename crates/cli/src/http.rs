@@ -16,7 +16,7 @@ use ottla_net::{HttpConnection, TlsStream};
 use ottla_tls::{ClientTls, StoreType, TlsSettings};
 use tokio::net::TcpStream;
 
-use crate::exit::{Exit, Failure, with_causes};
+use crate::exit::{Exit, Failure, format_with_causes};
 
 /// The address of a node's HTTP listener and the credentials for it.
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The resolved destination of a request.
-struct Target {
+struct HttpTarget {
     address: HostPort,
     tls: Option<ClientTls>,
     /// Value of the `Authorization` header.
@@ -53,14 +53,17 @@ struct Target {
 impl HttpArgs {
     /// Sends a GET request, or a POST request if there is a body.
     pub(crate) async fn send(&self, path: &str, post: Option<String>) -> Result<Bytes, Failure> {
-        let target = self.target()?;
+        let target = self.resolve_target()?;
         let scheme = if target.tls.is_some() { "https" } else { "http" };
         let context = format!("failed to fetch {scheme}://{}{path}", target.address);
         let result = tokio::time::timeout(REQUEST_TIMEOUT, target.send(path, post)).await;
         let (status, status_text, body) = match result {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => {
-                return Err(connection_failure(format!("{context}: {}", with_causes(&error))));
+                return Err(connection_failure(format!(
+                    "{context}: {}",
+                    format_with_causes(&error)
+                )));
             }
             Err(_) => return Err(connection_failure(format!("{context}: timed out"))),
         };
@@ -81,7 +84,7 @@ impl HttpArgs {
         }
     }
 
-    fn target(&self) -> Result<Target, Failure> {
+    fn resolve_target(&self) -> Result<HttpTarget, Failure> {
         // Allow a trailing slash, as in URLs copied from a browser.
         let address = self.http.trim().trim_end_matches('/');
         let (encrypted, address) = match address.split_once("://") {
@@ -92,7 +95,7 @@ impl HttpArgs {
         let address = address.parse::<HostPort>();
         let address = address.map_err(|error| Failure::usage(format!("--http: {error}")))?;
         let tls = encrypted.then(|| self.client_tls()).transpose()?;
-        Ok(Target { address, tls, authorization: self.authorization()? })
+        Ok(HttpTarget { address, tls, authorization: self.authorization()? })
     }
 
     fn client_tls(&self) -> Result<ClientTls, Failure> {
@@ -100,9 +103,9 @@ impl HttpArgs {
         settings.trust_store.clone_from(&self.http_ca);
         settings.trust_store_type = StoreType::Pem;
         settings.crl_fetcher =
-            ottla_cli_support::checks_revocation().then_some(ottla_net::CRL_FETCHER);
+            ottla_cli_support::is_revocation_check_enabled().then_some(ottla_net::CRL_FETCHER);
         ClientTls::client(settings)
-            .map_err(|error| Failure::usage(format!("--http-ca: {}", with_causes(&error))))
+            .map_err(|error| Failure::usage(format!("--http-ca: {}", format_with_causes(&error))))
     }
 
     fn authorization(&self) -> Result<Option<String>, Failure> {
@@ -128,7 +131,7 @@ fn connection_failure(message: String) -> Failure {
     Failure::new(Exit::Connection, message).with_hint(hint)
 }
 
-impl Target {
+impl HttpTarget {
     /// Returns the response's status code, status text and body.
     async fn send(&self, path: &str, post: Option<String>) -> io::Result<(u16, String, Bytes)> {
         let (stream, authority) = (self.connect().await?, self.address.to_string());

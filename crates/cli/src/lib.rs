@@ -36,7 +36,7 @@ pub use args::{
     StorageCommand, StorageFormatArgs, StorageInfoArgs,
 };
 pub use commands::doctor::describe_port_owner;
-pub use exit::{Exit, Failure, with_causes};
+pub use exit::{Exit, Failure, format_with_causes};
 pub use ottla_cli_support::{SystemLookup, apply_java_trust_store};
 pub use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter, Tool};
 pub use output::{Render, TableRow, Text};

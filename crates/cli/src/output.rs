@@ -92,7 +92,7 @@ pub(crate) fn render(
 }
 
 /// Formats a list as `1,2,3`, or `-` if it is empty.
-pub(crate) fn list<T: ToString>(items: &[T]) -> String {
+pub(crate) fn format_list<T: ToString>(items: &[T]) -> String {
     if items.is_empty() {
         return "-".to_owned();
     }
@@ -100,7 +100,7 @@ pub(crate) fn list<T: ToString>(items: &[T]) -> String {
 }
 
 /// Formats an optional value, or `-` if it is `None`.
-pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn format_or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
@@ -147,7 +147,7 @@ mod tests {
             text.blank_line();
             text.field("name", self.name);
             let mut table = Table::new(&["size", "leader"]);
-            table.row([format_bytes(self.size_bytes), or_dash(self.leader)]);
+            table.row([format_bytes(self.size_bytes), format_or_dash(self.leader)]);
             text.table(&table);
         }
     }

@@ -9,7 +9,7 @@ use ottla_config::{
 };
 use ottla_metrics::MetricsRules;
 
-use crate::exit::{Exit, Failure, with_causes};
+use crate::exit::{Exit, Failure, format_with_causes};
 
 /// Loads a node's configuration.
 ///
@@ -20,7 +20,7 @@ pub fn read_settings(
     overrides: &[String],
     strict: bool,
 ) -> Result<Loaded, Failure> {
-    validate_config(&input(file, overrides, strict)?).map_err(|rejected| {
+    validate_config(&read_config_sources(file, overrides, strict)?).map_err(|rejected| {
         Failure::new(Exit::Usage, rejected.to_string()).with_hint(config_hint(&rejected))
     })
 }
@@ -35,7 +35,7 @@ pub(crate) fn validate_config(input: &Input) -> Result<Loaded, Rejected> {
     };
     let read = std::fs::read(path).map_err(|error| error.to_string());
     let rules = read.and_then(|bytes| {
-        MetricsRules::parse(&decode(&bytes)).map_err(|error| with_causes(&error))
+        MetricsRules::parse(&decode(&bytes)).map_err(|error| format_with_causes(&error))
     });
     match rules {
         Ok(rules) => {
@@ -67,7 +67,7 @@ pub(crate) fn config_hint(rejected: &Rejected) -> &'static str {
 }
 
 /// Reads the config file, the `KAFKA_*` environment variables and the overrides, without validating the configs.
-pub(crate) fn input(
+pub(crate) fn read_config_sources(
     file: Option<&Path>,
     overrides: &[String],
     strict: bool,

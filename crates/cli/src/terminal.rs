@@ -101,7 +101,7 @@ impl Terminal {
     }
 
     /// A progress bar with an indicatif template; hidden if progress is not shown.
-    pub(crate) fn progress(&self, total: u64, template: &str) -> ProgressBar {
+    pub(crate) fn progress_bar(&self, total: u64, template: &str) -> ProgressBar {
         if !self.shows_progress() {
             return ProgressBar::hidden();
         }
@@ -110,8 +110,8 @@ impl Terminal {
     }
 
     /// A progress bar in bytes.
-    pub(crate) fn byte_progress(&self, total: u64) -> ProgressBar {
-        self.progress(total, "{bytes}/{total_bytes} {wide_bar} {eta}")
+    pub(crate) fn byte_progress_bar(&self, total: u64) -> ProgressBar {
+        self.progress_bar(total, "{bytes}/{total_bytes} {wide_bar} {eta}")
     }
 
     /// Asks for confirmation before a destructive operation. Without a terminal, `--yes` is required.

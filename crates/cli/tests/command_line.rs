@@ -9,7 +9,7 @@ fn parse(line: &str) -> Result<Cli, String> {
         .map_err(|error| error.to_string())
 }
 
-fn server(line: &str) -> ottla_cli::ServerArgs {
+fn parse_server_args(line: &str) -> ottla_cli::ServerArgs {
     match parse(line).unwrap().binary_command() {
         Some(BinaryCommand::Server(args)) => args,
         other => panic!("{line:?} parsed as {other:?}"),
@@ -18,13 +18,19 @@ fn server(line: &str) -> ottla_cli::ServerArgs {
 
 #[test]
 fn server_is_the_default_command() {
-    assert!(server("").file.is_none());
-    assert_eq!(server("server a.properties").file.unwrap().to_str(), Some("a.properties"));
-    assert_eq!(server("a.properties").file.unwrap().to_str(), Some("a.properties"));
-    let args = server("--override a=b --override c=d");
+    assert!(parse_server_args("").file.is_none());
+    assert_eq!(
+        parse_server_args("server a.properties").file.unwrap().to_str(),
+        Some("a.properties")
+    );
+    assert_eq!(parse_server_args("a.properties").file.unwrap().to_str(), Some("a.properties"));
+    let args = parse_server_args("--override a=b --override c=d");
     assert_eq!(args.overrides, ["a=b", "c=d"]);
-    assert!(server("--strict a.properties").strict);
-    assert_eq!(server("--metrics-rules rules.yml").metrics_rules.as_deref(), Some("rules.yml"));
+    assert!(parse_server_args("--strict a.properties").strict);
+    assert_eq!(
+        parse_server_args("--metrics-rules rules.yml").metrics_rules.as_deref(),
+        Some("rules.yml")
+    );
 }
 
 #[test]

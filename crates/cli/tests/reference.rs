@@ -23,7 +23,7 @@ Regenerate it with `UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference`.
 #[test]
 fn cli_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
-    let page = page();
+    let page = render_reference_page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
@@ -34,7 +34,7 @@ fn cli_reference_is_up_to_date() {
     );
 }
 
-fn page() -> String {
+fn render_reference_page() -> String {
     let mut root = Cli::command();
     root.build();
     let mut page = HEAD.to_owned();
@@ -45,18 +45,19 @@ fn page() -> String {
     }
     page.push_str("\n## Global options\n");
     let global = root.get_arguments().filter(|arg| is_listed(arg));
-    page.push_str(&arguments(global));
+    page.push_str(&arguments_table(global));
     for command in visible_subcommands(&root) {
-        describe(command, "##", &mut page);
+        write_command_section(command, "##", &mut page);
     }
     page
 }
 
-fn describe(command: &Command, level: &str, page: &mut String) {
+fn write_command_section(command: &Command, level: &str, page: &mut String) {
     let name = command.get_bin_name().unwrap_or_else(|| command.get_name());
     write!(page, "\n{level} {name}\n\n{}\n", long_about(command)).unwrap();
     if command.has_subcommands() {
-        visible_subcommands(command).for_each(|sub| describe(sub, &format!("{level}#"), page));
+        visible_subcommands(command)
+            .for_each(|sub| write_command_section(sub, &format!("{level}#"), page));
         return;
     }
     let usage = command.clone().render_usage().to_string();
@@ -66,7 +67,7 @@ fn describe(command: &Command, level: &str, page: &mut String) {
     let is_local = |arg: &&Arg| !arg.is_global_set() && is_listed(arg);
     let positional = command.get_positionals().filter(is_local);
     let named = command.get_arguments().filter(|arg| !arg.is_positional()).filter(is_local);
-    page.push_str(&arguments(positional.chain(named)));
+    page.push_str(&arguments_table(positional.chain(named)));
 }
 
 fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
@@ -79,7 +80,7 @@ fn is_listed(arg: &Arg) -> bool {
 }
 
 fn about(command: &Command) -> String {
-    cell(&command.get_about().map(ToString::to_string).unwrap_or_default())
+    escape_table_cell(&command.get_about().map(ToString::to_string).unwrap_or_default())
 }
 
 /// A command's full description, with each paragraph ending in a full stop.
@@ -90,11 +91,16 @@ fn long_about(command: &Command) -> String {
     paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
-fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
+fn arguments_table<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
     let mut rows = String::new();
     for arg in all {
-        writeln!(rows, "| {} | {} |", cell(&argument_syntax(arg)), cell(&description(arg)))
-            .unwrap();
+        writeln!(
+            rows,
+            "| {} | {} |",
+            escape_table_cell(&argument_syntax(arg)),
+            escape_table_cell(&description(arg))
+        )
+        .unwrap();
     }
     match rows.as_str() {
         "" => rows,
@@ -145,6 +151,6 @@ fn description(arg: &Arg) -> String {
 }
 
 /// Escapes text for a Markdown table cell.
-fn cell(text: &str) -> String {
+fn escape_table_cell(text: &str) -> String {
     text.replace('\n', " ").replace('|', "\\|")
 }

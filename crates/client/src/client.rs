@@ -56,19 +56,19 @@ impl ClientOptions {
 /// A Kafka client for one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<ClientInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ClientInner {
     options: ClientOptions,
     wait_registry: WaitRegistry,
-    state: Mutex<State>,
+    state: Mutex<ClusterCache>,
 }
 
 /// Cached cluster metadata and connections.
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct ClusterCache {
     /// Whether any connection has succeeded.
     pub(crate) has_connected: bool,
     /// The connection for requests that any broker can handle.
@@ -93,7 +93,7 @@ impl Client {
     /// Creates a client that connects on first use.
     pub fn new(options: ClientOptions) -> Self {
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(ClientInner {
                 options,
                 wait_registry: WaitRegistry::default(),
                 state: Mutex::default(),
@@ -165,11 +165,11 @@ impl Client {
     /// # Errors
     /// Fails if the topic does not exist or the client is not authorized to describe it.
     pub async fn topic(&self, name: &str, create: bool) -> Result<TopicMetadata, ClientError> {
-        self.shared_topic(name, create).await.map(Arc::unwrap_or_clone)
+        self.topic_metadata_arc(name, create).await.map(Arc::unwrap_or_clone)
     }
 
     /// Like [`Self::topic`], without cloning the metadata.
-    pub(crate) async fn shared_topic(
+    pub(crate) async fn topic_metadata_arc(
         &self,
         name: &str,
         create: bool,
@@ -225,13 +225,23 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the partition does not exist or has no leader.
-    pub async fn leader(
+    pub async fn connect_to_leader(
         &self,
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<Connection, ClientError> {
         let id = self.leader_id(topic, partition).await?;
-        self.node(id).await
+        self.connect_to_broker(id).await
+    }
+
+    /// Deprecated alias of [`Self::connect_to_leader`].
+    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_leader`")]
+    pub async fn leader(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<Connection, ClientError> {
+        self.connect_to_leader(topic, partition).await
     }
 
     /// Returns the leader of a partition.
@@ -243,7 +253,7 @@ impl Client {
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<NodeId, ClientError> {
-        let cached = self.shared_topic(topic, false).await?;
+        let cached = self.topic_metadata_arc(topic, false).await?;
         let what = || format!("{topic}-{partition}");
         let found = cached.partition(partition).ok_or_else(|| BrokerError {
             what: what(),
@@ -280,12 +290,21 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the coordinator is not found before the timeout.
+    pub async fn connect_to_coordinator(&self, group: &str) -> Result<Connection, ClientError> {
+        Ok(self
+            .find_and_connect_to_coordinator(CoordinatorType::Group, group, ConnectionMode::Shared)
+            .await?
+            .1)
+    }
+
+    /// Deprecated alias of [`Self::connect_to_coordinator`].
+    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_coordinator`")]
     pub async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
-        Ok(self.coordinator_node(CoordinatorType::Group, group, ConnectionMode::Shared).await?.1)
+        self.connect_to_coordinator(group).await
     }
 
     /// Finds the group or transaction coordinator for `key`; returns its node id and a connection to it.
-    pub(crate) async fn coordinator_node(
+    pub(crate) async fn find_and_connect_to_coordinator(
         &self,
         coordinator_type: CoordinatorType,
         key: &str,
@@ -293,7 +312,7 @@ impl Client {
     ) -> Result<(NodeId, Connection), ClientError> {
         let what = || format!("coordinator of {} {key}", coordinator_type.name());
         let find = || async {
-            let connection = self.bootstrap().await?;
+            let connection = self.connect_to_any_broker().await?;
             let key_type = coordinator_type as i8;
             let mut request = FindCoordinatorRequest { key_type, ..Default::default() };
             // Several keys per request are supported since version 4 (KIP-699).
@@ -321,7 +340,7 @@ impl Client {
                 message: None,
             };
             let id = NodeId::from_wire(node).ok_or_else(unavailable)?;
-            match self.node_for(id, mode).await {
+            match self.connect_to_node(id, mode).await {
                 // The coordinator has gone down since the lookup; another broker will take over.
                 Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
                     Err(unavailable().into())
@@ -336,7 +355,7 @@ impl Client {
         &self.inner.wait_registry
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, ClusterCache> {
         // Entries are replaced in a single assignment, so the state is valid even after a panic.
         self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

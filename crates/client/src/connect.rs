@@ -28,14 +28,14 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`ClientError::NoBroker`] if no address responds.
-    pub async fn bootstrap(&self) -> Result<Connection, ClientError> {
+    pub async fn connect_to_any_broker(&self) -> Result<Connection, ClientError> {
         if let Some(open) = self.state().bootstrap.clone().filter(|open| !open.is_closed()) {
             return Ok(open);
         }
         let start = Instant::now();
         let wait = self.wait_registry().register("connecting to a broker", start);
         loop {
-            let error = match self.connect_to_any().await {
+            let error = match self.connect_to_first_responder().await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             };
@@ -48,14 +48,20 @@ impl Client {
         }
     }
 
-    async fn connect_to_any(&self) -> Result<Connection, ClientError> {
-        let candidates = self.candidates();
+    /// Deprecated alias of [`Self::connect_to_any_broker`].
+    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_any_broker`")]
+    pub async fn bootstrap(&self) -> Result<Connection, ClientError> {
+        self.connect_to_any_broker().await
+    }
+
+    async fn connect_to_first_responder(&self) -> Result<Connection, ClientError> {
+        let candidates = self.candidate_addresses();
         let attempts = candidates.iter().map(|address| {
             let (client, address) = (self.clone(), address.clone());
             async move {
                 match client.find_open_connection(&address) {
                     Some(open) => Ok(open),
-                    None => client.open(address).await,
+                    None => client.open_connection(address).await,
                 }
             }
         });
@@ -76,7 +82,7 @@ impl Client {
     }
 
     /// The addresses to try: known brokers, then bootstrap addresses, rotated by one position per `switch_broker` call.
-    fn candidates(&self) -> Vec<HostPort> {
+    fn candidate_addresses(&self) -> Vec<HostPort> {
         let state = self.state();
         let mut all: Vec<HostPort> = Vec::new();
         for address in state.addresses.values().chain(&self.options().bootstrap) {
@@ -95,7 +101,7 @@ impl Client {
         all.find(|open| open.address() == address && !open.is_closed()).cloned()
     }
 
-    async fn open(&self, address: HostPort) -> Result<Connection, ClientError> {
+    async fn open_connection(&self, address: HostPort) -> Result<Connection, ClientError> {
         let wait_registry = self.wait_registry().clone();
         let opened =
             Connection::open_tracked(address, &self.options().connection, wait_registry).await?;
@@ -108,11 +114,17 @@ impl Client {
     /// # Errors
     /// Returns [`ClientError::Advertised`] if the advertised address looks wrong: a bootstrap address is reachable, but
     /// no advertised address has been. Returns [`ClientError::Connect`] if only this broker seems to be down.
-    pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
-        self.node_for(id, ConnectionMode::Shared).await
+    pub async fn connect_to_broker(&self, id: NodeId) -> Result<Connection, ClientError> {
+        self.connect_to_node(id, ConnectionMode::Shared).await
     }
 
-    pub(crate) async fn node_for(
+    /// Deprecated alias of [`Self::connect_to_broker`].
+    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_broker`")]
+    pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
+        self.connect_to_broker(id).await
+    }
+
+    pub(crate) async fn connect_to_node(
         &self,
         id: NodeId,
         mode: ConnectionMode,
@@ -139,7 +151,7 @@ impl Client {
         let open = self.find_open_connection(&advertised).filter(|_| is_shared);
         let connection = match open {
             Some(open) => open,
-            None => match self.open(advertised.clone()).await {
+            None => match self.open_connection(advertised.clone()).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     return Err(self.unreachable_broker_error(id, advertised, error).await);
@@ -167,7 +179,7 @@ impl Client {
             state.addresses.remove(&node);
             state.topics.clear();
         }
-        let bootstrap = match self.bootstrap().await {
+        let bootstrap = match self.connect_to_any_broker().await {
             Ok(bootstrap) => bootstrap,
             Err(error) => return error,
         };
@@ -188,12 +200,12 @@ impl Client {
     /// Sends a request that any broker can handle.
     ///
     /// # Errors
-    /// See [`Self::bootstrap`].
+    /// See [`Self::connect_to_any_broker`].
     pub async fn send_to_any_broker<Q: Request>(
         &self,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        self.bootstrap().await?.send(request).await
+        self.connect_to_any_broker().await?.send(request).await
     }
 
     /// Deprecated alias of [`Self::send_to_any_broker`].
@@ -250,7 +262,10 @@ mod tests {
 
     type AttemptResult = Result<&'static str, ClientError>;
 
-    async fn after(millis: u64, outcome: Result<&'static str, &'static str>) -> AttemptResult {
+    async fn attempt_finishing_after(
+        millis: u64,
+        outcome: Result<&'static str, &'static str>,
+    ) -> AttemptResult {
         tokio::time::sleep_until(Instant::now() + Duration::from_millis(millis)).await;
         outcome.map_err(|error| ClientError::Invalid(error.to_owned()))
     }
@@ -265,13 +280,23 @@ mod tests {
             };
             (value.map_err(errors), start.elapsed().as_millis())
         };
-        let silent = || after(30_000, Err("silent"));
-        assert_eq!(run(vec![silent(), after(10, Ok("b"))]).await, (Ok("b"), 260));
-        assert_eq!(run(vec![after(5, Err("a")), after(10, Ok("b"))]).await, (Ok("b"), 15));
+        let silent = || attempt_finishing_after(30_000, Err("silent"));
+        assert_eq!(run(vec![silent(), attempt_finishing_after(10, Ok("b"))]).await, (Ok("b"), 260));
+        assert_eq!(
+            run(vec![attempt_finishing_after(5, Err("a")), attempt_finishing_after(10, Ok("b"))])
+                .await,
+            (Ok("b"), 15)
+        );
         // A slow attempt can still succeed.
-        assert_eq!(run(vec![after(300, Ok("a")), silent()]).await, (Ok("a"), 300));
+        assert_eq!(
+            run(vec![attempt_finishing_after(300, Ok("a")), silent()]).await,
+            (Ok("a"), 300)
+        );
         let both = Err("silent c".to_owned());
-        assert_eq!(run(vec![silent(), after(10, Err("c"))]).await, (both, 30_000));
+        assert_eq!(
+            run(vec![silent(), attempt_finishing_after(10, Err("c"))]).await,
+            (both, 30_000)
+        );
         assert_eq!(run(Vec::new()).await, (Err(String::new()), 0));
     }
 }

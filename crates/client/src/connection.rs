@@ -102,7 +102,7 @@ impl Connection {
         let addresses = addresses.await.map_err(|_| timed_out())??;
         let attempts = addresses.into_iter().map(|socket| {
             let (address, options) = (address.clone(), options.clone());
-            Self::connect_to(socket, address, options, wait_registry.clone())
+            Self::connect_to_socket(socket, address, options, wait_registry.clone())
         });
         first_success(attempts.collect(), NEXT_ADDRESS_DELAY).await.map_err(|mut errors| {
             // An error on an established connection is more informative than a failure to connect.
@@ -114,7 +114,7 @@ impl Connection {
         })
     }
 
-    async fn connect_to(
+    async fn connect_to_socket(
         socket: SocketAddr,
         address: HostPort,
         options: ConnectionOptions,
@@ -144,7 +144,7 @@ impl Connection {
             throttled_until: Arc::default(),
             replace_at: None,
         };
-        let api_versions = connection.negotiate().await?;
+        let api_versions = connection.negotiate_api_versions().await?;
         let ranges = api_versions
             .api_keys
             .iter()
@@ -192,8 +192,14 @@ impl Connection {
     }
 
     /// Lowest and highest supported version of an API.
-    pub fn range(&self, api: ApiKey) -> Option<(i16, i16)> {
+    pub fn supported_version_range(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.ranges.get(&api.key()).copied()
+    }
+
+    /// Deprecated alias of [`Self::supported_version_range`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supported_version_range`")]
+    pub fn range(&self, api: ApiKey) -> Option<(i16, i16)> {
+        self.supported_version_range(api)
     }
 
     /// Sends a request in the highest version that both sides support.
@@ -224,7 +230,7 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the API is not supported or the connection is closed.
-    pub async fn send_only<Q: Request>(
+    pub async fn send_without_response<Q: Request>(
         &self,
         request: &Q,
         version_max: i16,
@@ -232,6 +238,16 @@ impl Connection {
         let version = self.select_version(Q::API, Q::VERSIONS, version_max)?;
         let encode = |id| encode_request(Q::API, version, id, &self.client_id, request);
         Ok(self.outbound.send_only(encode).await?)
+    }
+
+    /// Deprecated alias of [`Self::send_without_response`].
+    #[deprecated(since = "0.1.2", note = "renamed to `send_without_response`")]
+    pub async fn send_only<Q: Request>(
+        &self,
+        request: &Q,
+        version_max: i16,
+    ) -> Result<(), ClientError> {
+        self.send_without_response(request, version_max).await
     }
 
     /// Returns the version in which a request would be sent.
@@ -249,7 +265,7 @@ impl Connection {
         version_max: i16,
     ) -> Result<i16, ClientError> {
         let client_range = (client_range.0, client_range.1.min(version_max));
-        let broker_range = self.range(api);
+        let broker_range = self.supported_version_range(api);
         let common =
             broker_range.map(|(low, high)| (low.max(client_range.0), high.min(client_range.1)));
         match common {
@@ -298,7 +314,8 @@ impl Connection {
 
     fn record_throttle(&self, millis: i32) {
         // Brokers before Kafka 2.0 (no Fetch version 8) throttle by delaying the response, so there is no need to wait.
-        let delays_responses = self.range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
+        let delays_responses =
+            self.supported_version_range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
         let throttle_ms = u64::try_from(millis).unwrap_or_default();
         if 0 < throttle_ms && !delays_responses {
             let until = Instant::now() + Duration::from_millis(throttle_ms);
@@ -328,7 +345,7 @@ impl Connection {
 
     /// Sends ApiVersions in this client's preferred version. A broker that does not support that version responds in
     /// version 0 with its supported range (KIP-511), and the request is retried.
-    async fn negotiate(&self) -> Result<ApiVersionsResponse, ClientError> {
+    async fn negotiate_api_versions(&self) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: Str::from_static("ottla"),
             client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),

@@ -22,7 +22,7 @@ use crate::admin::{Admin, OffsetSpec};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::TopicMetadata;
-use crate::waits::{WaitGuard, Waiting};
+use crate::waits::{PendingOperation, WaitGuard};
 use session::FetchSession;
 use tasks::TaskResult;
 
@@ -235,8 +235,14 @@ impl Consumer {
     /// Automatically assigns a topic's new partitions (those not in `metadata`), starting at their earliest offset.
     /// They are discovered when the topic's metadata is refreshed
     /// ([`ClientOptions::metadata_max_age`](crate::ClientOptions::metadata_max_age)).
-    pub fn follow(&mut self, metadata: &TopicMetadata) {
+    pub fn auto_assign_new_partitions(&mut self, metadata: &TopicMetadata) {
         self.followed.insert(Arc::from(metadata.name.as_str()), metadata.partitions.len());
+    }
+
+    /// Deprecated alias of [`Self::auto_assign_new_partitions`].
+    #[deprecated(since = "0.1.2", note = "renamed to `auto_assign_new_partitions`")]
+    pub fn follow(&mut self, metadata: &TopicMetadata) {
+        self.auto_assign_new_partitions(metadata)
     }
 
     /// Removes a partition from the assignment.
@@ -284,25 +290,25 @@ impl Consumer {
 
     /// If some partitions cannot be fetched, for example because they have no leader, returns the cause and its start
     /// time. [`Self::poll`] keeps retrying them.
-    pub fn fetch_stall(&self) -> Option<Waiting> {
+    pub fn fetch_stall(&self) -> Option<PendingOperation> {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }
 
     /// Deprecated alias of [`Self::fetch_stall`].
     #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
-    pub fn hindered(&self) -> Option<Waiting> {
+    pub fn hindered(&self) -> Option<PendingOperation> {
         self.fetch_stall()
     }
 
-    /// Looks up the current end offsets of the assigned partitions, for [`Self::is_past`]. They include acknowledged
-    /// records that consumers cannot see yet because they are not fsynced (`ottla.durability=fsync`).
+    /// Looks up the current end offsets of the assigned partitions, for [`Self::has_read_up_to`]. They include
+    /// acknowledged records that consumers cannot see yet because they are not fsynced (`ottla.durability=fsync`).
     ///
     /// With [`ConsumerOptions::read_committed`] the result is empty, because an open transaction could keep the
     /// consumer from reaching those offsets.
     ///
     /// # Errors
     /// Fails if a lookup fails.
-    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
+    pub async fn fetch_end_offsets(&self) -> Result<EndOffsets, ClientError> {
         let mut ends = BTreeMap::new();
         for key in self.positions.keys().filter(|_| !self.options.read_committed) {
             let end = look_up_offset(&self.client, &key.0, key.1, OffsetSpec::Latest).await?;
@@ -311,12 +317,24 @@ impl Consumer {
         Ok(EndOffsets(ends))
     }
 
+    /// Deprecated alias of [`Self::fetch_end_offsets`].
+    #[deprecated(since = "0.1.2", note = "renamed to `fetch_end_offsets`")]
+    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
+        self.fetch_end_offsets().await
+    }
+
     /// Whether every partition has been read up to its offset in `ends` and up to its last reported high watermark.
-    pub fn is_past(&self, ends: &EndOffsets) -> bool {
+    pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
         let past = |(key, position): (_, &FetchPosition)| {
             ends.0.get(key).is_none_or(|end| *end <= position.next)
         };
         self.is_at_end() && self.positions.iter().all(past)
+    }
+
+    /// Deprecated alias of [`Self::has_read_up_to`].
+    #[deprecated(since = "0.1.2", note = "renamed to `has_read_up_to`")]
+    pub fn is_past(&self, ends: &EndOffsets) -> bool {
+        self.has_read_up_to(ends)
     }
 
     /// Returns the records of the next response, in offset order per partition, or no records after `timeout`.

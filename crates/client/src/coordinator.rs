@@ -24,23 +24,27 @@ impl Coordinator {
         Self { client, key: Arc::from(key), coordinator_type, cached: Arc::default() }
     }
 
-    pub(crate) async fn connection(&self) -> Result<Connection, ClientError> {
-        let cached = self.cached().clone().filter(|cached| !cached.is_closed());
+    pub(crate) async fn get_or_connect(&self) -> Result<Connection, ClientError> {
+        let cached = self.cached_connection().clone().filter(|cached| !cached.is_closed());
         if let Some(cached) = cached {
             return Ok(cached);
         }
-        let lookup = self.client.coordinator_node(
+        let lookup = self.client.find_and_connect_to_coordinator(
             self.coordinator_type,
             &self.key,
             ConnectionMode::Dedicated,
         );
         let (_, connection) = Box::pin(lookup).await?;
-        *self.cached() = Some(connection.clone());
+        *self.cached_connection() = Some(connection.clone());
         Ok(connection)
     }
 
     /// Checks an error code in a response, and disconnects if the coordinator has changed.
-    pub(crate) fn check(&self, code: i16, message: Option<&str>) -> Result<(), BrokerError> {
+    pub(crate) fn check_error_code(
+        &self,
+        code: i16,
+        message: Option<&str>,
+    ) -> Result<(), BrokerError> {
         let moved = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable];
         if moved.iter().any(|moved| moved.code() == code) {
             self.disconnect();
@@ -52,7 +56,7 @@ impl Coordinator {
 
     /// Drops the connection, so that the next request rediscovers the coordinator.
     pub(crate) fn disconnect(&self) {
-        *self.cached() = None;
+        *self.cached_connection() = None;
     }
 
     pub(crate) async fn send<Q: Request>(
@@ -61,7 +65,7 @@ impl Coordinator {
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
         let timeout = self.client.options().connection.request_timeout;
-        self.connection().await?.send_capped(request, version_max, timeout).await
+        self.get_or_connect().await?.send_capped(request, version_max, timeout).await
     }
 
     /// Retries a request until it succeeds, fails permanently or times out. `code` extracts the response's error code.
@@ -77,14 +81,14 @@ impl Coordinator {
             Retrier::new(&self.client, &what, RetryPolicy { missing_topic: true, outage: true });
         loop {
             let response = retrier.run(self.send(request, version_max)).await;
-            match response.and_then(|it| Ok(self.check(code(&it), None).map(|()| it)?)) {
+            match response.and_then(|it| Ok(self.check_error_code(code(&it), None).map(|()| it)?)) {
                 Ok(response) => return Ok(response),
                 Err(error) => retrier.back_off(error).await?,
             }
         }
     }
 
-    fn cached(&self) -> MutexGuard<'_, Option<Connection>> {
+    fn cached_connection(&self) -> MutexGuard<'_, Option<Connection>> {
         // The value is replaced in a single assignment, so it is valid even after a panic.
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -184,7 +184,7 @@ impl ClientError {
     }
 
     /// Whether this is a connection failure or a timeout, including permanent ones such as a failed TLS handshake.
-    pub fn is_connection(&self) -> bool {
+    pub fn is_connection_failure(&self) -> bool {
         match self {
             Self::NoBroker { .. } | Self::Connect(_) | Self::Advertised { .. } => true,
             Self::Call(error) => !matches!(error, CallError::Encode(_)),
@@ -199,12 +199,19 @@ impl ClientError {
         }
     }
 
+    /// Deprecated alias of [`Self::is_connection_failure`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_connection_failure`")]
+    pub fn is_connection(&self) -> bool {
+        self.is_connection_failure()
+    }
+
     /// Whether this is a connection failure or timeout that may clear once a broker is available again. Unlike
-    /// [`Self::is_connection`], this excludes TLS and protocol errors, and timeouts caused by a broker's rejections.
+    /// [`Self::is_connection_failure`], this excludes TLS and protocol errors, and timeouts caused by a broker's
+    /// rejections.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::TimedOut { last, .. } => last.as_ref().is_none_or(|last| last.is_outage()),
-            other => other.is_connection() && other.is_retriable(),
+            other => other.is_connection_failure() && other.is_retriable(),
         }
     }
 
@@ -276,7 +283,7 @@ impl ClientError {
                 let errors = tried.iter().map(|(_, error)| error);
                 let reached = errors.filter(|error| error.reached_listener());
                 // Prefer a broker's rejection, such as failed authentication, to a connection that was just closed.
-                reached.min_by_key(|error| error.is_connection())?.hint()
+                reached.min_by_key(|error| error.is_connection_failure())?.hint()
             }
             Self::Connect(ConnectError::Insecure { .. }) => Some(
                 "Check that the listener uses TLS, and check security.protocol and the ssl.* configs in the client \

@@ -6,7 +6,7 @@
 
 mod assign;
 mod classic;
-mod heartbeat;
+mod consumer_protocol;
 mod member;
 mod sticky;
 mod tasks;
@@ -24,11 +24,11 @@ use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, 
 use crate::coordinator::Coordinator;
 use crate::error::ClientError;
 use crate::retry::{Retrier, RetryPolicy};
-use crate::waits::Waiting;
+use crate::waits::PendingOperation;
 use classic::MetadataSnapshot;
-use heartbeat::TopicIds;
-pub(crate) use heartbeat::new_member_id;
-pub(crate) use member::by_topic;
+use consumer_protocol::TopicIds;
+pub(crate) use consumer_protocol::new_member_id;
+pub(crate) use member::group_offsets_by_topic;
 use member::{Member, Offsets, Partitions};
 use tasks::Tasks;
 
@@ -166,7 +166,7 @@ impl GroupConsumer {
             group: Arc::clone(&self.member.coordinator.key),
             member_id: self.member.membership().id.clone(),
             generation: self.generation,
-            offsets: self.uncommitted(),
+            offsets: self.uncommitted_offsets(),
         }
     }
 
@@ -175,7 +175,7 @@ impl GroupConsumer {
         self.consumer.unassign_all();
         self.committed.clear();
         self.awaiting_offsets = self.owned.clone();
-        self.tasks.cancel_lookup();
+        self.tasks.cancel_offset_fetch();
     }
 
     /// This member's partitions with their next offsets.
@@ -192,23 +192,35 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// See [`Consumer::ends`].
+    pub async fn fetch_end_offsets(&self) -> Result<EndOffsets, ClientError> {
+        self.consumer.fetch_end_offsets().await
+    }
+
+    /// Deprecated alias of [`Self::fetch_end_offsets`].
+    #[deprecated(since = "0.1.2", note = "renamed to `fetch_end_offsets`")]
     pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
-        self.consumer.ends().await
+        self.fetch_end_offsets().await
     }
 
     /// Like [`Consumer::is_past`]; false while this client is not a member.
+    pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
+        self.is_consuming() && self.consumer.has_read_up_to(ends)
+    }
+
+    /// Deprecated alias of [`Self::has_read_up_to`].
+    #[deprecated(since = "0.1.2", note = "renamed to `has_read_up_to`")]
     pub fn is_past(&self, ends: &EndOffsets) -> bool {
-        self.is_consuming() && self.consumer.is_past(ends)
+        self.has_read_up_to(ends)
     }
 
     /// Like [`Consumer::fetch_stall`], for this member's partitions.
-    pub fn fetch_stall(&self) -> Option<Waiting> {
+    pub fn fetch_stall(&self) -> Option<PendingOperation> {
         self.consumer.fetch_stall()
     }
 
     /// Deprecated alias of [`Self::fetch_stall`].
     #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
-    pub fn hindered(&self) -> Option<Waiting> {
+    pub fn hindered(&self) -> Option<PendingOperation> {
         self.fetch_stall()
     }
 
@@ -267,7 +279,7 @@ impl GroupConsumer {
             // Cancel any in-flight auto-commit, so that its older offsets do not overwrite the ones committed here.
             self.tasks.cancel_commit();
             retrier.run(self.finish_join()).await?;
-            let mut offsets = self.uncommitted();
+            let mut offsets = self.uncommitted_offsets();
             offsets.extend(self.revoked_offsets.clone());
             if offsets.is_empty() {
                 return Ok(());
@@ -292,7 +304,7 @@ impl GroupConsumer {
     /// Waits for a join in progress, because the coordinator rejects commits from a joining member.
     async fn finish_join(&mut self) -> Result<(), ClientError> {
         while self.state == MemberState::Joining
-            && !self.uncommitted().is_empty()
+            && !self.uncommitted_offsets().is_empty()
             && let Some(result) = self.tasks.next().await
         {
             self.handle_task_result(result)?;
@@ -314,7 +326,7 @@ impl GroupConsumer {
         if committed.is_ok() && !self.member.membership().id.is_empty() {
             let leave = async {
                 match self.member.options.protocol {
-                    GroupProtocol::Consumer => heartbeat::leave(&self.member).await,
+                    GroupProtocol::Consumer => consumer_protocol::leave(&self.member).await,
                     _ => classic::leave(&self.member).await,
                 }
             };
@@ -330,7 +342,7 @@ impl GroupConsumer {
     }
 
     /// Offsets that were consumed but not committed.
-    fn uncommitted(&self) -> Offsets {
+    fn uncommitted_offsets(&self) -> Offsets {
         let positions =
             self.consumer.positions().map(|(topic, index, next)| ((topic.to_owned(), index), next));
         positions.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()

@@ -57,7 +57,7 @@ pub use security::{
 pub use settings::{SettingError, Settings};
 pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;
-pub use waits::{Waiting, Waits};
+pub use waits::{PendingOperation, Waits};
 
 // Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
 #[deprecated(since = "0.1.2", note = "renamed to `BrokerError`")]
@@ -66,3 +66,6 @@ pub use BrokerError as Refusal;
 #[deprecated(since = "0.1.2", note = "renamed to `EndOffsets`")]
 #[doc(hidden)]
 pub use EndOffsets as Ends;
+#[deprecated(since = "0.1.2", note = "renamed to `PendingOperation`")]
+#[doc(hidden)]
+pub use PendingOperation as Waiting;

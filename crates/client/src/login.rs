@@ -254,7 +254,7 @@ async fn initial_message(login: &Login, host: &str) -> Result<(Vec<u8>, SaslStat
             (message.map_err(|error| error.to_string())?.to_bytes(), SaslState::AwaitingResult)
         }
         Login::Tokens(tokens) => {
-            let message = tokens.message().await.map_err(|error| error.to_string())?;
+            let message = tokens.initial_sasl_message().await.map_err(|error| error.to_string())?;
             (message, SaslState::AwaitingResult)
         }
         Login::Kerberos(login) => {

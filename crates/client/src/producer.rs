@@ -37,7 +37,7 @@ pub use types::{
 /// Sends records. Dropping the producer discards unsent records; see [`Producer::close`].
 #[derive(Debug)]
 pub struct Producer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedProducer>,
     routes: Vec<TopicRoute>,
     route_by_topic: HashMap<Arc<str>, usize>,
     last_route: usize,
@@ -60,19 +60,19 @@ struct TopicRoute {
     sticky: usize,
 }
 
-struct Shared {
+struct SharedProducer {
     client: Client,
     options: Arc<ProducerOptions>,
     coordinator: Option<Coordinator>,
     on_receipt: Box<dyn Fn(&Receipt) + Send + Sync>,
-    state: Mutex<State>,
+    state: Mutex<AccumulatorState>,
     wake_sender: Notify,
     /// Wakes the application's task once the buffer has drained to `State::drain_target`.
     progress: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct AccumulatorState {
     queues: Vec<PartitionQueue>,
     /// The indexes of the queues that contain batches.
     active: BTreeSet<usize>,
@@ -108,7 +108,7 @@ impl Producer {
         let in_flight_limit =
             if options.idempotent { MAX_IDEMPOTENT_IN_FLIGHT } else { usize::MAX };
         options.in_flight_max = options.in_flight_max.clamp(1, in_flight_limit);
-        let shared = Shared {
+        let shared = SharedProducer {
             client,
             options: Arc::new(options),
             coordinator,
@@ -180,18 +180,18 @@ impl Producer {
     /// Fails if the topic does not exist or no broker assigns a producer id.
     pub async fn prepare(&mut self, topic: &str) -> Result<(), ClientError> {
         self.select_route(topic).await?;
-        let metadata = self.shared.client.shared_topic(topic, false).await?;
+        let metadata = self.shared.client.topic_metadata_arc(topic, false).await?;
         for leader in metadata.partitions.iter().filter_map(|it| it.leader).collect::<BTreeSet<_>>()
         {
             // Ignore an unreachable leader here; the sender retries once there are records for it.
-            let _ = self.shared.client.node(leader).await;
+            let _ = self.shared.client.connect_to_broker(leader).await;
         }
         self.init_producer_id().await
     }
 
     /// Sends the queued records immediately, and waits until all of them have completed.
     pub async fn flush(&mut self) {
-        self.drain_to(0).await;
+        self.wait_until_buffer_drains_to(0).await;
     }
 
     /// Flushes the queued records and closes the producer. An open transaction stays open.
@@ -220,7 +220,7 @@ impl Producer {
         }
         if self.is_full {
             // Wait until 1/16 of the buffer is free, because waking up after every completed batch is expensive.
-            self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
+            self.wait_until_buffer_drains_to(self.shared.options.buffer_bytes / 16 * 15).await;
             self.is_full = false;
         }
         self.select_route(topic).await?;
@@ -228,7 +228,7 @@ impl Producer {
     }
 
     /// Waits until the buffer holds at most `bytes`. The delivery timeout bounds the wait.
-    async fn drain_to(&mut self, bytes: usize) {
+    async fn wait_until_buffer_drains_to(&mut self, bytes: usize) {
         while !self.sender.is_empty() {
             {
                 let mut state = self.shared.state();
@@ -255,11 +255,11 @@ impl Producer {
             self.last_route = *found;
             return Ok(());
         }
-        let Shared { client, options, .. } = &*self.shared;
+        let SharedProducer { client, options, .. } = &*self.shared;
         let policy = RetryPolicy { missing_topic: false, outage: !self.routes.is_empty() };
         let mut retrier = Retrier::new(client, &format!("waiting for topic {topic}"), policy);
         let found = loop {
-            match client.shared_topic(topic, options.create_topics).await {
+            match client.topic_metadata_arc(topic, options.create_topics).await {
                 Ok(found) => break found,
                 Err(error) => retrier.back_off(error).await?,
             }
@@ -301,8 +301,8 @@ impl Producer {
                 route.refresh(&shared.client, &mut state);
                 let index = route
                     .fixed_partition(partition, record)
-                    .unwrap_or_else(|| route.advance_sticky());
-                route.queue_with_room(index, bytes, &mut state, &shared.options)?
+                    .unwrap_or_else(|| route.advance_sticky_partition());
+                route.ensure_queue_with_room(index, bytes, &mut state, &shared.options)?
             }
         };
         state.send_state.stats.buffered_bytes += state.queue(queue).push(record, tag, waiter);
@@ -330,7 +330,7 @@ impl TopicRoute {
     }
 
     /// Updates the route from the client's cached metadata. Called once per batch; never waits.
-    fn refresh(&mut self, client: &Client, state: &mut State) {
+    fn refresh(&mut self, client: &Client, state: &mut AccumulatorState) {
         match client.cached_topic(&self.name) {
             Some((metadata, is_expired)) => {
                 self.queues.resize(self.queues.len().max(metadata.partitions.len()), None);
@@ -342,7 +342,7 @@ impl TopicRoute {
     }
 
     /// Advances the sticky partition to the next one that has a leader, or simply to the next one if none has.
-    fn advance_sticky(&mut self) -> usize {
+    fn advance_sticky_partition(&mut self) -> usize {
         let all = &self.metadata.partitions;
         let mut indexes = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
         let with_leader =
@@ -351,11 +351,11 @@ impl TopicRoute {
         self.sticky
     }
 
-    fn queue_with_room(
+    fn ensure_queue_with_room(
         &mut self,
         index: usize,
         bytes: usize,
-        state: &mut State,
+        state: &mut AccumulatorState,
         options: &Arc<ProducerOptions>,
     ) -> Result<usize, BrokerError> {
         let (Some(partition), Some(slot)) =
@@ -392,7 +392,7 @@ impl TopicRoute {
     }
 }
 
-impl State {
+impl AccumulatorState {
     fn queue(&mut self, queue_index: usize) -> &mut PartitionQueue {
         self.queues.get_mut(queue_index).expect("partition queues are never removed")
     }
@@ -413,14 +413,14 @@ impl State {
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Ignore poisoning: `drain_to` re-raises the sender's panic in the application's task.
+impl SharedProducer {
+    fn state(&self) -> MutexGuard<'_, AccumulatorState> {
+        // Ignore poisoning: `wait_until_buffer_drains_to` re-raises the sender's panic in the application's task.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for SharedProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared").field("options", &self.options).finish_non_exhaustive()
     }

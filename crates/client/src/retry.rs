@@ -66,7 +66,7 @@ impl Retrier {
         let is_transient = self.policy.should_retry(&error);
         // If no broker was ever reached, the address is probably wrong, so return the error immediately.
         let is_transient =
-            is_transient && (!error.is_connection() || self.client.state().has_connected);
+            is_transient && (!error.is_connection_failure() || self.client.state().has_connected);
         self.back_off_if(error, is_transient).await
     }
 

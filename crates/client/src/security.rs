@@ -136,7 +136,7 @@ fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Resu
 }
 
 /// Parses the value of [`CRL_FETCH_KEY`].
-pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
+pub(crate) fn parse_crl_fetch_flag(text: Option<&str>) -> Result<bool, TlsError> {
     let Some(text) = text else { return Ok(false) };
     let invalid =
         |_| TlsError::Setting(format!("{CRL_FETCH_KEY} must be true or false, not {text:?}"));
@@ -183,7 +183,7 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
     settings.trust_certificates = secret("ssl.truststore.certificates");
     settings.cipher_suites = list("ssl.cipher.suites");
     settings.crl_file = text(CRL_FILE_KEY).map(PathBuf::from);
-    settings.crl_fetcher = fetches_crls(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
+    settings.crl_fetcher = parse_crl_fetch_flag(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
     if let Some(kind) = text("ssl.keystore.type") {
         settings.key_store_type = kind.parse()?;
     }

@@ -56,31 +56,31 @@ const KEYS: &[(&str, Setter)] = &[
     ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("a list of host:port"))),
     ("client.id", |all, text| parse_value(text).map(|it| all.client.connection.client_id = it)),
     ("client.rack", |all, text| parse_value(text).map(|it| all.consumer.rack = Some(it))),
-    ("request.timeout.ms", |all, text| millis(text).map(|it| all.client.connection.request_timeout = it)),
-    ("default.api.timeout.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
-    ("max.block.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
-    ("metadata.max.age.ms", |all, text| millis(text).map(|it| all.client.metadata_max_age = it)),
+    ("request.timeout.ms", |all, text| parse_millis(text).map(|it| all.client.connection.request_timeout = it)),
+    ("default.api.timeout.ms", |all, text| parse_millis(text).map(|it| all.client.api_timeout = it)),
+    ("max.block.ms", |all, text| parse_millis(text).map(|it| all.client.api_timeout = it)),
+    ("metadata.max.age.ms", |all, text| parse_millis(text).map(|it| all.client.metadata_max_age = it)),
     ("acks", |all, text| parse_acks(text).map(|it| all.producer.acks = it)),
     ("compression.type", |all, text| parse_compression(text).map(|it| all.producer.compression = it)),
     ("batch.size", |all, text| parse_value(text).map(|it| all.producer.batch_bytes = it)),
-    ("linger.ms", |all, text| millis(text).map(|it| all.producer.linger = it)),
+    ("linger.ms", |all, text| parse_millis(text).map(|it| all.producer.linger = it)),
     ("buffer.memory", |all, text| parse_value(text).map(|it| all.producer.buffer_bytes = it)),
     ("max.request.size", |all, text| parse_value(text).map(|it| all.producer.request_bytes = it)),
     ("max.in.flight.requests.per.connection", |all, text| parse_value(text).map(|it| all.producer.in_flight_max = it)),
     ("enable.idempotence", set_idempotence),
-    ("delivery.timeout.ms", |all, text| millis(text).map(|it| all.producer.delivery_timeout = it)),
+    ("delivery.timeout.ms", |all, text| parse_millis(text).map(|it| all.producer.delivery_timeout = it)),
     ("transactional.id", |all, text| parse_value(text).map(|it| all.producer.transactional_id = Some(it))),
-    ("transaction.timeout.ms", |all, text| millis(text).map(|it| all.producer.transaction_timeout = it)),
+    ("transaction.timeout.ms", |all, text| parse_millis(text).map(|it| all.producer.transaction_timeout = it)),
     ("fetch.min.bytes", |all, text| parse_value(text).map(|it| all.consumer.min_bytes = it)),
     ("fetch.max.bytes", |all, text| parse_value(text).map(|it| all.consumer.max_bytes = it).and_then(|()| parse_value(text)).map(|it| all.share.max_bytes = it)),
-    ("fetch.max.wait.ms", |all, text| millis(text).map(|it| (all.consumer.max_wait, all.share.max_wait) = (it, it))),
+    ("fetch.max.wait.ms", |all, text| parse_millis(text).map(|it| (all.consumer.max_wait, all.share.max_wait) = (it, it))),
     ("max.partition.fetch.bytes", |all, text| parse_value(text).map(|it| all.consumer.partition_max_bytes = it)),
     ("auto.offset.reset", |all, text| parse_offset_reset(text).map(|it| all.consumer.reset = it)),
     ("isolation.level", |all, text| parse_isolation_level(text).map(|it| all.consumer.read_committed = it)),
-    ("session.timeout.ms", |all, text| millis(text).map(|it| all.group.session_timeout = it)),
-    ("heartbeat.interval.ms", |all, text| millis(text).map(|it| all.group.heartbeat_interval = it)),
-    ("max.poll.interval.ms", |all, text| millis(text).map(|it| all.group.rebalance_timeout = it)),
-    ("auto.commit.interval.ms", |all, text| millis(text).map(|it| all.group.commit_interval = Some(it))),
+    ("session.timeout.ms", |all, text| parse_millis(text).map(|it| all.group.session_timeout = it)),
+    ("heartbeat.interval.ms", |all, text| parse_millis(text).map(|it| all.group.heartbeat_interval = it)),
+    ("max.poll.interval.ms", |all, text| parse_millis(text).map(|it| all.group.rebalance_timeout = it)),
+    ("auto.commit.interval.ms", |all, text| parse_millis(text).map(|it| all.group.commit_interval = Some(it))),
     ("enable.auto.commit", |all, text| parse_bool(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
     ("partition.assignment.strategy", |all, text| parse_assignor(text).map(|it| all.group.protocol = it)),
     ("group.protocol", |all, text| parse_group_protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
@@ -98,7 +98,7 @@ fn parse_acquire_mode(text: &str) -> Result<bool, &'static str> {
 
 impl Settings {
     /// Applies `properties` on top of the defaults of Kafka's Java client. Unknown keys are ignored, as in Java; see
-    /// [`Self::knows`]. If `security.protocol` is set, the keys of [`Security`] replace the security settings in
+    /// [`Self::supports_key`]. If `security.protocol` is set, the keys of [`Security`] replace the security settings in
     /// `client`.
     ///
     /// # Errors
@@ -139,11 +139,17 @@ impl Settings {
     }
 
     /// Whether a key is supported.
-    pub fn knows(key: &str) -> bool {
+    pub fn supports_key(key: &str) -> bool {
         key.starts_with("ssl.")
             || key.starts_with("ottla.ssl.")
             || key.starts_with("sasl.")
             || Self::keys().any(|supported| supported == key)
+    }
+
+    /// Deprecated alias of [`Self::supports_key`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_key`")]
+    pub fn knows(key: &str) -> bool {
+        Self::supports_key(key)
     }
 }
 
@@ -152,11 +158,11 @@ fn parse_value<T: FromStr>(text: &str) -> Result<T, &'static str> {
 }
 
 /// Parses milliseconds, capped at `u32::MAX`: Java's `Long.MAX_VALUE` ("never") would overflow an `Instant`.
-fn millis(text: &str) -> Result<Duration, &'static str> {
+fn parse_millis(text: &str) -> Result<Duration, &'static str> {
     parse_value(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
 }
 
-fn one_of<T: Copy>(
+fn parse_choice<T: Copy>(
     text: &str,
     choices: &[(&str, T)],
     expected: &'static str,
@@ -169,11 +175,11 @@ fn one_of<T: Copy>(
 }
 
 fn parse_bool(text: &str) -> Result<bool, &'static str> {
-    one_of(text, &[("true", true), ("false", false)], "true or false")
+    parse_choice(text, &[("true", true), ("false", false)], "true or false")
 }
 
 fn parse_acks(text: &str) -> Result<Acks, &'static str> {
-    one_of(
+    parse_choice(
         text,
         &[("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All), ("-1", Acks::All)],
         "0, 1 or all",
@@ -199,11 +205,11 @@ fn parse_offset_reset(text: &str) -> Result<Option<OffsetSpec>, &'static str> {
         ("latest", Some(OffsetSpec::Latest)),
         ("none", None),
     ];
-    one_of(text, &choices, "earliest, latest or none")
+    parse_choice(text, &choices, "earliest, latest or none")
 }
 
 fn parse_isolation_level(text: &str) -> Result<bool, &'static str> {
-    one_of(
+    parse_choice(
         text,
         &[("read_committed", true), ("read_uncommitted", false)],
         "read_committed or read_uncommitted",
@@ -220,11 +226,11 @@ fn parse_assignor(text: &str) -> Result<GroupProtocol, &'static str> {
         ("CooperativeStickyAssignor", sticky),
     ];
     let first = text.split(',').next().and_then(|class| class.trim().rsplit('.').next());
-    one_of(first.unwrap_or(text), &choices, "range or cooperative-sticky")
+    parse_choice(first.unwrap_or(text), &choices, "range or cooperative-sticky")
 }
 
 fn parse_group_protocol(text: &str, classic: GroupProtocol) -> Result<GroupProtocol, &'static str> {
-    one_of(
+    parse_choice(
         text,
         &[("classic", classic), ("consumer", GroupProtocol::Consumer)],
         "classic or consumer",

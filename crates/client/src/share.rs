@@ -24,7 +24,7 @@ use crate::coordinator::Coordinator;
 use crate::error::{BrokerError, ClientError};
 use crate::group::new_member_id;
 use heartbeat::Assignment;
-use session::{Outcome, PendingAcks, ShareSession, TopicIdPartition};
+use session::{ExchangeOutcome, PendingAcks, ShareSession, TopicIdPartition};
 
 /// Backoff before retrying a leader after a failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -101,7 +101,7 @@ pub struct ShareConsumer {
     idle: BTreeMap<NodeId, ShareSession>,
     /// The leaders with an in-flight request, and whether that request carries acknowledgements.
     busy: BTreeMap<NodeId, bool>,
-    requests: JoinSet<(ShareSession, Outcome)>,
+    requests: JoinSet<(ShareSession, ExchangeOutcome)>,
     unsent: BTreeMap<NodeId, PendingAcks>,
     received: Vec<SharedRecord>,
     /// Set if a request with acknowledgements has failed since the last commit.
@@ -138,7 +138,9 @@ impl ShareConsumer {
         let deadline = Instant::now() + timeout;
         while self.received.is_empty() {
             self.failure.take().map_or(Ok(()), Err)?;
-            let Ok(leaders) = tokio::time::timeout_at(deadline, self.leaders()).await else {
+            let Ok(leaders) =
+                tokio::time::timeout_at(deadline, self.find_partition_leaders()).await
+            else {
                 break;
             };
             let (mut leaders, all_have_leaders) = leaders?;
@@ -201,7 +203,7 @@ impl ShareConsumer {
     }
 
     /// The assigned partitions by leader, and whether all of them have a leader.
-    async fn leaders(
+    async fn find_partition_leaders(
         &mut self,
     ) -> Result<(BTreeMap<NodeId, BTreeMap<TopicIdPartition, Arc<str>>>, bool), ClientError> {
         let assigned = self.assignment.borrow_and_update().clone();
@@ -230,12 +232,12 @@ impl ShareConsumer {
         let acks = self.unsent.remove(&node).unwrap_or_default();
         self.busy.insert(node, !acks.is_empty());
         self.requests.spawn(async move {
-            let outcome = session.exchange(acks, to_fetch).await;
+            let outcome = session.acknowledge_and_fetch(acks, to_fetch).await;
             (session, outcome)
         });
     }
 
-    fn handle_outcome(&mut self, (session, outcome): (ShareSession, Outcome)) {
+    fn handle_outcome(&mut self, (session, outcome): (ShareSession, ExchangeOutcome)) {
         self.busy.remove(&session.node);
         self.idle.insert(session.node, session);
         self.received.extend(outcome.records);
@@ -245,12 +247,12 @@ impl ShareConsumer {
 }
 
 impl Member {
-    fn group(&self) -> Str {
+    fn group_id(&self) -> Str {
         Str::from(&*self.coordinator.key)
     }
 
-    fn check(&self, code: i16, message: Option<&Str>) -> Result<(), BrokerError> {
-        self.coordinator.check(code, message.map(Str::as_str))
+    fn check_error_code(&self, code: i16, message: Option<&Str>) -> Result<(), BrokerError> {
+        self.coordinator.check_error_code(code, message.map(Str::as_str))
     }
 }
 

@@ -23,7 +23,9 @@ use tokio::time::Instant;
 
 use self::credentials::ProviderCredentials;
 use crate::login::LoginError;
-use crate::security::{CRL_FETCH_KEY, certificate_hint, fetches_crls, identity_provider_with_crls};
+use crate::security::{
+    CRL_FETCH_KEY, certificate_hint, identity_provider_with_crls, parse_crl_fetch_flag,
+};
 
 /// A token source with its cached token. Clones share both.
 #[derive(Clone)]
@@ -50,7 +52,7 @@ struct CachedToken {
 /// An error in obtaining a token. Contains no secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("failed to get a token from {from}: {}{}", ottla_types::with_causes(.source), certificate_hint(.source))]
+    #[error("failed to get a token from {from}: {}{}", ottla_types::format_with_causes(.source), certificate_hint(.source))]
     Fetch { from: String, source: FetchError },
     #[error(
         "failed to get a token from {from}: the server responded with status {status}{}",
@@ -91,7 +93,7 @@ impl AccessTokens {
     ) -> Result<Self, LoginError> {
         let url = setting("sasl.oauthbearer.token.endpoint.url")
             .ok_or(LoginError::NotSet("sasl.oauthbearer.token.endpoint.url"))?;
-        let fetches = fetches_crls(setting(CRL_FETCH_KEY));
+        let fetches = parse_crl_fetch_flag(setting(CRL_FETCH_KEY));
         let fetches = fetches.map_err(|error| LoginError::Provider(error.to_string()))?;
         let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
         let millis = |name| parse_number(setting, name).map(|ms| ms.map(Duration::from_millis));
@@ -138,7 +140,7 @@ impl AccessTokens {
     }
 
     /// Builds the initial SASL message. Boxed because every future that opens a connection embeds this one.
-    pub(crate) fn message(&self) -> MessageFuture<'_> {
+    pub(crate) fn initial_sasl_message(&self) -> MessageFuture<'_> {
         Box::pin(async {
             let token = self.token().await?;
             let message = OAuthMessage::new(token, self.0.extensions.clone());
@@ -162,7 +164,7 @@ impl AccessTokens {
         let (token, lifetime) = source.fetch().await?;
         let wait = source.store(token.clone(), lifetime);
         let refresh_task = tokio::spawn(refresh_loop(Arc::downgrade(source), wait));
-        let previous = source.cached().refresh_task.replace(refresh_task.abort_handle());
+        let previous = source.cached_token().refresh_task.replace(refresh_task.abort_handle());
         previous.iter().for_each(AbortHandle::abort);
         Ok(token)
     }
@@ -182,21 +184,21 @@ async fn refresh_loop(source: Weak<TokenSource>, mut wait: Duration) {
 }
 
 impl TokenSource {
-    fn cached(&self) -> std::sync::MutexGuard<'_, CachedToken> {
+    fn cached_token(&self) -> std::sync::MutexGuard<'_, CachedToken> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn valid_token(&self) -> Option<Secret> {
-        let cached = self.cached();
+        let cached = self.cached_token();
         let (token, lifetime) = cached.token.as_ref()?;
         (now() < lifetime.expires).then(|| token.clone())
     }
 
     /// Caches a token. Returns the delay until the next refresh.
     fn store(&self, token: Secret, lifetime: TokenLifetime) -> Duration {
-        self.cached().token = Some((token, lifetime));
+        self.cached_token().token = Some((token, lifetime));
         let random = f64::from(u32::from_be_bytes(ottla_sys::random_bytes()));
-        self.renewal.wait(lifetime, now(), random / f64::from(u32::MAX))
+        self.renewal.refresh_delay(lifetime, now(), random / f64::from(u32::MAX))
     }
 
     async fn fetch(&self) -> Result<(Secret, TokenLifetime), TokenError> {
@@ -207,7 +209,7 @@ impl TokenSource {
                 Err(error) => error,
             };
             failures += 1;
-            let pause = self.retry.pause(failures, start.elapsed());
+            let pause = self.retry.next_backoff(failures, start.elapsed());
             match pause.filter(|_| !error.is_permanent()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),
@@ -226,9 +228,10 @@ impl TokenSource {
         };
         let assertion_error =
             |reason| TokenError::Assertion { from: self.endpoint.to_string(), reason };
-        let (authorization, form) = credentials.request().await.map_err(assertion_error)?;
+        let (authorization, form) =
+            credentials.build_token_request().await.map_err(assertion_error)?;
         let authorization = authorization.as_ref().map(Secret::expose);
-        let response = self.endpoint.submit(authorization, form.expose().to_owned()).await;
+        let response = self.endpoint.post_form(authorization, form.expose().to_owned()).await;
         let response = response.map_err(failed)?;
         if response.status == 200 || response.status == 201 {
             return granted_token(&response.body).map_err(|error| self.unusable_token_error(error));
@@ -244,7 +247,7 @@ impl TokenSource {
 
 impl Drop for TokenSource {
     fn drop(&mut self) {
-        self.cached().refresh_task.iter().for_each(AbortHandle::abort);
+        self.cached_token().refresh_task.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -295,11 +298,11 @@ mod tests {
         let provider = IdentityProvider::start(&[("ada", "hush")]).unwrap();
         provider.set_token_lifetime(Duration::from_secs(2));
         let tokens = tokens(&provider.token_url(), MODULE, &[]).unwrap();
-        let (one, two) = tokio::join!(tokens.message(), tokens.message());
+        let (one, two) = tokio::join!(tokens.initial_sasl_message(), tokens.initial_sasl_message());
         assert_eq!(one.unwrap(), two.unwrap());
-        assert_eq!(provider.requests("/token"), 1);
+        assert_eq!(provider.request_count("/token"), 1);
         // The token is refreshed without a new connection.
-        let renewed = || provider.requests("/token") == 2;
+        let renewed = || provider.request_count("/token") == 2;
         wait_until("the token refresh", Duration::from_secs(10), renewed).unwrap();
         assert!(!format!("{tokens:?}").contains("hush"));
     }
@@ -308,17 +311,23 @@ mod tests {
     async fn token_error_names_the_provider_and_the_reason() {
         let provider = IdentityProvider::start(&[]).unwrap();
         let url = provider.token_url();
-        let error = tokens(&url, MODULE, &[]).unwrap().message().await.unwrap_err().to_string();
+        let error = tokens(&url, MODULE, &[])
+            .unwrap()
+            .initial_sasl_message()
+            .await
+            .unwrap_err()
+            .to_string();
         let expected = format!(
             "failed to get a token from {url}: the server responded with status 401 (invalid_client)"
         );
         assert_eq!(error, expected);
-        assert_eq!(provider.requests("/token"), 1, "a rejection is not retried");
+        assert_eq!(provider.request_count("/token"), 1, "a rejection is not retried");
         provider.set_down(true);
         let short_retry = [("sasl.login.retry.backoff.max.ms", "500")];
-        let error = tokens(&url, MODULE, &short_retry).unwrap().message().await.unwrap_err();
+        let error =
+            tokens(&url, MODULE, &short_retry).unwrap().initial_sasl_message().await.unwrap_err();
         assert!(error.to_string().contains("HTTP request failed"), "{error}");
-        assert!(2 < provider.requests("/token"), "an outage is retried");
+        assert!(2 < provider.request_count("/token"), "an outage is retried");
     }
 
     #[test]

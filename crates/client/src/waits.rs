@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// `finding the coordinator of group billing: The coordinator is not available (COORDINATOR_NOT_AVAILABLE)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Waiting {
+pub struct PendingOperation {
     /// The operation, such as `finding the coordinator of group billing`.
     pub what: String,
     /// The operation's last error, if any.
@@ -23,7 +23,7 @@ pub struct Waiting {
     pub since: Instant,
 }
 
-impl fmt::Display for Waiting {
+impl fmt::Display for PendingOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.why {
             Some(why) => write!(f, "{}: {why}", self.what),
@@ -35,14 +35,14 @@ impl fmt::Display for Waiting {
 /// Reports a client's slow operations; created by [`Client::waits`](crate::Client::waits).
 #[derive(Debug)]
 pub struct Waits {
-    registry: Weak<Mutex<Entries>>,
+    registry: Weak<Mutex<WaitEntries>>,
     reported: BTreeSet<String>,
 }
 
 impl Waits {
     /// Waits until an operation has been pending for `threshold`, and returns it; `None` if the client was dropped. A
     /// message that was already returned is not repeated until no operation is slow any more. Cancel safe.
-    pub async fn next(&mut self, threshold: Duration) -> Option<Waiting> {
+    pub async fn next(&mut self, threshold: Duration) -> Option<PendingOperation> {
         loop {
             if let Some(waiting) = self.try_next(threshold)? {
                 return Some(waiting);
@@ -52,11 +52,11 @@ impl Waits {
     }
 
     /// Like [`Self::next`], without waiting; the outer `None` means that the client was dropped.
-    fn try_next(&mut self, threshold: Duration) -> Option<Option<Waiting>> {
+    fn try_next(&mut self, threshold: Duration) -> Option<Option<PendingOperation>> {
         let registry = WaitRegistry(self.registry.upgrade()?);
         let now = Instant::now();
         let entries = registry.entries();
-        let is_slow = |it: &&Waiting| threshold <= now.saturating_duration_since(it.since);
+        let is_slow = |it: &&PendingOperation| threshold <= now.saturating_duration_since(it.since);
         // Report the newest slow entry: it is usually a step of the older ones, and so the most specific.
         let Some(latest) = entries.open.values().rev().find(is_slow) else {
             self.reported.clear();
@@ -68,12 +68,12 @@ impl Waits {
 
 /// The operations that one client is waiting for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WaitRegistry(Arc<Mutex<Entries>>);
+pub(crate) struct WaitRegistry(Arc<Mutex<WaitEntries>>);
 
 #[derive(Debug, Default)]
-struct Entries {
+struct WaitEntries {
     last_id: u64,
-    open: BTreeMap<u64, Waiting>,
+    open: BTreeMap<u64, PendingOperation>,
 }
 
 /// An entry in the registry, which is removed on drop.
@@ -89,7 +89,7 @@ impl WaitRegistry {
         let mut entries = self.entries();
         entries.last_id += 1;
         let id = entries.last_id;
-        entries.open.insert(id, Waiting { what: what.into(), why: None, since: from });
+        entries.open.insert(id, PendingOperation { what: what.into(), why: None, since: from });
         drop(entries);
         WaitGuard { registry: self.clone(), id }
     }
@@ -98,7 +98,7 @@ impl WaitRegistry {
         Waits { registry: Arc::downgrade(&self.0), reported: BTreeSet::new() }
     }
 
-    fn entries(&self) -> MutexGuard<'_, Entries> {
+    fn entries(&self) -> MutexGuard<'_, WaitEntries> {
         // Entries are added and removed in a single operation, so the registry is valid even after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,7 +117,7 @@ impl WaitGuard {
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())
     }
 
-    pub(crate) fn entry(&self) -> Option<Waiting> {
+    pub(crate) fn entry(&self) -> Option<PendingOperation> {
         self.registry.entries().open.get(&self.id).cloned()
     }
 }

@@ -29,7 +29,7 @@ pub use sink::{Counter, ErrorTally, Sink, Writer, uvarint_len, varint_len, varlo
 pub use str::Str;
 
 /// A list that stores its first element inline, for lists that usually have one element.
-pub type Few<T> = SmallVec<[T; 1]>;
+pub type InlineVec<T> = SmallVec<[T; 1]>;
 
 /// The parts of an encoded message. Up to three are stored inline: enough for bytes, a file range and more bytes.
 pub type Parts = SmallVec<[Part; 3]>;
@@ -43,3 +43,7 @@ pub fn encode_led<M: Message>(
 ) -> Result<bytes::Bytes, EncodeError> {
     encode_with_prefix(prefix, message, version)
 }
+
+#[deprecated(since = "0.1.2", note = "renamed to `InlineVec`")]
+#[doc(hidden)]
+pub use InlineVec as Few;

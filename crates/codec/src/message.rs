@@ -36,7 +36,7 @@ pub trait Message: Sized {
 /// See [`Message::encode`].
 ///
 /// # Panics
-/// Panics if the message contains a [`Part::File`], since this crate cannot read files.
+/// Panics if the message contains a [`Part::File`](crate::Part::File), since this crate cannot read files.
 pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::with_capacity(message.encoded_len(version)?);
     message.encode(version, &mut writer)?;

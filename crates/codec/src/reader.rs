@@ -76,7 +76,7 @@ impl Reader {
                 self.position += N;
                 Ok(*chunk)
             }
-            None => Err(truncated(field, N, rest.len())),
+            None => Err(truncated_error(field, N, rest.len())),
         }
     }
 
@@ -132,7 +132,7 @@ impl Reader {
 
     /// Reads an unsigned variable-length integer of at most 32 bits.
     pub fn uvarint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
-        let raw = self.base128(field, 5)?;
+        let raw = self.read_base128(field, 5)?;
         u32::try_from(raw).map_err(|_| DecodeError { field, kind: DecodeErrorKind::VarintTooLong })
     }
 
@@ -144,11 +144,11 @@ impl Reader {
 
     /// Reads a zigzag variable-length integer of at most 64 bits.
     pub fn varlong(&mut self, field: &'static str) -> Result<i64, DecodeError> {
-        let raw = self.base128(field, 10)?;
+        let raw = self.read_base128(field, 10)?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    fn base128(&mut self, field: &'static str, max_bytes: u32) -> Result<u64, DecodeError> {
+    fn read_base128(&mut self, field: &'static str, max_bytes: u32) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for at in 0..max_bytes {
             let byte = self.u8(field)?;
@@ -168,7 +168,7 @@ impl Reader {
     /// Reads exactly `len` bytes as a slice of the frame.
     pub fn bytes_exact(&mut self, field: &'static str, len: usize) -> Result<Bytes, DecodeError> {
         if self.remaining() < len {
-            return Err(truncated(field, len, self.remaining()));
+            return Err(truncated_error(field, len, self.remaining()));
         }
         let start = self.position;
         self.position += len;
@@ -178,7 +178,7 @@ impl Reader {
     /// Skips `len` bytes.
     pub fn skip(&mut self, field: &'static str, len: usize) -> Result<(), DecodeError> {
         if self.remaining() < len {
-            return Err(truncated(field, len, self.remaining()));
+            return Err(truncated_error(field, len, self.remaining()));
         }
         self.position += len;
         Ok(())
@@ -186,18 +186,18 @@ impl Reader {
 
     /// Reads a string with an `int16` length.
     pub fn string(&mut self, field: &'static str) -> Result<Str, DecodeError> {
-        not_null(field, self.nullable_string(field)?)
+        require_non_null(field, self.nullable_string(field)?)
     }
 
     /// Reads a string with an `int16` length, where -1 is null.
     pub fn nullable_string(&mut self, field: &'static str) -> Result<Option<Str>, DecodeError> {
-        let len = signed_len(field, self.i16(field)?.into())?;
+        let len = decode_nullable_len(field, self.i16(field)?.into())?;
         self.read_string(field, len)
     }
 
     /// Reads a compact string, prefixed by its length plus one as an unsigned varint.
     pub fn compact_string(&mut self, field: &'static str) -> Result<Str, DecodeError> {
-        not_null(field, self.compact_nullable_string(field)?)
+        require_non_null(field, self.compact_nullable_string(field)?)
     }
 
     /// Reads a compact string, prefixed by its length plus one as an unsigned varint; 0 is null.
@@ -234,12 +234,12 @@ impl Reader {
 
     /// Reads bytes with an `int32` length.
     pub fn bytes(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
-        not_null(field, self.nullable_bytes(field)?)
+        require_non_null(field, self.nullable_bytes(field)?)
     }
 
     /// Reads bytes with an `int32` length, where -1 is null.
     pub fn nullable_bytes(&mut self, field: &'static str) -> Result<Option<Bytes>, DecodeError> {
-        match signed_len(field, self.i32(field)?.into())? {
+        match decode_nullable_len(field, self.i32(field)?.into())? {
             Some(len) => self.bytes_exact(field, len).map(Some),
             None => Ok(None),
         }
@@ -247,7 +247,7 @@ impl Reader {
 
     /// Reads compact bytes, prefixed by their length plus one as an unsigned varint.
     pub fn compact_bytes(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
-        not_null(field, self.compact_nullable_bytes(field)?)
+        require_non_null(field, self.compact_nullable_bytes(field)?)
     }
 
     /// Reads compact bytes, prefixed by their length plus one as an unsigned varint; 0 is null.
@@ -267,7 +267,7 @@ impl Reader {
         field: &'static str,
         min_size: usize,
     ) -> Result<usize, DecodeError> {
-        not_null(field, self.nullable_array_len(field, min_size)?)
+        require_non_null(field, self.nullable_array_len(field, min_size)?)
     }
 
     /// Like [`Reader::array_len`], where -1 is null.
@@ -276,8 +276,8 @@ impl Reader {
         field: &'static str,
         min_size: usize,
     ) -> Result<Option<usize>, DecodeError> {
-        let len = signed_len(field, self.i32(field)?.into())?;
-        self.check_count(field, len, min_size)
+        let len = decode_nullable_len(field, self.i32(field)?.into())?;
+        self.check_array_len(field, len, min_size)
     }
 
     /// Like [`Reader::array_len`], for a compact array: the count plus one as an unsigned varint.
@@ -286,7 +286,7 @@ impl Reader {
         field: &'static str,
         min_size: usize,
     ) -> Result<usize, DecodeError> {
-        not_null(field, self.compact_nullable_array_len(field, min_size)?)
+        require_non_null(field, self.compact_nullable_array_len(field, min_size)?)
     }
 
     /// Like [`Reader::compact_array_len`], where 0 is null.
@@ -296,10 +296,10 @@ impl Reader {
         min_size: usize,
     ) -> Result<Option<usize>, DecodeError> {
         let len = self.compact_len(field)?;
-        self.check_count(field, len, min_size)
+        self.check_array_len(field, len, min_size)
     }
 
-    fn check_count(
+    fn check_array_len(
         &self,
         field: &'static str,
         len: Option<usize>,
@@ -312,7 +312,7 @@ impl Reader {
         }
         let needed = len.saturating_mul(min_size.max(1));
         if self.remaining() < needed {
-            return Err(truncated(field, needed, self.remaining()));
+            return Err(truncated_error(field, needed, self.remaining()));
         }
         Ok(Some(len))
     }
@@ -360,16 +360,16 @@ impl Reader {
 // Kafka's limit for compact strings too: the non-compact form stores the length in an `int16`.
 const MAX_STRING_LEN: usize = 0x7fff;
 
-fn truncated(field: &'static str, needed: usize, remaining: usize) -> DecodeError {
+fn truncated_error(field: &'static str, needed: usize, remaining: usize) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::Truncated { needed, remaining } }
 }
 
-fn not_null<T>(field: &'static str, value: Option<T>) -> Result<T, DecodeError> {
+fn require_non_null<T>(field: &'static str, value: Option<T>) -> Result<T, DecodeError> {
     value.ok_or(DecodeError { field, kind: DecodeErrorKind::UnexpectedNull })
 }
 
 // Kafka accepts only -1 for null; its older writers never wrote other negative lengths.
-fn signed_len(field: &'static str, raw: i64) -> Result<Option<usize>, DecodeError> {
+fn decode_nullable_len(field: &'static str, raw: i64) -> Result<Option<usize>, DecodeError> {
     if raw == -1 {
         return Ok(None);
     }

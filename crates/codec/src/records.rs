@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::Few;
+use crate::InlineVec;
 
 /// A range of an open file, which the caller sends (with sendfile if possible).
 ///
@@ -60,7 +60,7 @@ pub enum RecordData {
     /// One block in memory; decoding always returns this.
     Bytes(Bytes),
     /// Several parts that are sent in order.
-    Parts(Few<Part>),
+    Parts(InlineVec<Part>),
 }
 
 impl RecordData {

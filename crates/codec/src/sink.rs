@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::{EncodeError, Few, Part, Parts, RecordData};
+use crate::{EncodeError, InlineVec, Part, Parts, RecordData};
 
 // Payloads below this size are copied into the current block: a separate part costs more than the copy.
 const MIN_SHARED_LEN: usize = 512;
@@ -238,7 +238,7 @@ pub struct Writer {
     /// All copied bytes, concatenated. Up to `BLOCK_LEN` bytes are stored inline, without a heap allocation.
     block: Block,
     /// The parts that were not copied, each with the position in `block` at which it is inserted.
-    shared: Few<(usize, Part)>,
+    shared: InlineVec<(usize, Part)>,
     shared_len: usize,
     errors: ErrorTally,
 }
@@ -322,7 +322,7 @@ impl Writer {
         buffer.into()
     }
 
-    fn share(&mut self, part: Part) {
+    fn push_shared_part(&mut self, part: Part) {
         self.shared_len += part.len();
         self.shared.push((self.block.len(), part));
     }
@@ -347,7 +347,7 @@ impl Sink for Writer {
         if bytes.len() < MIN_SHARED_LEN {
             self.put(bytes);
         } else {
-            self.share(Part::Bytes(bytes.clone()));
+            self.push_shared_part(Part::Bytes(bytes.clone()));
         }
     }
 
@@ -356,7 +356,7 @@ impl Sink for Writer {
             RecordData::Bytes(bytes) => self.put_shared(bytes),
             RecordData::Parts(parts) => {
                 for part in parts.iter().filter(|part| !part.is_empty()) {
-                    self.share(part.clone());
+                    self.push_shared_part(part.clone());
                 }
             }
         }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::{Counter, DecodeError, DecodeErrorKind, EncodeError, Few, Reader, Sink, Str};
+use crate::{Counter, DecodeError, DecodeErrorKind, EncodeError, InlineVec, Reader, Sink, Str};
 
 /// Checks, before decoding, that the message has this version.
 pub fn check_decode(
@@ -63,7 +63,7 @@ pub fn nullable_bytes(
     if flexible { r.compact_nullable_bytes(field) } else { r.nullable_bytes(field) }
 }
 
-/// A collection that an array can be decoded into: `Vec` or [`Few`].
+/// A collection that an array can be decoded into: `Vec` or [`InlineVec`].
 pub trait Elements<T>: Default {
     /// Number of elements.
     fn len(&self) -> usize;
@@ -97,7 +97,7 @@ impl<T> Elements<T> for Vec<T> {
     }
 }
 
-impl<T> Elements<T> for Few<T> {
+impl<T> Elements<T> for InlineVec<T> {
     fn len(&self) -> usize {
         Self::len(self)
     }

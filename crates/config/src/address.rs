@@ -108,7 +108,7 @@ pub fn host_port(text: &str) -> Option<HostPort> {
 }
 
 /// Like [`host_port`], but an empty host (`:port`) means localhost, as in Kafka's quorum addresses.
-fn peer_address(text: &str) -> Option<HostPort> {
+fn parse_peer_address(text: &str) -> Option<HostPort> {
     match text.trim().rsplit_once(':') {
         Some(("", port)) => host_port(&format!("localhost:{port}")),
         _ => host_port(text),
@@ -116,12 +116,12 @@ fn peer_address(text: &str) -> Option<HostPort> {
 }
 
 /// Parses `http://host:port`, with an optional trailing slash.
-pub(crate) fn otlp_endpoint(text: &str) -> Option<HostPort> {
+pub(crate) fn parse_otlp_endpoint(text: &str) -> Option<HostPort> {
     host_port(text.strip_prefix("http://")?.trim_end_matches('/'))
 }
 
 /// Splits `NAME://host:port` into name, optional host and port.
-pub(crate) fn endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
+pub(crate) fn parse_listener_endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
     let (name, address) = text.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').unwrap_or(host);
@@ -134,34 +134,35 @@ pub(crate) fn endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
 }
 
 /// Parses `controller.quorum.voters`.
-pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
+pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
     let name = "controller.quorum.voters";
     let format_hint = "Each entry should be in the form `{id}@{host}:{port}`.";
     let mut voters: Vec<Voter> = Vec::with_capacity(entries.len());
     for entry in entries {
         let voter = entry.split_once('@').and_then(|(id, address)| {
             let id = NodeId::from_wire(id.parse().ok()?)?;
-            Some(Voter { id, address: peer_address(address)? })
+            Some(Voter { id, address: parse_peer_address(address)? })
         });
         match voter {
             Some(voter) if voters.iter().any(|other| other.id == voter.id) => {
                 let reason = format!("node id {} appears twice", voter.id);
-                return Err(ConfigError::value(name, entry, reason));
+                return Err(ConfigError::invalid_value(name, entry, reason));
             }
             Some(voter) => voters.push(voter),
-            None => return Err(ConfigError::value(name, entry, format_hint)),
+            None => return Err(ConfigError::invalid_value(name, entry, format_hint)),
         }
     }
     Ok(voters)
 }
 
-pub(crate) fn bootstrap_servers(
+pub(crate) fn parse_bootstrap_servers(
     name: &str,
     entries: &[String],
 ) -> Result<Vec<HostPort>, ConfigError> {
     let format_hint = "Each entry should be in the form \"{host}:{port}\"";
     let parse_entry = |entry: &String| {
-        peer_address(entry).ok_or_else(|| ConfigError::value(name, entry, format_hint))
+        parse_peer_address(entry)
+            .ok_or_else(|| ConfigError::invalid_value(name, entry, format_hint))
     };
     entries.iter().map(parse_entry).collect()
 }
@@ -188,20 +189,20 @@ mod tests {
 
     #[test]
     fn endpoint_host_is_optional() {
-        assert_eq!(endpoint("A://:1"), Some(("A", None, 1)));
-        assert_eq!(endpoint("A://[::]:1"), Some(("A", Some("::".to_owned()), 1)));
-        assert_eq!(endpoint("://h:1"), None);
-        assert_eq!(endpoint("A:h:1"), None);
+        assert_eq!(parse_listener_endpoint("A://:1"), Some(("A", None, 1)));
+        assert_eq!(parse_listener_endpoint("A://[::]:1"), Some(("A", Some("::".to_owned()), 1)));
+        assert_eq!(parse_listener_endpoint("://h:1"), None);
+        assert_eq!(parse_listener_endpoint("A:h:1"), None);
     }
 
     #[test]
     fn voters_require_a_unique_id_and_an_address() {
         let entries = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-        assert_eq!(voters(&entries("1@a:1,2@b:2")).unwrap().len(), 2);
-        let local = voters(&entries("1@:9093")).unwrap();
+        assert_eq!(parse_voters(&entries("1@a:1,2@b:2")).unwrap().len(), 2);
+        let local = parse_voters(&entries("1@:9093")).unwrap();
         assert_eq!(local[0].address.to_string(), "localhost:9093");
         for invalid in ["1@a:1,1@b:1", "x@a:1", "1@a", "-1@a:1"] {
-            assert!(voters(&entries(invalid)).is_err(), "{invalid}");
+            assert!(parse_voters(&entries(invalid)).is_err(), "{invalid}");
         }
     }
 }

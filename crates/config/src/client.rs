@@ -17,7 +17,7 @@ pub fn resolve_client_settings(
     lookup: &dyn Lookup,
 ) -> Result<RawConfigs, ConfigError> {
     let java = SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup);
-    let providers = Providers::read(&texts)?;
+    let providers = Providers::read_with_implicit(&texts)?;
     let resolve = |name: &str, text: &mut String| {
         providers.resolve(name, text, lookup).map(|resolved| {
             resolved.into_iter().for_each(|resolved| *text = resolved);
@@ -35,9 +35,10 @@ pub fn resolve_client_settings(
     let mechanism = get("sasl.mechanism").unwrap_or("GSSAPI").to_owned();
     let mut modules = get("sasl.jaas.config").map(str::to_owned);
     if let (None, Some(path)) = (&modules, java.jaas_file()) {
-        let module = jaas_file::client_module(path, &java, lookup, &mechanism);
-        let error =
-            |error| ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
+        let module = jaas_file::find_client_login_module(path, &java, lookup, &mechanism);
+        let error = |error| {
+            ConfigError::rule_violation(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"))
+        };
         resolve(path, modules.insert(module.map_err(error)?))?;
     }
     if let Some(modules) = modules {
@@ -70,7 +71,7 @@ mod tests {
         }
     }
 
-    fn completed_value(options: &'static str, settings: &str, key: &str) -> String {
+    fn resolved_value(options: &'static str, settings: &str, key: &str) -> String {
         let pairs = settings.split(',').filter_map(|pair| pair.split_once('='));
         let texts = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
         match resolve_client_settings(texts, &FakeLookup(options)) {
@@ -83,8 +84,7 @@ mod tests {
     fn login_module_falls_back_to_the_jaas_file() {
         let file = "-Djava.security.auth.login.config=/j -Dword=hush";
         let (sasl, jaas) = ("security.protocol=SASL_PLAINTEXT", "sasl.jaas.config");
-        let jaas_config_with =
-            |extra: &str| completed_value(file, &format!("{sasl},{extra}"), jaas);
+        let jaas_config_with = |extra: &str| resolved_value(file, &format!("{sasl},{extra}"), jaas);
         assert_eq!(
             jaas_config_with("sasl.mechanism=PLAIN"),
             "a.PlainLoginModule required password=\"hush\";"
@@ -94,17 +94,17 @@ mod tests {
             jaas_config_with("sasl.mechanism=SCRAM-SHA-256")
                 .contains("no login module for SCRAM-SHA-256")
         );
-        assert_eq!(completed_value(file, sasl, "sasl.mechanism"), "GSSAPI");
-        assert_eq!(completed_value(file, "", jaas), "");
+        assert_eq!(resolved_value(file, sasl, "sasl.mechanism"), "GSSAPI");
+        assert_eq!(resolved_value(file, "", jaas), "");
     }
 
     #[test]
     fn java_check_revocation_option_enables_crl_fetching() {
         let option = "-Dcom.sun.net.ssl.checkRevocation=true";
         assert_eq!(
-            completed_value(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY),
+            resolved_value(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY),
             "true"
         );
-        assert_eq!(completed_value(option, "security.protocol=PLAINTEXT", ""), "");
+        assert_eq!(resolved_value(option, "security.protocol=PLAINTEXT", ""), "");
     }
 }

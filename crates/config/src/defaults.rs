@@ -4,7 +4,7 @@
 //! The addresses in those variables are used, and the required keys that they do not set get defaults.
 
 use crate::{
-    address::endpoint,
+    address::parse_listener_endpoint,
     error::ConfigError,
     load::{Input, Loader, Notice, Problem},
     settings::{Origin, Setting},
@@ -43,7 +43,7 @@ impl Loader {
         }
     }
 
-    fn text(&self, key: &str) -> &str {
+    fn raw_value(&self, key: &str) -> &str {
         self.settings.get(key).map_or("", |setting| setting.text.as_str())
     }
 
@@ -51,7 +51,7 @@ impl Loader {
     /// start as its own one-node KRaft cluster, and topics would be split across those clusters.
     fn reject_multi_broker_zookeeper_config(&mut self) {
         let Some(setting) = self.settings.get("zookeeper.connect") else { return };
-        let number = |key| self.text(key).trim().parse::<i64>().unwrap_or_default();
+        let number = |key| self.raw_value(key).trim().parse::<i64>().unwrap_or_default();
         // Ids 0 and 1 (a typical first broker) and ids above 1000 (auto-generated) do not imply other brokers.
         let is_additional_broker = (2..=1000).contains(&number("broker.id"));
         if !is_additional_broker && REPLICATION_KEYS.iter().all(|key| number(key) < 2) {
@@ -62,7 +62,7 @@ impl Loader {
              process.roles=broker,controller, node.id, controller.listener.names, listeners, \
              controller.quorum.voters and the same CLUSTER_ID";
         let origin = Some(setting.origin.clone());
-        self.problems.push(Problem { origin, error: ConfigError::rule(text) });
+        self.problems.push(Problem { origin, error: ConfigError::rule_violation(text) });
     }
 
     /// Converts the legacy host and port keys, which Kafka 3.0 removed but Compose files still use.
@@ -98,14 +98,14 @@ impl Loader {
         let Some(Setting { text, origin, .. }) = self.settings.get("advertised.listeners") else {
             return;
         };
-        let is_controller = self.text("process.roles").trim() == "controller";
+        let is_controller = self.raw_value("process.roles").trim() == "controller";
         if self.settings.contains("listeners")
             || is_controller
             || !matches!(origin, Origin::Env { .. })
         {
             return;
         }
-        let on_all_interfaces = |entry: &String| match endpoint(entry) {
+        let on_all_interfaces = |entry: &String| match parse_listener_endpoint(entry) {
             Some((name, _, port)) => format!("{name}://:{port}"),
             None => entry.clone(),
         };
@@ -116,8 +116,8 @@ impl Loader {
 
     /// Adds a controller listener if `listeners` contains only broker listeners.
     fn add_controller_listener(&mut self) {
-        let names = split_list(self.text("controller.listener.names"));
-        let listeners = split_list(self.text("listeners"));
+        let names = split_list(self.raw_value("controller.listener.names"));
+        let listeners = split_list(self.raw_value("listeners"));
         let is_controller = |entry: &String| {
             let name = entry.split_once("://").map_or("", |(name, _)| name);
             names.iter().any(|other| other.eq_ignore_ascii_case(name))
@@ -126,9 +126,9 @@ impl Loader {
             return;
         };
         let is_taken = |port: &u16| {
-            listeners
-                .iter()
-                .any(|entry| endpoint(entry).is_some_and(|(_, _, other)| other == *port))
+            listeners.iter().any(|entry| {
+                parse_listener_endpoint(entry).is_some_and(|(_, _, other)| other == *port)
+            })
         };
         let port = (9093..).find(|port| !is_taken(port)).unwrap_or(9093);
         let extended = format!("{},{name}://127.0.0.1:{port}", listeners.join(","));
@@ -138,8 +138,8 @@ impl Loader {
     /// Adds the controller listener to `listener.security.protocol.map`.
     fn add_controller_protocol(&mut self) {
         let key = "listener.security.protocol.map";
-        let map = self.text(key);
-        let names = split_list(self.text("controller.listener.names"));
+        let map = self.raw_value(key);
+        let names = split_list(self.raw_value("controller.listener.names"));
         let Some(name) = names.first().filter(|_| !map.trim().is_empty()) else { return };
         let is_mapped = |entry: &String| {
             entry.split(':').next().is_some_and(|other| other.trim().eq_ignore_ascii_case(name))
@@ -152,9 +152,9 @@ impl Loader {
 
     /// Address of this node's controller listener, for `controller.quorum.bootstrap.servers`.
     fn local_controller_address(&self) -> String {
-        let names = split_list(self.text("controller.listener.names"));
-        for entry in split_list(self.text("listeners")) {
-            let Some((name, host, port)) = endpoint(&entry) else { continue };
+        let names = split_list(self.raw_value("controller.listener.names"));
+        for entry in split_list(self.raw_value("listeners")) {
+            let Some((name, host, port)) = parse_listener_endpoint(&entry) else { continue };
             if names.iter().any(|other| other.eq_ignore_ascii_case(name)) {
                 let host = host.filter(|host| host != "0.0.0.0" && host != "::");
                 return format!("{}:{port}", host.as_deref().unwrap_or("127.0.0.1"));
@@ -168,16 +168,16 @@ impl Loader {
         if self.settings.contains("listeners") {
             return;
         }
-        let roles = split_list(self.text("process.roles"));
+        let roles = split_list(self.raw_value("process.roles"));
         let has_role = |role: &str| roles.iter().any(|other| other == role);
         let mut listeners = Vec::new();
         if has_role("broker") {
-            let name = self.text("inter.broker.listener.name");
+            let name = self.raw_value("inter.broker.listener.name");
             let name = if name.is_empty() { "PLAINTEXT" } else { name };
             listeners.push(format!("{name}://127.0.0.1:9092"));
         }
         if has_role("controller") {
-            let name = split_list(self.text("controller.listener.names")).into_iter().next();
+            let name = split_list(self.raw_value("controller.listener.names")).into_iter().next();
             listeners.push(format!("{}://127.0.0.1:9093", name.as_deref().unwrap_or("CONTROLLER")));
         }
         if listeners.is_empty() {

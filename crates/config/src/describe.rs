@@ -79,7 +79,7 @@ impl Layers {
         let effective = effective_topic_texts(self.texts(), overrides);
         let is_visible = |key: &&Key| !key.internal || overrides.contains_key(key.name);
         let describe = |key: &'static Key| {
-            let value = effective.get(key.name).map(|text| canonical(key, text));
+            let value = effective.get(key.name).map(|text| normalize_value(key, text));
             let mut synonyms = Vec::new();
             if overrides.contains_key(key.name) {
                 let (name, value) = (key.name.to_owned(), value.clone());
@@ -88,7 +88,7 @@ impl Layers {
             if let Some(first) = key.synonyms.first() {
                 synonyms.extend(self.synonym_values(first.name));
             }
-            entry(key, value, false, synonyms)
+            build_config_entry(key, value, false, synonyms)
         };
         table::TOPIC.iter().filter(is_visible).map(describe).collect()
     }
@@ -99,7 +99,7 @@ impl Layers {
             let group_value = configs.get(key.name).cloned();
             let text = group_value.clone().or_else(|| inherited_value(key, self.texts()));
             let text = text.or_else(|| key.default_text().map(str::to_owned));
-            let value = text.map(|text| canonical(key, &text));
+            let value = text.map(|text| normalize_value(key, &text));
             let name = key.name.to_owned();
             let mut synonyms = Vec::new();
             if group_value.is_some() {
@@ -114,7 +114,7 @@ impl Layers {
                 }
                 (None, None) => {}
             }
-            entry(key, value, false, synonyms)
+            build_config_entry(key, value, false, synonyms)
         };
         table::GROUP.iter().map(describe).collect()
     }
@@ -131,8 +131,13 @@ impl Layers {
             .filter(is_visible)
             .map(|key| {
                 let text = self.effective_text(key);
-                let value = text.map(|text| canonical(key, &text));
-                entry(key, value, key.scope == Scope::ReadOnly, self.synonym_values(key.name))
+                let value = text.map(|text| normalize_value(key, &text));
+                build_config_entry(
+                    key,
+                    value,
+                    key.scope == Scope::ReadOnly,
+                    self.synonym_values(key.name),
+                )
             })
             .collect();
         for (name, text) in self.texts() {
@@ -148,13 +153,18 @@ impl Layers {
         let describe = |(name, text): (&String, &String)| {
             let mut described = match table::broker_key(name) {
                 Some(key) => {
-                    let value = Some(canonical(key, text));
-                    entry(key, value, key.scope == Scope::ReadOnly, self.synonym_values(name))
+                    let value = Some(normalize_value(key, text));
+                    build_config_entry(
+                        key,
+                        value,
+                        key.scope == Scope::ReadOnly,
+                        self.synonym_values(name),
+                    )
                 }
                 None => self.describe_unlisted_key(name, text),
             };
             described.synonyms.retain(|item| item.source == Source::DynamicDefaultBroker);
-            described.source = source(&described.synonyms);
+            described.source = effective_source(&described.synonyms);
             described
         };
         self.cluster.iter().map(describe).collect()
@@ -173,7 +183,7 @@ impl Layers {
         ConfigEntry {
             name: name.to_owned(),
             value: (!sensitive).then(|| text.to_owned()),
-            source: source(&synonyms),
+            source: effective_source(&synonyms),
             sensitive,
             read_only: true,
             kind: base.map_or(0, |key| key.kind.code()),
@@ -218,19 +228,19 @@ pub fn describe_client_metrics(configs: &RawConfigs) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| {
         let configured = configs.get(key.name);
         let text = configured.map(String::as_str).or_else(|| key.default_text());
-        let value = text.map(|text| canonical(key, text));
+        let value = text.map(|text| normalize_value(key, text));
         let synonym = |_| ConfigSynonym {
             name: key.name.to_owned(),
             value: value.clone(),
             source: Source::ClientMetrics,
         };
         let synonyms = configured.map(synonym).into_iter().collect();
-        entry(key, value, false, synonyms)
+        build_config_entry(key, value, false, synonyms)
     };
     table::CLIENT_METRICS.iter().map(describe).collect()
 }
 
-fn entry(
+fn build_config_entry(
     key: &'static Key,
     value: Option<String>,
     read_only: bool,
@@ -240,7 +250,7 @@ fn entry(
     ConfigEntry {
         name: key.name.to_owned(),
         value: value.filter(|_| !sensitive),
-        source: source(&synonyms),
+        source: effective_source(&synonyms),
         sensitive,
         read_only,
         kind: key.kind.code(),
@@ -249,12 +259,12 @@ fn entry(
     }
 }
 
-fn source(synonyms: &[ConfigSynonym]) -> Source {
+fn effective_source(synonyms: &[ConfigSynonym]) -> Source {
     synonyms.first().map_or(Source::Default, |first| first.source)
 }
 
 /// Normalizes a value for its type: ` a, b` becomes `a,b`.
-fn canonical(key: &Key, text: &str) -> String {
+fn normalize_value(key: &Key, text: &str) -> String {
     match key.kind {
         Kind::Password => text.to_owned(),
         _ => key.parse(text).map_or_else(|_| text.to_owned(), |value| value.to_string()),
@@ -283,7 +293,7 @@ mod tests {
         layers
     }
 
-    fn check(all: &[ConfigEntry], name: &str) -> String {
+    fn summarize_entry(all: &[ConfigEntry], name: &str) -> String {
         let Some(item) = all.iter().find(|item| item.name == name) else {
             return "absent".to_owned();
         };
@@ -306,26 +316,26 @@ mod tests {
     fn topic_configs_report_source_and_synonyms() {
         let all = layers().describe_topic(&texts("flush.messages=1"));
         assert_eq!(
-            check(&all, "segment.bytes"),
+            summarize_entry(&all, "segment.bytes"),
             "3145728 DynamicDefaultBroker log.segment.bytes=3145728:DynamicDefaultBroker \
              log.segment.bytes=2097152:StaticBroker log.segment.bytes=1073741824:Default"
         );
         assert_eq!(
-            check(&all, "flush.messages"),
+            summarize_entry(&all, "flush.messages"),
             "1 Topic flush.messages=1:Topic log.flush.interval.messages=9223372036854775807:Default"
         );
         assert_eq!(
-            check(&all, "retention.ms"),
+            summarize_entry(&all, "retention.ms"),
             "7 DynamicBroker log.retention.ms=7:DynamicBroker log.retention.hours=168:Default"
         );
-        assert_eq!(check(&all, "segment.ms"), "604800000 Default");
-        assert_eq!(check(&all, "leader.replication.throttled.replicas"), " Default");
+        assert_eq!(summarize_entry(&all, "segment.ms"), "604800000 Default");
+        assert_eq!(summarize_entry(&all, "leader.replication.throttled.replicas"), " Default");
         assert_eq!(
-            check(&all, "cleanup.policy"),
+            summarize_entry(&all, "cleanup.policy"),
             "compact,delete StaticBroker log.cleanup.policy= compact, delete:StaticBroker \
              log.cleanup.policy=delete:Default"
         );
-        assert_eq!(check(&all, "internal.segment.bytes"), "absent");
+        assert_eq!(summarize_entry(&all, "internal.segment.bytes"), "absent");
         assert_eq!(all.len(), 35);
     }
 
@@ -333,21 +343,21 @@ mod tests {
     fn broker_configs_list_every_key_and_hide_secrets() {
         let all = layers().describe_broker();
         assert_eq!(
-            check(&all, "my.secret"),
+            summarize_entry(&all, "my.secret"),
             "- StaticBroker sensitive read-only my.secret=-:StaticBroker"
         );
-        assert_eq!(check(&all, "ssl.key.password"), "- Default sensitive");
+        assert_eq!(summarize_entry(&all, "ssl.key.password"), "- Default sensitive");
         assert_eq!(
-            check(&all, "broker.id"),
+            summarize_entry(&all, "broker.id"),
             "1 StaticBroker read-only broker.id=1:StaticBroker broker.id=-1:Default"
         );
         assert_eq!(
-            check(&all, "max.connections"),
+            summarize_entry(&all, "max.connections"),
             "5 DynamicDefaultBroker max.connections=5:DynamicDefaultBroker \
              max.connections=2147483647:Default"
         );
-        assert_eq!(check(&all, "leader.replication.throttled.rate"), "absent");
-        assert_eq!(check(&all, "unstable.api.versions.enable"), "absent");
+        assert_eq!(summarize_entry(&all, "leader.replication.throttled.rate"), "absent");
+        assert_eq!(summarize_entry(&all, "unstable.api.versions.enable"), "absent");
     }
 
     #[test]
@@ -355,7 +365,7 @@ mod tests {
         let all = layers().describe_cluster_default();
         assert_eq!(all.len(), 2);
         assert_eq!(
-            check(&all, "max.connections"),
+            summarize_entry(&all, "max.connections"),
             "5 DynamicDefaultBroker max.connections=5:DynamicDefaultBroker"
         );
     }
@@ -364,16 +374,19 @@ mod tests {
     fn group_and_client_metrics_configs_report_their_source() {
         let all = layers().describe_group(&texts("share.isolation.level=read_committed"));
         assert_eq!(
-            check(&all, "share.isolation.level"),
+            summarize_entry(&all, "share.isolation.level"),
             "read_committed Group share.isolation.level=read_committed:Group \
              share.isolation.level=read_uncommitted:Default"
         );
         assert_eq!(
-            check(&all, "consumer.session.timeout.ms"),
+            summarize_entry(&all, "consumer.session.timeout.ms"),
             "45000 Default group.consumer.session.timeout.ms=45000:Default"
         );
         let all = describe_client_metrics(&texts("interval.ms=100"));
-        assert_eq!(check(&all, "interval.ms"), "100 ClientMetrics interval.ms=100:ClientMetrics");
-        assert_eq!(check(&all, "match"), " Default");
+        assert_eq!(
+            summarize_entry(&all, "interval.ms"),
+            "100 ClientMetrics interval.ms=100:ClientMetrics"
+        );
+        assert_eq!(summarize_entry(&all, "match"), " Default");
     }
 }

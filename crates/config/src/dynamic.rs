@@ -70,7 +70,7 @@ impl Layers {
     /// Never fails, because stored configs must not stop a broker: configs that are invalid or not dynamic are ignored
     /// and their errors returned. If the rest violate a cross-key rule, it tries ignoring the dynamic listener configs,
     /// then the cluster-wide defaults, then the per-broker configs, and finally both layers. If this drops a security
-    /// config, [`Self::resolved`] fails.
+    /// config, [`Self::resolve_provider_references`] fails.
     pub fn with_dynamic(
         &self,
         cluster: &RawConfigs,
@@ -100,7 +100,7 @@ impl Layers {
             .iter()
             .any(|key| layers.broker.get(*key) != broker.get(*key))
         {
-            ignored.push(ConfigError::rule(
+            ignored.push(ConfigError::rule_violation(
                 "a dynamic config conflicts with this node's static configuration, so any listener that the \
                  dynamic `listeners` or `listener.security.protocol.map` adds, removes or changes stays closed: \
                  set these two dynamic configs again, or delete them"
@@ -134,7 +134,7 @@ impl Layers {
         overlay(&mut merged, cluster);
         overlay(&mut merged, broker);
         for name in CLAMPED_KEYS {
-            clamp(&mut merged, name);
+            clamp_assignment_interval(&mut merged, name);
         }
         Self {
             static_config: self.static_config.clone(),
@@ -158,12 +158,12 @@ impl Layers {
         BrokerConfig::read(&self.merged)
     }
 
-    /// Like [`Self::resolved`], but returns only the typed configuration.
+    /// Like [`Self::resolve_provider_references`], but returns only the typed configuration.
     ///
     /// # Errors
-    /// See [`Self::resolved`].
+    /// See [`Self::resolve_provider_references`].
     pub fn resolved_config(&self, lookup: &dyn Lookup) -> Result<BrokerConfig, ConfigError> {
-        self.resolved(lookup).map(|(config, _)| config)
+        self.resolve_provider_references(lookup).map(|(config, _)| config)
     }
 
     /// Returns [`Self::config`] and [`Self::texts`] with config provider references in dynamic security configs
@@ -172,14 +172,17 @@ impl Layers {
     ///
     /// # Errors
     /// Fails if a reference cannot be resolved, the result is invalid, or a stored security config was ignored.
-    pub fn resolved(&self, lookup: &dyn Lookup) -> Result<(BrokerConfig, RawConfigs), ConfigError> {
+    pub fn resolve_provider_references(
+        &self,
+        lookup: &dyn Lookup,
+    ) -> Result<(BrokerConfig, RawConfigs), ConfigError> {
         if let Some(name) = &self.ignored_security_config {
-            return Err(ConfigError::rule(format!(
+            return Err(ConfigError::rule_violation(format!(
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
         }
         let (providers, mut texts) =
-            (Providers::declared(&self.static_config)?, (*self.merged).clone());
+            (Providers::read_declared(&self.static_config)?, (*self.merged).clone());
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
         for (name, text) in self
             .merged
@@ -187,8 +190,10 @@ impl Layers {
             .filter(|(name, _)| is_dynamic(*name) && security_checks::is_security_config(name))
         {
             texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
-            if let Some(provider) = providers.undeclared(text).filter(|_| is_sensitive(name)) {
-                return Err(ConfigError::rule(format!(
+            if let Some(provider) =
+                providers.find_undeclared_provider(text).filter(|_| is_sensitive(name))
+            {
+                return Err(ConfigError::rule_violation(format!(
                     "{name} refers to config provider {provider}, which is not declared in config.providers in \
                      this node's configuration file"
                 )));
@@ -262,7 +267,7 @@ impl Layers {
         // Reject misspelled listener keys, but only new ones: one that is already set must not block other changes.
         for name in configs.keys().filter(|name| !self.merged.contains_key(*name)) {
             if let Some(intended) = security_checks::intended_listener_key(name) {
-                return Err(ConfigError::rule(format!(
+                return Err(ConfigError::rule_violation(format!(
                     "unknown key {name}; did you mean {intended}?"
                 )));
             }
@@ -286,12 +291,12 @@ impl Layers {
             let prefix =
                 format!("Dynamic thread count update validation failed for {name}={after}");
             if after < before / 2 {
-                return Err(ConfigError::rule(format!(
+                return Err(ConfigError::rule_violation(format!(
                     "{prefix}, value should be at least half the current value {before}"
                 )));
             }
             if before * 2 < after {
-                return Err(ConfigError::rule(format!(
+                return Err(ConfigError::rule_violation(format!(
                     "{prefix}, value should not be greater than double the current value {before}"
                 )));
             }
@@ -316,7 +321,7 @@ impl Layers {
         } else {
             return Ok(());
         };
-        Err(ConfigError::rule(format!("Log cleaner threads {problem}")))
+        Err(ConfigError::rule_violation(format!("Log cleaner threads {problem}")))
     }
 
     fn number(&self, name: &str) -> Option<i64> {
@@ -342,7 +347,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
     };
     let reject = |text: &str, names: Vec<&str>| match names.as_slice() {
         [] => Ok(()),
-        names => Err(ConfigError::rule(format!("{text}: [{}]", names.join(", ")))),
+        names => Err(ConfigError::rule_violation(format!("{text}: [{}]", names.join(", ")))),
     };
     let scope = |name: &str| table::broker_key(name).map(|key| key.scope);
     reject(
@@ -409,7 +414,7 @@ fn overlay(texts: &mut RawConfigs, overrides: &RawConfigs) {
 }
 
 /// Clamps the assignment interval `name`, if it is set, to its `min` and `max` keys.
-fn clamp(texts: &mut RawConfigs, name: &str) {
+fn clamp_assignment_interval(texts: &mut RawConfigs, name: &str) {
     let number = |name: &str| -> Option<i64> {
         let text = texts.get(name).map(String::as_str);
         text.or_else(|| table::broker_key(name)?.default_text())?.trim().parse().ok()
@@ -465,7 +470,7 @@ mod tests {
         properties.split(';').filter_map(pair).collect()
     }
 
-    fn node() -> Layers {
+    fn combined_node_layers() -> Layers {
         Layers::new(texts(
             "process.roles=broker,controller;node.id=1;controller.listener.names=CONTROLLER;\
              listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093;\
@@ -473,45 +478,60 @@ mod tests {
         ))
     }
 
-    fn check(target: Target, properties: &str) -> String {
-        let outcome = node().validate_change(target, &texts(properties));
+    fn validation_outcome(target: Target, properties: &str) -> String {
+        let outcome = combined_node_layers().validate_change(target, &texts(properties));
         outcome.map_or_else(|error| error.to_string(), |()| "fine".to_owned())
     }
 
     #[test]
     fn changes_are_validated_in_the_same_order_as_kafka() {
         use Target::{Broker, ClusterDefault};
-        assert_eq!(check(ClusterDefault, "log.retention.ms=9;my.own=1"), "fine");
-        assert_eq!(check(Broker, "max.connections=10;num.io.threads=16"), "fine");
+        assert_eq!(validation_outcome(ClusterDefault, "log.retention.ms=9;my.own=1"), "fine");
+        assert_eq!(validation_outcome(Broker, "max.connections=10;num.io.threads=16"), "fine");
         assert_eq!(
-            check(Broker, "node.id=2;num.partitions=3"),
+            validation_outcome(Broker, "node.id=2;num.partitions=3"),
             "Cannot update these configs dynamically: [node.id, num.partitions]"
         );
         assert_eq!(
-            check(Broker, "log.segment.bytes=1"),
+            validation_outcome(Broker, "log.segment.bytes=1"),
             "Invalid value 1 for configuration log.segment.bytes: Value must be at least 1048576"
         );
         assert_eq!(
-            check(ClusterDefault, "cordoned.log.dirs=/a"),
+            validation_outcome(ClusterDefault, "cordoned.log.dirs=/a"),
             "Cannot update these configs at default cluster level, broker id must be specified: \
              [cordoned.log.dirs]"
         );
-        assert!(check(Broker, "ssl.keystore.location=/a").contains("per-listener"));
+        assert!(validation_outcome(Broker, "ssl.keystore.location=/a").contains("per-listener"));
         for harmless in [
             "listener.name.x.ssl.keystore.location=/a",
             "sasl.kerberos.min.time.before.relogin=5",
             "ssl.endpoint.identification.algorithm=",
             "principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
         ] {
-            assert_eq!(check(Broker, harmless), "fine", "{harmless}");
+            assert_eq!(validation_outcome(Broker, harmless), "fine", "{harmless}");
         }
-        assert!(check(Broker, "principal.builder.class=com.acme.B").contains("Java class"));
-        assert_eq!(check(Broker, "log.cleaner.threads=2"), "fine");
-        assert!(check(Broker, "log.cleaner.threads=0").contains("should be at least 1"));
-        assert!(check(Broker, "log.cleaner.threads=3").contains("double the current value 1"));
-        assert!(check(Broker, "num.io.threads=17").contains("double the current value 8"));
-        assert!(check(Broker, "num.io.threads=3").contains("at least half the current value 8"));
-        assert!(check(Broker, "cordoned.log.dirs=/b").contains("must be present in log.dirs"));
+        assert!(
+            validation_outcome(Broker, "principal.builder.class=com.acme.B").contains("Java class")
+        );
+        assert_eq!(validation_outcome(Broker, "log.cleaner.threads=2"), "fine");
+        assert!(
+            validation_outcome(Broker, "log.cleaner.threads=0").contains("should be at least 1")
+        );
+        assert!(
+            validation_outcome(Broker, "log.cleaner.threads=3")
+                .contains("double the current value 1")
+        );
+        assert!(
+            validation_outcome(Broker, "num.io.threads=17").contains("double the current value 8")
+        );
+        assert!(
+            validation_outcome(Broker, "num.io.threads=3")
+                .contains("at least half the current value 8")
+        );
+        assert!(
+            validation_outcome(Broker, "cordoned.log.dirs=/b")
+                .contains("must be present in log.dirs")
+        );
     }
 
     #[test]
@@ -534,21 +554,28 @@ mod tests {
             (static_listeners, "SSL", "Security protocol cannot be updated"),
         ] {
             let properties = format!("listeners={listeners};{map}:{protocol}");
-            let outcome = check(Target::Broker, &properties);
+            let outcome = validation_outcome(Target::Broker, &properties);
             assert!(outcome.contains(expected), "{properties}: {outcome}");
             // If invalid listener configs were stored anyway, they are ignored and the other configs still apply.
             let stored = texts(&format!("{properties};ssl.client.auth=required"));
-            let (layers, ignored) = node().with_dynamic(&RawConfigs::new(), &stored);
+            let (layers, ignored) =
+                combined_node_layers().with_dynamic(&RawConfigs::new(), &stored);
             assert_eq!(ignored.is_empty(), expected == "fine", "{properties}");
             assert_eq!(layers.texts()["listeners"] == static_listeners, expected != "fine");
-            assert!(layers.resolved(&crate::NoLookup).unwrap().1.contains_key("ssl.client.auth"));
+            assert!(
+                layers
+                    .resolve_provider_references(&crate::NoLookup)
+                    .unwrap()
+                    .1
+                    .contains_key("ssl.client.auth")
+            );
         }
     }
 
     #[test]
     fn removed_listener_stays_removed_when_static_config_adds_another() {
         let static_listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
-        let mut static_config = node().texts().clone();
+        let mut static_config = combined_node_layers().texts().clone();
         static_config.extend(texts(&format!(
             "listeners={static_listeners},OLD://127.0.0.1:1,NEW://127.0.0.1:2;advertised.listeners=PLAINTEXT://a:1,NEW://a:2;\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,NEW:PLAINTEXT"
@@ -589,8 +616,8 @@ mod tests {
     fn resolving_fails_if_a_stored_security_config_was_ignored() {
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
         let resolved = |extra| {
-            let (layers, _) =
-                node().with_dynamic(&RawConfigs::new(), &texts(&format!("{invalid};{extra}")));
+            let (layers, _) = combined_node_layers()
+                .with_dynamic(&RawConfigs::new(), &texts(&format!("{invalid};{extra}")));
             layers.resolved_config(&crate::NoLookup).map_err(|error| error.to_string())
         };
         assert!(resolved("log.retention.ms=7").is_ok());
@@ -601,7 +628,8 @@ mod tests {
     #[test]
     fn per_broker_overrides_cluster_default_which_overrides_static() {
         let age = |cluster, broker| {
-            let (layers, ignored) = node().with_dynamic(&texts(cluster), &texts(broker));
+            let (layers, ignored) =
+                combined_node_layers().with_dynamic(&texts(cluster), &texts(broker));
             assert!(ignored.is_empty(), "{ignored:?}");
             let (topic, _) = layers.topic_config(&RawConfigs::new());
             topic.retention_age.unwrap().as_millis()
@@ -614,13 +642,14 @@ mod tests {
     #[test]
     fn invalid_stored_configs_are_ignored() {
         let cluster = texts("node.id=9;log.segment.bytes=x;log.retention.ms=6");
-        let (layers, ignored) = node().with_dynamic(&cluster, &RawConfigs::new());
+        let (layers, ignored) = combined_node_layers().with_dynamic(&cluster, &RawConfigs::new());
         assert_eq!(ignored.len(), 2);
         assert_eq!(layers.texts().get("log.retention.ms").map(String::as_str), Some("6"));
         assert_eq!(layers.config().unwrap().node_id.0, 1);
         let broken =
             texts("log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1");
-        let (layers, ignored) = node().with_dynamic(&broken, &texts("log.retention.ms=7"));
+        let (layers, ignored) =
+            combined_node_layers().with_dynamic(&broken, &texts("log.retention.ms=7"));
         assert!(!ignored.is_empty());
         assert_eq!(layers.texts().get("log.retention.ms").map(String::as_str), Some("7"));
     }

@@ -1,6 +1,6 @@
 //! Rules for adding and removing listeners through dynamic configs (KIP-226).
 
-use crate::address::{SecurityProtocol, endpoint};
+use crate::address::{SecurityProtocol, parse_listener_endpoint};
 use crate::broker::{BrokerConfig, Listeners};
 use crate::error::ConfigError;
 use crate::settings::RawConfigs;
@@ -29,8 +29,9 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
         return fallback;
     };
     let stored = dynamic.get("listeners").unwrap_or(static_value);
-    let name_of =
-        |entry: &String| endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default();
+    let name_of = |entry: &String| {
+        parse_listener_endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default()
+    };
     let (stored, static_listeners) = (split_list(stored), config.listeners);
     let stored_map = dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
     let is_unchanged = |entry: &String, name: &String| {
@@ -62,7 +63,7 @@ pub(crate) fn check_against_static(
     new: &BrokerConfig,
 ) -> Result<(), ConfigError> {
     let (old, new) = (&static_config.listeners, &new.listeners);
-    let fail = |text: String| Err(ConfigError::rule(text));
+    let fail = |text: String| Err(ConfigError::rule_violation(text));
     if !old.controller().eq(new.controller()) {
         return fail("Controller listeners cannot be updated dynamically".to_owned());
     }
@@ -95,7 +96,7 @@ pub(crate) fn check_unchanged(
             Some(after) if after != before => "Address",
             _ => continue,
         };
-        return Err(ConfigError::rule(format!(
+        return Err(ConfigError::rule_violation(format!(
             "{attribute} cannot be updated for existing listener {}: add a listener with a different name",
             before.name
         )));

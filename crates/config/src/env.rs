@@ -4,7 +4,7 @@
 //! and `___` a dash. Bitnami's image uses the prefix `KAFKA_CFG_`. Variables for the images' own scripts are ignored,
 //! as are those that Kubernetes and Docker set for a service named kafka.
 
-use crate::{key::Fallback, table};
+use crate::{key::KeyDefault, table};
 
 /// The config key that a variable maps to, if any.
 pub fn key_of(variable: &str) -> Option<String> {
@@ -17,7 +17,7 @@ pub fn key_of(variable: &str) -> Option<String> {
 }
 
 /// The variable that sets a key.
-pub(crate) fn variable_of(key: &str) -> String {
+pub(crate) fn variable_for_key(key: &str) -> String {
     let name = key.replace('_', "__").replace('-', "___").replace('.', "_");
     format!("KAFKA_{}", name.to_uppercase())
 }
@@ -29,7 +29,7 @@ pub(crate) fn key_for_setting(variable: &str, value: &str) -> Option<String> {
     let accepts_empty = || {
         let definition = table::broker_key(table::listener_base(&key).unwrap_or(&key));
         definition
-            .is_some_and(|key| matches!(key.default, Fallback::Text(_)) && key.parse("").is_ok())
+            .is_some_and(|key| matches!(key.default, KeyDefault::Text(_)) && key.parse("").is_ok())
     };
     (!value.trim().is_empty() || accepts_empty()).then_some(key)
 }

@@ -48,15 +48,15 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    pub(crate) fn value(name: &str, value: &str, reason: impl Into<String>) -> Self {
+    pub(crate) fn invalid_value(name: &str, value: &str, reason: impl Into<String>) -> Self {
         Self::Value { name: name.to_owned(), value: value.to_owned(), reason: reason.into() }
     }
 
-    pub(crate) fn list(name: &str, reason: impl Into<String>) -> Self {
+    pub(crate) fn invalid_list(name: &str, reason: impl Into<String>) -> Self {
         Self::List { name: name.to_owned(), reason: reason.into() }
     }
 
-    pub(crate) fn rule(text: impl Into<String>) -> Self {
+    pub(crate) fn rule_violation(text: impl Into<String>) -> Self {
         Self::Rule(text.into())
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::{
     env,
-    key::{Check, Fallback, Importance, Key, Scope, Status},
+    key::{Check, Importance, Key, KeyDefault, Scope, Status},
     removed_keys,
     security_checks::AUTHORIZER_KEYS,
     settings::{Setting, Settings},
@@ -108,7 +108,7 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
     }
     if resource == "broker" {
         lines.push(format!("  update mode {}", update_mode(key.scope)));
-        let variable = env::variable_of(key.name);
+        let variable = env::variable_for_key(key.name);
         if env::key_of(&variable).as_deref() == Some(key.name) {
             lines.push(format!("  environment {variable}"));
         }
@@ -174,13 +174,13 @@ fn inherited_keys(key: &Key) -> String {
 
 fn default_text(key: &Key) -> String {
     match key.default {
-        Fallback::Required => "required".to_owned(),
-        Fallback::Null => "none".to_owned(),
-        Fallback::Text("") => "empty".to_owned(),
-        Fallback::Text("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
+        KeyDefault::Required => "required".to_owned(),
+        KeyDefault::Null => "none".to_owned(),
+        KeyDefault::Text("") => "empty".to_owned(),
+        KeyDefault::Text("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
             "no limit".to_owned()
         }
-        Fallback::Text(text) => text.to_owned(),
+        KeyDefault::Text(text) => text.to_owned(),
     }
 }
 

@@ -18,17 +18,17 @@ const SERVER_SECTION: &str = "KafkaServer";
 pub(crate) type JaasSetting = (String, String, usize);
 
 /// Returns the first module in the `KafkaClient` section that supports `mechanism`.
-pub(crate) fn client_module(
+pub(crate) fn find_client_login_module(
     path: &str,
     java: &SystemProperties,
     lookup: &dyn Lookup,
     mechanism: &str,
 ) -> Result<String, String> {
-    let sections = sections(&lookup.file(path)?, java)?;
+    let sections = parse_sections(&lookup.file(path)?, java)?;
     let mut modules =
         sections.into_iter().filter(|it| it.name == CLIENT_SECTION).flat_map(|it| it.modules);
-    let found =
-        modules.find(|it| mechanisms(it).iter().any(|it| it.eq_ignore_ascii_case(mechanism)));
+    let found = modules
+        .find(|it| supported_mechanisms(it).iter().any(|it| it.eq_ignore_ascii_case(mechanism)));
     found.ok_or_else(|| {
         format!("the section {CLIENT_SECTION} is missing, or has no login module for {mechanism}")
     })
@@ -38,13 +38,13 @@ pub(crate) fn client_module(
 ///
 /// # Errors
 /// Fails if the file is unreadable or malformed. The message never includes values from the file.
-pub(crate) fn settings(
+pub(crate) fn derive_jaas_settings(
     path: &str,
     java: &SystemProperties,
     lookup: &dyn Lookup,
     texts: &RawConfigs,
 ) -> Result<Vec<JaasSetting>, String> {
-    let sections = sections(&lookup.file(path)?, java)?;
+    let sections = parse_sections(&lookup.file(path)?, java)?;
     let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();
     let local_listeners =
         get("listeners").split(',').filter_map(|entry| Some(entry.split_once("://")?.0));
@@ -62,9 +62,9 @@ pub(crate) fn settings(
         };
         // Custom login modules are unsupported, and their mechanism is unknown. Configure the first one for every
         // mechanism, so that any SASL listener rejects it rather than ignoring it.
-        let custom = section.modules.iter().find(|module| mechanisms(module).is_empty());
+        let custom = section.modules.iter().find(|module| supported_mechanisms(module).is_empty());
         let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
-        let modules = section.modules.iter().map(|module| (module, mechanisms(module)));
+        let modules = section.modules.iter().map(|module| (module, supported_mechanisms(module)));
         for (module, mechanisms) in modules.chain(custom).filter(|_| !listener.is_empty()) {
             for mechanism in mechanisms {
                 let key = &format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
@@ -86,7 +86,7 @@ const ALL_MECHANISMS: [&str; 5] =
     ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 
 /// The mechanisms that a module supports, in lower case.
-fn mechanisms(module: &str) -> &'static [&'static str] {
+fn supported_mechanisms(module: &str) -> &'static [&'static str] {
     let class = module.split_whitespace().next().unwrap_or_default();
     match class.rsplit('.').next().unwrap_or_default() {
         "PlainLoginModule" => &["plain"],
@@ -107,7 +107,7 @@ struct Section {
 
 /// Parses a file into JAAS sections, `name { module; module; };`, honoring Java's comments and quoting. Errors report
 /// line numbers but no names: if a quote is missing, a name may be part of a password.
-fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
+fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
     let (mut sections, mut names) = (Vec::new(), BTreeSet::new());
     let (mut current, mut pending, mut line): (Option<Section>, String, usize) =
         (None, String::new(), 1);
@@ -191,7 +191,7 @@ fn read_quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) ->
 
 #[cfg(test)]
 mod tests {
-    use ottla_testkit::{CountingAllocator, Random, ReplayHint, cases, seed};
+    use ottla_testkit::{CountingAllocator, Random, ReplayHint, case_count, seed};
 
     use super::*;
 
@@ -223,7 +223,12 @@ mod tests {
         texts: &[(&str, &str)],
     ) -> Result<Vec<JaasSetting>, String> {
         let texts = texts.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned()));
-        settings("/j.conf", &java(), &SingleFileLookup(file), &texts.collect())
+        derive_jaas_settings(
+            "/j.conf",
+            &empty_system_properties(),
+            &SingleFileLookup(file),
+            &texts.collect(),
+        )
     }
 
     #[test]
@@ -276,7 +281,10 @@ mod tests {
 
     /// The modules of the only section.
     fn modules(text: &str) -> Vec<String> {
-        sections(&format!("KafkaServer {{ {text} }};"), &java()).unwrap().remove(0).modules
+        parse_sections(&format!("KafkaServer {{ {text} }};"), &empty_system_properties())
+            .unwrap()
+            .remove(0)
+            .modules
     }
 
     #[test]
@@ -284,7 +292,8 @@ mod tests {
         assert_eq!(modules("a required b='x;y' c=\"1;\n;"), ["a required b='x;y' c=\"1;\";"]);
         assert_eq!(modules("a/* ; */required/ ; }\n;"), ["a required;"]);
         assert_eq!(modules("/*/ b required; */ a required;"), ["a required;"]);
-        let error = sections("A { a b=\"\\\n\"; c }", &java()).err().unwrap();
+        let error =
+            parse_sections("A { a b=\"\\\n\"; c }", &empty_system_properties()).err().unwrap();
         assert_eq!(error, "line 2: a login module does not end with a semicolon");
     }
 
@@ -294,7 +303,7 @@ mod tests {
         let command = format!("OTTLA_SEED={seed} cargo test -p ottla-config --lib {test}");
         let _replay = ReplayHint::new(command);
         let mut random = Random::new(seed);
-        for _ in 0..cases(3_000) {
+        for _ in 0..case_count(3_000) {
             check(&mut random);
         }
     }
@@ -340,7 +349,12 @@ mod tests {
                 }
             }
             let file = String::from_utf8_lossy(&bytes).into_owned();
-            match settings("/j.conf", &java(), &SingleFileLookup(&file), &texts) {
+            match derive_jaas_settings(
+                "/j.conf",
+                &empty_system_properties(),
+                &SingleFileLookup(&file),
+                &texts,
+            ) {
                 Ok(found) => {
                     assert!(found.iter().all(|(key, ..)| key.ends_with(".sasl.jaas.config")));
                 }
@@ -355,7 +369,12 @@ mod tests {
         for piece in ["a;", "x.PlainLoginModule a=\"b\\\"\";", "/**/", "\"\n"] {
             let file = format!("KafkaServer {{ {} ;}};", piece.repeat(10_000));
             let (found, usage) = CountingAllocator::measure(|| {
-                settings("/j.conf", &java(), &SingleFileLookup(&file), &texts)
+                derive_jaas_settings(
+                    "/j.conf",
+                    &empty_system_properties(),
+                    &SingleFileLookup(&file),
+                    &texts,
+                )
             });
             assert!(found.is_ok_and(|found| found.len() <= 2 * ALL_MECHANISMS.len()), "{piece}");
             assert!(usage.peak < 40 * file.len(), "{piece}: {usage:?} for {} bytes", file.len());
@@ -377,13 +396,17 @@ mod tests {
     #[test]
     fn unresolved_property_reference_is_an_error() {
         for value in [r#""${word}""#, r"'\${word}'"] {
-            let error =
-                sections(&format!("\nA {{ a required p = {value}; }};"), &java()).err().unwrap();
+            let error = parse_sections(
+                &format!("\nA {{ a required p = {value}; }};"),
+                &empty_system_properties(),
+            )
+            .err()
+            .unwrap();
             assert!(error.starts_with("line 2 refers to a system property"), "{error}");
         }
     }
 
-    fn java() -> SystemProperties {
+    fn empty_system_properties() -> SystemProperties {
         SystemProperties::default()
     }
 }

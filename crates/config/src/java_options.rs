@@ -83,12 +83,12 @@ impl SystemProperties {
     }
 
     /// The names of the properties set here that Ottla supports in `KAFKA_OPTS`.
-    pub(crate) fn supported(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn supported_properties(&self) -> impl Iterator<Item = &'static str> {
         SUPPORTED.into_iter().filter(|name| self.0.contains_key(*name))
     }
 
     /// The security properties that have no effect, each with the reason.
-    pub(crate) fn ignored(&self) -> impl Iterator<Item = (&str, &'static str)> {
+    pub(crate) fn ignored_properties(&self) -> impl Iterator<Item = (&str, &'static str)> {
         let names = self.0.keys().map(String::as_str);
         names.filter(|name| SECURITY_PREFIXES.iter().any(|it| name.starts_with(it))).filter_map(
             |name| {

@@ -10,7 +10,7 @@ pub struct Key {
     /// The value type.
     pub kind: Kind,
     /// The default value.
-    pub default: Fallback,
+    pub default: KeyDefault,
     /// The allowed values.
     pub check: Check,
     /// The importance level that Kafka assigns to the key.
@@ -75,7 +75,7 @@ impl Kind {
 
 /// The default of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fallback {
+pub enum KeyDefault {
     /// There is no default; the key must be set.
     Required,
     /// The default is null.
@@ -177,12 +177,12 @@ pub struct Synonym {
     /// Name of the broker key.
     pub name: &'static str,
     /// Conversion of its value to the other key's unit.
-    pub convert: Convert,
+    pub convert: UnitConversion,
 }
 
 /// Conversion from a broker key's unit to a topic key's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Convert {
+pub enum UnitConversion {
     /// No conversion.
     Same,
     /// Hours to milliseconds.
@@ -192,22 +192,22 @@ pub enum Convert {
 }
 
 pub(crate) const fn same_unit(name: &'static str) -> Synonym {
-    Synonym { name, convert: Convert::Same }
+    Synonym { name, convert: UnitConversion::Same }
 }
 
 pub(crate) const fn hours(name: &'static str) -> Synonym {
-    Synonym { name, convert: Convert::Hours }
+    Synonym { name, convert: UnitConversion::Hours }
 }
 
 pub(crate) const fn minutes(name: &'static str) -> Synonym {
-    Synonym { name, convert: Convert::Minutes }
+    Synonym { name, convert: UnitConversion::Minutes }
 }
 
 const fn key(name: &'static str, kind: Kind) -> Key {
     Key {
         name,
         kind,
-        default: Fallback::Null,
+        default: KeyDefault::Null,
         check: Check::Any,
         importance: Importance::Medium,
         scope: Scope::ReadOnly,
@@ -255,23 +255,23 @@ impl Key {
     /// The default as a string, if there is one.
     pub fn default_text(&self) -> Option<&'static str> {
         match self.default {
-            Fallback::Text(text) => Some(text),
-            Fallback::Null | Fallback::Required => None,
+            KeyDefault::Text(text) => Some(text),
+            KeyDefault::Null | KeyDefault::Required => None,
         }
     }
 
-    pub(crate) const fn or(mut self, text: &'static str) -> Self {
-        self.default = Fallback::Text(text);
+    pub(crate) const fn default_to(mut self, text: &'static str) -> Self {
+        self.default = KeyDefault::Text(text);
         self
     }
 
-    pub(crate) const fn null(mut self) -> Self {
-        self.default = Fallback::Null;
+    pub(crate) const fn default_null(mut self) -> Self {
+        self.default = KeyDefault::Null;
         self
     }
 
     pub(crate) const fn required(mut self) -> Self {
-        self.default = Fallback::Required;
+        self.default = KeyDefault::Required;
         self
     }
 
@@ -288,7 +288,7 @@ impl Key {
         self.check(Check::Between(min, max))
     }
 
-    pub(crate) const fn between_f(self, min: f64, max: f64) -> Self {
+    pub(crate) const fn between_floats(self, min: f64, max: f64) -> Self {
         self.check(Check::BetweenF(min, max))
     }
 
@@ -300,16 +300,16 @@ impl Key {
         self.check(Check::OneOfAnyCase(values))
     }
 
-    pub(crate) const fn list(self, of: &'static [&'static str], empty: bool) -> Self {
+    pub(crate) const fn list_of(self, of: &'static [&'static str], empty: bool) -> Self {
         self.check(Check::List { of, empty })
     }
 
-    pub(crate) const fn high(mut self) -> Self {
+    pub(crate) const fn high_importance(mut self) -> Self {
         self.importance = Importance::High;
         self
     }
 
-    pub(crate) const fn low(mut self) -> Self {
+    pub(crate) const fn low_importance(mut self) -> Self {
         self.importance = Importance::Low;
         self
     }
@@ -344,7 +344,7 @@ impl Key {
         self
     }
 
-    pub(crate) const fn from(mut self, synonyms: &'static [Synonym]) -> Self {
+    pub(crate) const fn inherits_from(mut self, synonyms: &'static [Synonym]) -> Self {
         self.synonyms = synonyms;
         self
     }

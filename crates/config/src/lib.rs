@@ -43,14 +43,14 @@ mod value;
 
 pub use address::{Listener, SecurityProtocol, Voter, host_port};
 pub use broker::{
-    AuthorizerConfig, Bounded, BrokerConfig, CleanerConfig, CleanupPolicy, ClientAuth, Compression,
-    ConsumerGroups, ControllerConfig, DEAD_LETTER_TOPIC, DirConfig, Durability, FetchConfig,
-    GroupConfig, HttpConfig, InternalTopic, IssuerConfig, LifecycleConfig, ListenerSecurity,
-    Listeners, LogConfig, NetworkConfig, OffsetsTopic, ProduceValidation, QuorumConfig,
-    QuotaConfig, QuotaWindow, ReplicationConfig, Roles, SaslConfig, ScrubConfig, SecretSource,
-    SecurityConfig, ShareConfig, ShareGroupConfig, ShareStart, StoreConfig, StreamsConfig,
-    ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig, TopicPolicy,
-    TransactionConfig, effective_topic_texts,
+    AuthorizerConfig, BoundedDuration, BrokerConfig, CleanerConfig, CleanupPolicy, ClientAuth,
+    Compression, ConsumerGroups, ControllerConfig, DEAD_LETTER_TOPIC, DirConfig, Durability,
+    FetchConfig, GroupConfig, HttpConfig, InternalTopic, IssuerConfig, LifecycleConfig,
+    ListenerSecurity, Listeners, LogConfig, NetworkConfig, OffsetsTopic, ProduceValidation,
+    QuorumConfig, QuotaConfig, QuotaWindow, ReplicationConfig, Roles, SaslConfig, ScrubConfig,
+    SecretSource, SecurityConfig, ShareAutoOffsetReset, ShareConfig, ShareGroupConfig, StoreConfig,
+    StreamsConfig, ThrottledReplicas, TimestampType, TlsConfig, TokenConfig, TopicConfig,
+    TopicPolicy, TransactionConfig, effective_topic_texts,
 };
 pub use client::resolve_client_settings;
 pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
@@ -60,7 +60,7 @@ pub use env::key_of as key_of_variable;
 pub use error::ConfigError;
 pub use explain::{explain, page};
 pub use java_options::java_trust_store;
-pub use key::{Check, Convert, Fallback, Importance, Key, Kind, Scope, Status, Synonym};
+pub use key::{Check, Importance, Key, KeyDefault, Kind, Scope, Status, Synonym, UnitConversion};
 pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,
 };
@@ -77,9 +77,21 @@ pub use topic::{
 pub use value::{HIDDEN, Secret, Value, split_list};
 
 // Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `BoundedDuration`")]
+#[doc(hidden)]
+pub use BoundedDuration as Bounded;
+#[deprecated(since = "0.1.2", note = "renamed to `KeyDefault`")]
+#[doc(hidden)]
+pub use KeyDefault as Fallback;
 #[deprecated(since = "0.1.2", note = "renamed to `RawConfigs`")]
 #[doc(hidden)]
 pub use RawConfigs as Texts;
+#[deprecated(since = "0.1.2", note = "renamed to `ShareAutoOffsetReset`")]
+#[doc(hidden)]
+pub use ShareAutoOffsetReset as ShareStart;
+#[deprecated(since = "0.1.2", note = "renamed to `UnitConversion`")]
+#[doc(hidden)]
+pub use UnitConversion as Convert;
 
 /// Deprecated alias of [`ConfigSynonym`].
 #[deprecated(since = "0.1.2", note = "renamed to `ConfigSynonym`")]

@@ -3,6 +3,8 @@
 //! Sources, in increasing order of precedence: built-in defaults (only without a file), file, environment, command
 //! line. All errors are reported together. Warnings become [`Notice`]s, which are logged once at startup.
 
+mod key_checks;
+
 use std::{fmt, sync::Arc};
 
 use crate::{
@@ -12,14 +14,11 @@ use crate::{
     error::ConfigError,
     jaas_file,
     java_options::{OTHER_JVM_VARIABLES, SystemProperties},
-    key::{Kind, Status},
     properties,
     provider::{Lookup, Providers},
-    removed_keys,
     revocation::RevocationConfig,
-    security_checks::{self, AUTHORIZER_KEYS},
+    security_checks,
     settings::{Origin, Setting, Settings},
-    suggest, table,
 };
 
 /// The sources of a configuration.
@@ -166,6 +165,9 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loader.default_to_loopback_listeners();
     let texts = loader.settings.texts();
     let config = BrokerConfig::read(&texts);
+    if config.as_ref().is_ok_and(|config| !config.security.listeners.is_empty()) {
+        loader.problems.append(&mut loader.problems_if_secured);
+    }
     match config {
         Ok(config) if loader.problems.is_empty() => {
             loader.warn_about_suspicious_settings(&config);
@@ -196,6 +198,8 @@ pub(crate) struct Loader {
     pub(crate) settings: Settings,
     pub(crate) notices: Vec<Notice>,
     pub(crate) problems: Vec<Problem>,
+    /// Problems that stop the node only if a listener uses TLS or SASL.
+    problems_if_secured: Vec<Problem>,
     /// Whether there is no file. If so, the error for a missing key names the environment variable to set.
     is_env_only: bool,
 }
@@ -216,7 +220,7 @@ impl Loader {
     fn add_problem(&mut self, error: ConfigError) {
         let origin = match &error {
             ConfigError::Missing { name } if self.is_env_only => {
-                Some(Origin::Env { variable: env::variable_of(name) })
+                Some(Origin::Env { variable: env::variable_for_key(name) })
             }
             _ => self.origin_of(&error).cloned(),
         };
@@ -249,8 +253,10 @@ impl Loader {
                 Ok(entry) => entry,
                 Err(error) => {
                     let origin = Some(origin(error.line));
-                    self.problems
-                        .push(Problem { origin, error: ConfigError::rule(error.to_string()) });
+                    self.problems.push(Problem {
+                        origin,
+                        error: ConfigError::rule_violation(error.to_string()),
+                    });
                     continue;
                 }
             };
@@ -292,7 +298,7 @@ impl Loader {
     fn read_jaas_file(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let Some(path) = java.jaas_file() else { return };
-        match jaas_file::settings(path, &java, lookup, &self.settings.texts()) {
+        match jaas_file::derive_jaas_settings(path, &java, lookup, &self.settings.texts()) {
             Ok(found) => {
                 for (key, text, line) in found {
                     self.report_replaced_jaas_config(&key, path);
@@ -300,8 +306,9 @@ impl Loader {
                 }
             }
             Err(error) => {
-                let error =
-                    ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
+                let error = ConfigError::rule_violation(format!(
+                    "JAAS file {path} (set in KAFKA_OPTS): {error}"
+                ));
                 self.problems.push(Problem { origin: None, error });
             }
         }
@@ -312,9 +319,13 @@ impl Loader {
         let listener = key.split('.').nth(2).unwrap_or_default();
         for name in [&format!("listener.name.{listener}.sasl.jaas.config"), "sasl.jaas.config"] {
             let Some(Setting { origin, .. }) = self.settings.get(name) else { continue };
-            self.notices.push(Notice::Doubtful(format!(
-                "{origin}: as in Kafka, JAAS file {path} takes precedence over {name}; to override the file, set {key}"
-            )));
+            let notice = Notice::Doubtful(format!(
+                "{origin}: as in Kafka, JAAS file {path} takes precedence over {name}; to override the file, set \
+                 listener.name.LISTENER.MECHANISM.sasl.jaas.config"
+            ));
+            if !self.notices.contains(&notice) {
+                self.notices.push(notice);
+            }
         }
     }
 
@@ -325,24 +336,29 @@ impl Loader {
         if java.checks_revocation() {
             self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }
-        self.notices.extend(java.ignored().map(|(name, reason)| Notice::Inert {
+        self.notices.extend(java.ignored_properties().map(|(name, reason)| Notice::Inert {
             name: format!("-D{name}"),
             origin: origin(),
             reason: reason.to_owned(),
         }));
         for variable in OTHER_JVM_VARIABLES {
             let java = SystemProperties::read(&lookup.env(variable).unwrap_or_default(), lookup);
-            self.notices.extend(java.supported().map(|name| Notice::Inert {
+            self.notices.extend(java.supported_properties().map(|name| Notice::Inert {
                 name: format!("-D{name}"),
                 origin: Origin::Env { variable: variable.to_owned() },
                 reason: "Ottla reads Java options only from KAFKA_OPTS; move it there".to_owned(),
+            }));
+            self.notices.extend(java.ignored_properties().map(|(name, reason)| Notice::Inert {
+                name: format!("-D{name}"),
+                origin: Origin::Env { variable: variable.to_owned() },
+                reason: reason.to_owned(),
             }));
         }
     }
 
     fn resolve_references(&mut self, lookup: &dyn Lookup) {
         let texts = self.settings.texts();
-        let providers = match Providers::read(&texts) {
+        let providers = match Providers::read_with_implicit(&texts) {
             Ok(providers) => providers,
             Err(error) => return self.add_problem(error),
         };
@@ -353,154 +369,6 @@ impl Loader {
                 Err(error) => self.add_problem(error),
             }
         }
-    }
-
-    /// Reports keys that are unknown or have no effect.
-    fn check_key_names(&mut self, strict: bool) {
-        let settings = self.settings.clone();
-        for (name, setting) in settings.iter() {
-            if setting.origin == Origin::BuiltIn {
-                continue;
-            }
-            let base = table::listener_base(name).unwrap_or(name);
-            match table::broker_keys().find(|key| key.name == base) {
-                // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
-                // them.
-                Some(key) if key.is_tls_or_sasl_only() => {
-                    let reason = security_checks::unknown_mechanism_prefix(name);
-                    let (name, origin) = (name.to_owned(), setting.origin.clone());
-                    self.notices.extend(reason.map(|reason| Notice::Inert {
-                        name,
-                        origin,
-                        reason,
-                    }));
-                }
-                // The other critical keys apply to the whole node, so they do not exist with a listener prefix.
-                Some(_) if base != name && critical_family(base).is_some() => {
-                    self.report_unknown_key(name, setting, strict);
-                }
-                Some(key) => self.report_inert_key(name, &setting.origin, key.status),
-                None if is_component_key(name) => {}
-                None => self.report_unknown_key(name, setting, strict),
-            }
-        }
-    }
-
-    /// Reports quoted values, which are an error for [`CRITICAL_KEYS`] and otherwise a warning. Quotes are part of the
-    /// value, so `log.dirs="/data"` would silently create a directory with quotes in its name.
-    fn check_quoted_values(&mut self) {
-        let settings = self.settings.clone();
-        for (name, setting) in settings.iter() {
-            let text = setting.text.trim();
-            let is_quoted_with =
-                |char| 1 < text.len() && text.starts_with(char) && text.ends_with(char);
-            let Some(key) =
-                table::broker_key(name).filter(|_| is_quoted_with('"') || is_quoted_with('\''))
-            else {
-                continue;
-            };
-            let reason = "remove the quotes: they would be part of the value";
-            if critical_family(name).is_some() {
-                self.add_problem(ConfigError::value(name, text, reason));
-            } else if key.kind == Kind::String && key.parse(text).is_ok() {
-                let text = format!("{}: {name}: {reason}", setting.origin);
-                self.notices.push(Notice::Doubtful(text));
-            }
-        }
-    }
-
-    /// Reports values that contain ` #`: in a properties file, a comment must be on its own line.
-    fn check_inline_comments(&mut self) {
-        for (name, setting) in self.settings.iter() {
-            let is_text = table::broker_key(name)
-                .is_some_and(|key| matches!(key.kind, Kind::String | Kind::List));
-            if is_text
-                && setting.text.contains(" #")
-                && matches!(setting.origin, Origin::File { .. })
-            {
-                self.notices.push(Notice::Doubtful(format!(
-                    "{}: {name}: the text after # is part of the value; put comments on their own line",
-                    setting.origin
-                )));
-            }
-        }
-    }
-
-    fn report_inert_key(&mut self, name: &str, origin: &Origin, status: Status) {
-        let reason = match status {
-            Status::Meaningless(reason) => reason.to_owned(),
-            Status::NotYet(feature) => {
-                format!("{feature} is not supported yet")
-            }
-            Status::Used | Status::Refused(_) => return,
-        };
-        self.notices.push(Notice::Inert { name: name.to_owned(), origin: origin.clone(), reason });
-    }
-
-    fn report_unknown_key(&mut self, name: &str, setting: &Setting, strict: bool) {
-        let origin = setting.origin.clone();
-        if let Err(error) = RevocationConfig::reject_misspelt(name) {
-            return self.problems.push(Problem { origin: Some(origin), error });
-        }
-        if let Some(reason) = removed_keys::removal_reason(name) {
-            let (name, reason) = (name.to_owned(), reason.to_owned());
-            return self.notices.push(Notice::Inert { name, origin, reason });
-        }
-        let nearest = suggest::nearest(name, table::broker_keys().map(|key| key.name));
-        // The key may be an environment variable name pasted into the file.
-        let pasted =
-            || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
-        // Or it may lack its last word, as in `authorizer.class`.
-        let truncated = || {
-            let is_stem = |stem: &str| stem == name && stem.contains('.');
-            let mut keys = table::broker_keys().map(|key| key.name);
-            keys.find(|key| key.rsplit_once('.').is_some_and(|(stem, _)| is_stem(stem)))
-        };
-        let nearest = nearest
-            .or_else(pasted)
-            .or_else(truncated)
-            .or_else(|| security_checks::intended_listener_key(name))
-            .or_else(|| Some(table::broker_key(table::listener_base(name)?)?.name));
-        // Other programs' keys may name their own authorizers, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
-        let names_authorizer = is_authorizer_class(&setting.text)
-            && (name.contains("authori") || setting.text.contains("kafka."));
-        let nearest = names_authorizer.then_some("authorizer.class.name").or(nearest);
-        let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
-        if is_strict_error
-            || nearest.is_some_and(|intended| self.is_fatal_misspelling(name, intended, setting))
-        {
-            let hint = nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default();
-            let error = ConfigError::rule(format!("unknown key {name}{hint}"));
-            return self.problems.push(Problem { origin: Some(origin), error });
-        }
-        self.notices.push(Notice::Unknown { name: name.to_owned(), origin, nearest });
-    }
-
-    /// Whether a misspelling of the key `intended` must stop the node. It must if `intended` is critical and not set:
-    /// the node would listen on the wrong address, run unsecured, or store its data in the wrong place.
-    fn is_fatal_misspelling(&self, name: &str, intended: &str, setting: &Setting) -> bool {
-        let Some(family) = critical_family(intended) else { return false };
-        // A key that was meant for one listener is not replaced by the value for all listeners.
-        let prefix = table::listener_base(name)
-            .filter(|_| security_checks::is_security_config(intended))
-            .and_then(|base| name.strip_suffix(base))
-            .unwrap_or_default();
-        let is_set = |key: &&str| {
-            let setting = self.settings.get(&format!("{prefix}{key}"));
-            setting.is_some_and(|it| it.origin != Origin::BuiltIn && !it.text.trim().is_empty())
-        };
-        // An environment variable may belong to another program, so treat it as a misspelling only if its value looks
-        // like a listener, a path or an authorizer class.
-        let text = &setting.text;
-        if intended == "ssl.client.auth" {
-            // Keys such as `ssl.client.cert` are spelled similarly, and only this value protects anything.
-            return text.trim().eq_ignore_ascii_case("required") && !family.iter().any(is_set);
-        }
-        let is_meant_for_broker = !matches!(setting.origin, Origin::Env { .. })
-            || text.contains("://")
-            || text.starts_with('/')
-            || is_authorizer_class(text);
-        is_meant_for_broker && !text.trim().is_empty() && !family.iter().any(is_set)
     }
 
     fn warn_about_suspicious_settings(&mut self, config: &BrokerConfig) {
@@ -571,12 +439,6 @@ impl Loader {
     }
 }
 
-/// Whether a key belongs to a component that defines its own keys: a config provider, a plug-in or the authorizer.
-fn is_component_key(name: &str) -> bool {
-    let prefixes = ["config.providers.", "rsm.config.", "rlmm.config."];
-    AUTHORIZER_KEYS.contains(&name) || prefixes.iter().any(|prefix| name.starts_with(prefix))
-}
-
 /// Parses the `KEY=VALUE` argument of `--override`.
 ///
 /// # Errors
@@ -586,7 +448,7 @@ pub fn parse_override(text: &str) -> Result<(String, String), ConfigError> {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         }
-        _ => Err(ConfigError::rule(format!("expected KEY=VALUE, got {text:?}"))),
+        _ => Err(ConfigError::rule_violation(format!("expected KEY=VALUE, got {text:?}"))),
     }
 }
 
@@ -597,31 +459,4 @@ pub fn is_loopback(address: &str) -> bool {
         Ok(ip) => ip.is_loopback(),
         Err(_) => host.eq_ignore_ascii_case("localhost"),
     }
-}
-
-/// Keys that determine a node's identity, listeners, security and data location. The keys in each inner list are
-/// alternatives: setting one of them is sufficient.
-const CRITICAL_KEYS: &[&[&str]] = &[
-    &["process.roles"],
-    &["node.id", "broker.id"],
-    &["listeners"],
-    &["advertised.listeners"],
-    &["listener.security.protocol.map"],
-    &["controller.listener.names"],
-    &["controller.quorum.voters", "controller.quorum.bootstrap.servers"],
-    &["log.dirs", "log.dir"],
-    &["metadata.log.dir"],
-    &["authorizer.class.name"],
-    &["principal.builder.class"],
-    &["ssl.client.auth"],
-    &["sasl.enabled.mechanisms"],
-    &["sasl.oauthbearer.jwks.endpoint.url"],
-];
-
-fn critical_family(name: &str) -> Option<&'static [&'static str]> {
-    CRITICAL_KEYS.iter().copied().find(|family| family.contains(&name))
-}
-
-fn is_authorizer_class(text: &str) -> bool {
-    text.contains('.') && text.trim().trim_end_matches(['"', '\'']).ends_with("Authorizer")
 }

@@ -49,7 +49,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, SyntaxError> {
 /// Iterates over the entries, yielding an error for each malformed one.
 pub(crate) fn parse_entries(text: &str) -> impl Iterator<Item = Result<Property, SyntaxError>> {
     logical_lines(text).into_iter().map(|(line, logical)| {
-        let (key, value) = split(&logical);
+        let (key, value) = split_key_value(&logical);
         let unescape = |part: &str| unescape(part).ok_or(SyntaxError { line });
         Ok(Property { key: unescape(key)?, value: unescape(value)?, line })
     })
@@ -106,7 +106,7 @@ fn without_continuation(line: &str) -> Option<&str> {
 }
 
 /// Splits a logical line into its raw key and raw value.
-fn split(line: &str) -> (&str, &str) {
+fn split_key_value(line: &str) -> (&str, &str) {
     let mut escaped = false;
     for (at, char) in line.char_indices() {
         if escaped {
@@ -146,19 +146,19 @@ fn unescape(raw: &str) -> Option<String> {
 
 /// Decodes a `\uXXXX` escape, or two that form a surrogate pair.
 fn read_unicode_escape(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
-    let first = hex4(chars)?;
+    let first = read_four_hex_digits(chars)?;
     if !(0xD800..0xDC00).contains(&first) {
         return char::from_u32(first);
     }
     let second = match (chars.next(), chars.next()) {
-        (Some('\\'), Some('u')) => hex4(chars)?,
+        (Some('\\'), Some('u')) => read_four_hex_digits(chars)?,
         _ => return None,
     };
     let low = second.checked_sub(0xDC00).filter(|low| *low < 0x400)?;
     char::from_u32(0x10000 + ((first - 0xD800) << 10) + low)
 }
 
-fn hex4(chars: &mut Peekable<Chars<'_>>) -> Option<u32> {
+fn read_four_hex_digits(chars: &mut Peekable<Chars<'_>>) -> Option<u32> {
     (0..4).try_fold(0, |number, _| Some(number * 16 + chars.next()?.to_digit(16)?))
 }
 
@@ -196,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    fn check(text: &str) -> String {
+    fn parse_to_text(text: &str) -> String {
         match parse(text) {
             Ok(entries) => entries
                 .iter()
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn separators_comments_and_continuations_are_parsed() {
-        let parsed = check(
+        let parsed = parse_to_text(
             "\
 # comment
   ! comment \\
@@ -243,11 +243,11 @@ key\\ with\\ blanks\\=1 = v \r\n\
     #[test]
     fn escapes_are_decoded() {
         assert_eq!(
-            check(r"a=\t\n\r\f\q\u00e9\ud83d\ude00"),
+            parse_to_text(r"a=\t\n\r\f\q\u00e9\ud83d\ude00"),
             "1: \"a\" = \"\\t\\n\\r\\u{c}qé😀\"\n"
         );
         for invalid in [r"a=\u12", r"a=\u12g4", r"a=\ud83d", r"a=\ud83d\u0041", r"a=\udc00"] {
-            assert!(check(invalid).starts_with("! line 1:"), "{invalid}");
+            assert!(parse_to_text(invalid).starts_with("! line 1:"), "{invalid}");
         }
     }
 

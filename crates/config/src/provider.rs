@@ -61,22 +61,22 @@ pub(crate) struct Providers {
 
 impl Providers {
     /// Reads `config.providers` and its related keys.
-    pub(crate) fn read(texts: &RawConfigs) -> Result<Self, ConfigError> {
+    pub(crate) fn read_with_implicit(texts: &RawConfigs) -> Result<Self, ConfigError> {
         let unrestricted =
             |kind| Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
-        let mut all = Self::declared(texts)?;
+        let mut all = Self::read_declared(texts)?;
         for (name, kind) in [("env", ProviderKind::Env), ("file", ProviderKind::File)] {
             all.by_name.entry(name.to_owned()).or_insert_with(|| unrestricted(kind));
         }
         Ok(all)
     }
 
-    /// Like [`Self::read`], without the implicit `env` and `file` providers.
-    pub(crate) fn declared(texts: &RawConfigs) -> Result<Self, ConfigError> {
+    /// Like [`Self::read_with_implicit`], without the implicit `env` and `file` providers.
+    pub(crate) fn read_declared(texts: &RawConfigs) -> Result<Self, ConfigError> {
         let mut by_name = BTreeMap::new();
         let declared = texts.get("config.providers").map_or("", String::as_str);
         for name in split_list(declared) {
-            let kind = kind_of(&name, texts)?;
+            let kind = read_provider_kind(&name, texts)?;
             let provider = read_provider_params(&name, kind, texts)?;
             by_name.insert(name, provider);
         }
@@ -85,7 +85,7 @@ impl Providers {
 
     /// Returns `env`, `file` or `dir` if `text` refers to that provider and it is not declared. Other provider names
     /// are never returned, because what looks like a reference may be part of a password.
-    pub(crate) fn undeclared(&self, text: &str) -> Option<&'static str> {
+    pub(crate) fn find_undeclared_provider(&self, text: &str) -> Option<&'static str> {
         let is_used = |name: &&str| text.contains(&format!("${{{name}:"));
         ["env", "file", "dir"]
             .into_iter()
@@ -109,7 +109,7 @@ impl Providers {
             match self.by_name.get(name) {
                 Some(provider) => {
                     let value = provider.look_up(inner, lookup).map_err(|reason| {
-                        ConfigError::rule(format!("{key}: ${{{reference}}}: {reason}"))
+                        ConfigError::rule_violation(format!("{key}: ${{{reference}}}: {reason}"))
                     })?;
                     out.push_str(&value);
                     replaced = true;
@@ -153,7 +153,7 @@ impl Provider {
     }
 }
 
-fn kind_of(name: &str, texts: &RawConfigs) -> Result<ProviderKind, ConfigError> {
+fn read_provider_kind(name: &str, texts: &RawConfigs) -> Result<ProviderKind, ConfigError> {
     let key = format!("config.providers.{name}.class");
     let class = texts.get(&key).ok_or_else(|| ConfigError::Missing { name: key.clone() })?;
     match class.rsplit('.').next() {
@@ -166,7 +166,7 @@ fn kind_of(name: &str, texts: &RawConfigs) -> Result<ProviderKind, ConfigError> 
         _ => {
             let reason = "Java classes cannot be loaded; only Kafka's EnvVarConfigProvider, FileConfigProvider and \
                  DirectoryConfigProvider are built in";
-            Err(ConfigError::value(&key, class, reason))
+            Err(ConfigError::invalid_value(&key, class, reason))
         }
     }
 }
@@ -186,13 +186,17 @@ fn read_provider_params(
             Some("allowlist.pattern") if kind == ProviderKind::Env => {
                 let pattern = Regex::new(&format!("^(?:{text})$"));
                 provider.allowed_variables = Some(pattern.map_err(|_| {
-                    ConfigError::value(key, text, "invalid or unsupported regular expression")
+                    ConfigError::invalid_value(
+                        key,
+                        text,
+                        "invalid or unsupported regular expression",
+                    )
                 })?);
             }
             Some(_) => {
                 let reason =
                     "Ottla does not support this provider parameter and would not enforce it";
-                return Err(ConfigError::value(key, text, reason));
+                return Err(ConfigError::invalid_value(key, text, reason));
             }
             None => break,
         }
@@ -244,9 +248,10 @@ mod tests {
         }
     }
 
-    fn check(declared: &[(&str, &str)], text: &str) -> String {
+    fn resolve_to_text(declared: &[(&str, &str)], text: &str) -> String {
         let texts = declared.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let resolved = Providers::read(&texts).and_then(|all| all.resolve("k", text, &FakeLookup));
+        let resolved = Providers::read_with_implicit(&texts)
+            .and_then(|all| all.resolve("k", text, &FakeLookup));
         match resolved {
             Ok(Some(text)) => text,
             Ok(None) => "unchanged".to_owned(),
@@ -256,9 +261,9 @@ mod tests {
 
     #[test]
     fn references_are_replaced() {
-        assert_eq!(check(&[], "${env:RACK}-${env:RACK}!"), "r1-r1!");
-        assert_eq!(check(&[], "x${file:/etc/s.properties:pass}y"), "xcy");
-        assert_eq!(check(&[], "${other:x} ${x} $ {"), "unchanged");
+        assert_eq!(resolve_to_text(&[], "${env:RACK}-${env:RACK}!"), "r1-r1!");
+        assert_eq!(resolve_to_text(&[], "x${file:/etc/s.properties:pass}y"), "xcy");
+        assert_eq!(resolve_to_text(&[], "${other:x} ${x} $ {"), "unchanged");
         let dir = [
             ("config.providers", "dir"),
             (
@@ -266,26 +271,28 @@ mod tests {
                 "org.apache.kafka.common.config.provider.DirectoryConfigProvider",
             ),
         ];
-        assert_eq!(check(&dir, "${dir:/run/secrets:token}"), "t0");
+        assert_eq!(resolve_to_text(&dir, "${dir:/run/secrets:token}"), "t0");
     }
 
     #[test]
     fn unresolvable_reference_is_an_error() {
         assert_eq!(
-            check(&[], "${env:NOPE}"),
+            resolve_to_text(&[], "${env:NOPE}"),
             "! k: ${env:NOPE}: environment variable NOPE is not set"
         );
-        assert!(check(&[], "${file:/nope:k}").ends_with("no such file"));
-        assert!(check(&[], "${file:/etc/s.properties:k}").ends_with("has no key k"));
-        assert!(check(&[("config.providers", "v")], "x").starts_with("! Missing required"));
+        assert!(resolve_to_text(&[], "${file:/nope:k}").ends_with("no such file"));
+        assert!(resolve_to_text(&[], "${file:/etc/s.properties:k}").ends_with("has no key k"));
+        assert!(
+            resolve_to_text(&[("config.providers", "v")], "x").starts_with("! Missing required")
+        );
         let vault = [("config.providers", "v"), ("config.providers.v.class", "a.VaultProvider")];
-        assert!(check(&vault, "x").contains("Java classes cannot be loaded"));
+        assert!(resolve_to_text(&vault, "x").contains("Java classes cannot be loaded"));
         let strimzi = [
             ("config.providers", "k"),
             ("config.providers.k.class", "a.KubernetesSecretConfigProvider"),
         ];
-        assert_eq!(check(&strimzi, "x"), "unchanged");
-        assert!(check(&strimzi, "${k:space/name:key}").contains("mount the secret"));
+        assert_eq!(resolve_to_text(&strimzi, "x"), "unchanged");
+        assert!(resolve_to_text(&strimzi, "${k:space/name:key}").contains("mount the secret"));
     }
 
     #[test]
@@ -295,9 +302,12 @@ mod tests {
             ("config.providers.file.class", "FileConfigProvider"),
             ("config.providers.file.param.allowed.paths", "/etc"),
         ];
-        assert_eq!(check(&restricted, "${file:/etc/s.properties:pass}"), "c");
-        assert!(check(&restricted, "${file:/etc2/s.properties:pass}").contains("allowed.paths"));
-        assert!(check(&restricted, "${file:/etc/../x:pass}").contains("allowed.paths"));
+        assert_eq!(resolve_to_text(&restricted, "${file:/etc/s.properties:pass}"), "c");
+        assert!(
+            resolve_to_text(&restricted, "${file:/etc2/s.properties:pass}")
+                .contains("allowed.paths")
+        );
+        assert!(resolve_to_text(&restricted, "${file:/etc/../x:pass}").contains("allowed.paths"));
     }
 
     #[test]
@@ -313,15 +323,19 @@ mod tests {
             ]
         };
         for pattern in [".*", "RACK|ZONE", "RA.K"] {
-            assert_eq!(check(&declared(pattern), "${strimzienv:RACK}"), "r1", "{pattern}");
+            assert_eq!(
+                resolve_to_text(&declared(pattern), "${strimzienv:RACK}"),
+                "r1",
+                "{pattern}"
+            );
         }
         for pattern in ["RAC", "KAFKA_.*", ""] {
-            let result = check(&declared(pattern), "${strimzienv:RACK}");
+            let result = resolve_to_text(&declared(pattern), "${strimzienv:RACK}");
             assert!(
                 result.ends_with("RACK does not match allowlist.pattern"),
                 "{pattern}: {result}"
             );
         }
-        assert!(check(&declared("("), "x").contains("regular expression"));
+        assert!(resolve_to_text(&declared("("), "x").contains("regular expression"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{error::ConfigError, key::Fallback, settings::RawConfigs, table, value::Value};
+use crate::{error::ConfigError, key::KeyDefault, settings::RawConfigs, table, value::Value};
 
 /// Typed getters for broker keys. [`Reader::new`] records the errors of all invalid values, so the getters do not fail:
 /// they return the key's default instead.
@@ -18,7 +18,7 @@ impl<'a> Reader<'a> {
         for key in table::broker_keys() {
             match texts.get(key.name) {
                 Some(text) => problems.extend(key.parse(text).err()),
-                None if key.default == Fallback::Required => {
+                None if key.default == KeyDefault::Required => {
                     problems.push(ConfigError::Missing { name: key.name.to_owned() });
                 }
                 None => {}

@@ -44,7 +44,7 @@ impl RevocationConfig {
         {
             return Ok(());
         }
-        Err(ConfigError::rule(format!(
+        Err(ConfigError::rule_violation(format!(
             "unknown key {name}; the keys for CRLs are {}",
             keys.join(" and ")
         )))

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Records all rule violations in the reader.
-pub(crate) fn check(config: &BrokerConfig, r: &mut Reader<'_>) {
+pub(crate) fn check_cross_key_rules(config: &BrokerConfig, r: &mut Reader<'_>) {
     check_node_id(r);
     check_logs(r);
     check_replication(r);

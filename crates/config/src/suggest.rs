@@ -7,14 +7,14 @@
 pub fn nearest<'a>(misspelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let limit = (misspelled.len() / 3).min(4);
     let within_limit = |name: &'a str| {
-        let distance = distance(misspelled, name);
+        let distance = edit_distance(misspelled, name);
         (distance <= limit).then_some((distance, name))
     };
     names.filter_map(within_limit).min().map(|(_, name)| name)
 }
 
 /// Optimal string alignment distance. Works on bytes: the names are ASCII.
-fn distance(left: &str, right: &str) -> usize {
+fn edit_distance(left: &str, right: &str) -> usize {
     let (left, right) = (left.as_bytes(), right.as_bytes());
     let mut second_previous_row: Vec<usize> = Vec::new();
     let mut previous_row: Vec<usize> = (0..=right.len()).collect();

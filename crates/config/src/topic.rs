@@ -36,14 +36,14 @@ pub fn validate_topic_configs(
     if let (Some(min), Some(max)) = (min, max)
         && max < min
     {
-        return Err(ConfigError::rule(format!(
+        return Err(ConfigError::rule_violation(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > \
              max.compaction.lag.ms ({max})"
         )));
     }
     let remote = texts.get("remote.storage.enable");
     if remote.is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
-        return Err(ConfigError::rule(
+        return Err(ConfigError::rule_violation(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured \
              with remote log storage.",
         ));
@@ -65,7 +65,7 @@ pub fn validate_group_configs(
     for (name, value) in configs {
         require_known(table::group_key(name), "group", name)?.parse(value)?;
     }
-    let number = |name: &str| group_number(name, configs, broker);
+    let number = |name: &str| numeric_group_config(name, configs, broker);
     for key in table::GROUP {
         let optional = key.name.ends_with("assignment.interval.ms");
         if optional && !configs.contains_key(key.name) {
@@ -79,23 +79,27 @@ pub fn validate_group_configs(
             "streams.num.warmup.replicas" => "group.streams.max.warmup.replicas".to_owned(),
             _ => format!("group.{kind}.max.{rest}"),
         };
-        if broker_number(&min, broker).is_some_and(|min| value < min) {
+        if numeric_broker_config(&min, broker).is_some_and(|min| value < min) {
             let text = format!("{} must be greater than or equal to {min}", key.name);
-            return Err(ConfigError::rule(text));
+            return Err(ConfigError::rule_violation(text));
         }
-        if broker_number(&max, broker).is_some_and(|max| max < value) {
+        if numeric_broker_config(&max, broker).is_some_and(|max| max < value) {
             let text = format!("{} must be less than or equal to {max}", key.name);
-            return Err(ConfigError::rule(text));
+            return Err(ConfigError::rule_violation(text));
         }
     }
     if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| name.trim().starts_with("__")) {
-        return Err(ConfigError::rule(format!("{DEAD_LETTER_TOPIC} must not begin with __")));
+        return Err(ConfigError::rule_violation(format!(
+            "{DEAD_LETTER_TOPIC} must not begin with __"
+        )));
     }
     for kind in ["consumer", "share", "streams"] {
         let session = format!("{kind}.session.timeout.ms");
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
         if number(&session) <= number(&heartbeat) {
-            return Err(ConfigError::rule(format!("{session} must be greater than {heartbeat}")));
+            return Err(ConfigError::rule_violation(format!(
+                "{session} must be greater than {heartbeat}"
+            )));
         }
     }
     Ok(())
@@ -126,7 +130,7 @@ pub fn validate_client_metrics_configs(configs: &RawConfigs) -> Result<(), Confi
                     patterns.iter().find(|pattern| !is_valid_match_pattern(pattern))
                 {
                     let text = format!("Illegal client matching pattern: {invalid}");
-                    return Err(ConfigError::rule(text));
+                    return Err(ConfigError::rule_violation(text));
                 }
             }
             _ => {}
@@ -143,7 +147,7 @@ fn require_known(
     key.ok_or_else(|| ConfigError::UnknownName { resource, name: name.to_owned() })
 }
 
-fn group_number(name: &str, configs: &RawConfigs, broker: &RawConfigs) -> Option<i64> {
+fn numeric_group_config(name: &str, configs: &RawConfigs, broker: &RawConfigs) -> Option<i64> {
     let key = table::group_key(name)?;
     let text = configs.get(name).cloned();
     let text = text.or_else(|| crate::broker::inherited_value(key, broker));
@@ -153,7 +157,7 @@ fn group_number(name: &str, configs: &RawConfigs, broker: &RawConfigs) -> Option
     }
 }
 
-fn broker_number(name: &str, broker: &RawConfigs) -> Option<i64> {
+fn numeric_broker_config(name: &str, broker: &RawConfigs) -> Option<i64> {
     let key = table::broker_key(name)?;
     let parsed = broker.get(name).and_then(|text| key.parse(text).ok());
     match parsed.unwrap_or_else(|| key.default_value()) {
@@ -187,14 +191,15 @@ mod tests {
         properties.split(';').filter_map(pair).collect()
     }
 
-    fn check(result: Result<(), ConfigError>) -> String {
+    fn outcome_text(result: Result<(), ConfigError>) -> String {
         result.map_or_else(|error| error.to_string(), |()| "fine".to_owned())
     }
 
     #[test]
     fn topic_configs_are_validated() {
-        let topic =
-            |properties, broker| check(validate_topic_configs(&texts(properties), &texts(broker)));
+        let topic = |properties, broker| {
+            outcome_text(validate_topic_configs(&texts(properties), &texts(broker)))
+        };
         assert_eq!(topic("retention.ms=1;ottla.durability=os", ""), "fine");
         assert_eq!(topic("no.such=1", ""), "Unknown topic config name: no.such");
         assert_eq!(
@@ -210,8 +215,9 @@ mod tests {
 
     #[test]
     fn group_configs_are_validated() {
-        let group =
-            |properties, broker| check(validate_group_configs(&texts(properties), &texts(broker)));
+        let group = |properties, broker| {
+            outcome_text(validate_group_configs(&texts(properties), &texts(broker)))
+        };
         assert_eq!(group("consumer.session.timeout.ms=50000", ""), "fine");
         assert_eq!(
             group("consumer.session.timeout.ms=50", ""),
@@ -233,7 +239,8 @@ mod tests {
 
     #[test]
     fn client_metrics_configs_are_validated() {
-        let metrics = |properties| check(validate_client_metrics_configs(&texts(properties)));
+        let metrics =
+            |properties| outcome_text(validate_client_metrics_configs(&texts(properties)));
         assert_eq!(metrics("interval.ms=100;metrics=*;match=client_id=a.*"), "fine");
         assert!(metrics("interval.ms=99").contains("interval must be between"));
         assert_eq!(metrics("match=client_id=a=,client_software_name=b"), "fine");

@@ -8,7 +8,7 @@ use std::fmt;
 use crate::{
     address,
     error::ConfigError,
-    key::{Check, Fallback, Key, Kind},
+    key::{Check, Key, KeyDefault, Kind},
 };
 
 /// A parsed value.
@@ -64,17 +64,17 @@ pub const HIDDEN: &str = "[hidden]";
 impl Key {
     /// Parses and validates a value for this key.
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
-        let value = parse_kind(self, text.trim(), text)?;
-        check(self, &value)?;
+        let value = parse_typed_value(self, text.trim(), text)?;
+        validate_value(self, &value)?;
         Ok(value)
     }
 
     /// The default value, or [`Value::Null`] if the key is required or has no default.
     pub fn default_value(&self) -> Value {
         match self.default {
-            Fallback::Null | Fallback::Required => Value::Null,
+            KeyDefault::Null | KeyDefault::Required => Value::Null,
             // The test `every_default_is_valid` ensures that parsing a default cannot fail.
-            Fallback::Text(text) => parse_kind(self, text, text).unwrap_or(Value::Null),
+            KeyDefault::Text(text) => parse_typed_value(self, text, text).unwrap_or(Value::Null),
         }
     }
 }
@@ -86,7 +86,7 @@ impl fmt::Display for Value {
             Self::Null => Ok(()),
             Self::Bool(value) => value.fmt(f),
             Self::Number(value) => value.fmt(f),
-            Self::Double(value) => f.write_str(&java_double(*value)),
+            Self::Double(value) => f.write_str(&format_java_double(*value)),
             Self::Text(value) => f.write_str(value),
             Self::List(values) => f.write_str(&values.join(",")),
             Self::Secret(secret) => secret.fmt(f),
@@ -103,24 +103,26 @@ pub fn split_list(text: &str) -> Vec<String> {
     text.split(',').map(|entry| entry.trim().to_owned()).collect()
 }
 
-fn parse_kind(key: &Key, text: &str, raw: &str) -> Result<Value, ConfigError> {
+fn parse_typed_value(key: &Key, text: &str, raw: &str) -> Result<Value, ConfigError> {
     let number = |min: i64, max: i64| match text.parse::<i64>() {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Number(number)),
-        _ => Err(ConfigError::value(key.name, raw, not_a_number(key.kind))),
+        _ => Err(ConfigError::invalid_value(key.name, raw, not_a_number_message(key.kind))),
     };
     match key.kind {
         Kind::Boolean if text.eq_ignore_ascii_case("true") => Ok(Value::Bool(true)),
         Kind::Boolean if text.eq_ignore_ascii_case("false") => Ok(Value::Bool(false)),
         Kind::Boolean => {
             let reason = "Expected value to be either true or false";
-            Err(ConfigError::value(key.name, raw, reason))
+            Err(ConfigError::invalid_value(key.name, raw, reason))
         }
         Kind::Short => number(i64::from(i16::MIN), i64::from(i16::MAX)),
         Kind::Int => number(i64::from(i32::MIN), i64::from(i32::MAX)),
         Kind::Long => number(i64::MIN, i64::MAX),
         Kind::Double => match text.parse::<f64>() {
             Ok(number) => Ok(Value::Double(number)),
-            Err(_) => Err(ConfigError::value(key.name, raw, not_a_number(key.kind))),
+            Err(_) => {
+                Err(ConfigError::invalid_value(key.name, raw, not_a_number_message(key.kind)))
+            }
         },
         Kind::String | Kind::Class => Ok(Value::Text(text.to_owned())),
         Kind::List => Ok(Value::List(list_entries(key, text))),
@@ -138,12 +140,13 @@ fn list_entries(key: &Key, text: &str) -> Vec<String> {
     list_entries
 }
 
-fn not_a_number(kind: Kind) -> String {
+fn not_a_number_message(kind: Kind) -> String {
     format!("Not a number of type {}", kind.name())
 }
 
-fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
-    let reject = |reason: String| Err(ConfigError::value(key.name, &value.to_string(), reason));
+fn validate_value(key: &Key, value: &Value) -> Result<(), ConfigError> {
+    let reject =
+        |reason: String| Err(ConfigError::invalid_value(key.name, &value.to_string(), reason));
     match (key.check, value) {
         (Check::AtLeast(min), Value::Number(number)) if *number < min => {
             reject(format!("Value must be at least {min}"))
@@ -183,12 +186,12 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
             let reason = "must be the literal '*' or a list of entries [partition]:[broker]";
             reject(reason.to_owned())
         }
-        (Check::Voters, Value::List(entries)) => address::voters(entries).map(drop),
+        (Check::Voters, Value::List(entries)) => address::parse_voters(entries).map(drop),
         (Check::HostPorts, Value::List(entries)) => {
-            address::bootstrap_servers(key.name, entries).map(drop)
+            address::parse_bootstrap_servers(key.name, entries).map(drop)
         }
         (Check::ShareOffsetReset, Value::Text(text))
-            if crate::ShareStart::parse(text).is_none() =>
+            if crate::ShareAutoOffsetReset::parse(text).is_none() =>
         {
             reject(
                 "must be earliest, latest, or by_duration: followed by an ISO 8601 duration"
@@ -201,7 +204,7 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
             reject("must be none or host:port".to_owned())
         }
         (Check::OtlpEndpoint, Value::Text(text))
-            if !text.is_empty() && address::otlp_endpoint(text).is_none() =>
+            if !text.is_empty() && address::parse_otlp_endpoint(text).is_none() =>
         {
             reject("must be http://host:port; TLS is not supported, use a proxy for it".to_owned())
         }
@@ -221,15 +224,15 @@ fn check_list(
             values => format!("[{}]", values.join(", ")),
         };
         let reason = format!("must not be empty. Valid values include: {valid}");
-        return Err(ConfigError::list(key.name, reason));
+        return Err(ConfigError::invalid_list(key.name, reason));
     }
     for entry in entries {
         if entry.is_empty() {
-            return Err(ConfigError::list(key.name, "values must not be empty."));
+            return Err(ConfigError::invalid_list(key.name, "values must not be empty."));
         }
         if !allowed.is_empty() && !allowed.contains(&entry.as_str()) {
             let reason = format!("String must be one of: {}", allowed.join(", "));
-            return Err(ConfigError::value(key.name, entry, reason));
+            return Err(ConfigError::invalid_value(key.name, entry, reason));
         }
     }
     Ok(())
@@ -246,7 +249,7 @@ fn is_valid_throttled_replicas(entries: &[String]) -> bool {
 }
 
 /// Formats a number as Java's `Double.toString` does.
-fn java_double(number: f64) -> String {
+fn format_java_double(number: f64) -> String {
     let magnitude = number.abs();
     if number == 0.0 || (1e-3..1e7).contains(&magnitude) || !number.is_finite() {
         return format!("{number:?}");
@@ -263,7 +266,7 @@ mod tests {
     use super::*;
     use crate::table;
 
-    fn check(keys: &mut dyn Iterator<Item = &'static Key>, script: &str) -> String {
+    fn parse_each_line(keys: &mut dyn Iterator<Item = &'static Key>, script: &str) -> String {
         let keys: Vec<_> = keys.collect();
         let mut out = String::new();
         for line in script.lines() {
@@ -295,7 +298,7 @@ mod tests {
 
     #[test]
     fn values_are_parsed_or_rejected_with_kafka_messages() {
-        let output = check(
+        let output = parse_each_line(
             &mut table::TOPIC.iter(),
             "\
 retention.ms= -1 
@@ -348,7 +351,7 @@ leader.replication.throttled.replicas=0-1 -> ! Invalid value 0-1 for configurati
 
     #[test]
     fn share_offset_reset_accepts_iso_durations() {
-        let output = check(
+        let output = parse_each_line(
             &mut table::GROUP.iter(),
             "\
 share.auto.offset.reset=earliest

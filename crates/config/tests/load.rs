@@ -24,7 +24,7 @@ fn input(script: &str) -> Input {
 }
 
 /// Loads the configuration that `script` describes (see `input`). Returns its listeners and notices, or its errors.
-fn check(script: &str) -> String {
+fn load_and_summarize(script: &str) -> String {
     let mut out = String::new();
     match load(&input(script), &NoLookup) {
         Ok(loaded) => {
@@ -120,7 +120,7 @@ fn table_contains_every_kafka_4_3_key() {
 #[test]
 fn empty_config_yields_combined_node_on_loopback() {
     assert_eq!(
-        check(""),
+        load_and_summarize(""),
         "\
 listen PLAINTEXT://127.0.0.1:9092
 listen CONTROLLER://127.0.0.1:9093
@@ -154,7 +154,7 @@ fn overrides_replace_built_in_defaults() {
 
 #[test]
 fn container_is_configured_by_environment_only() {
-    let output = check(
+    let output = load_and_summarize(
         "---
 env KAFKA_PROCESS_ROLES=broker,controller
 env KAFKA_NODE_ID=1
@@ -192,7 +192,7 @@ env CLUSTER_ID=4L6g3nShT-eMCtK--X86sw
         "---\n{common}env KAFKA_NODE_ID=1\nenv KAFKA_PROCESS_ROLES=controller\nenv KAFKA_LISTENERS=CONTROLLER://:9093\n"
     );
     assert_eq!(
-        check(&controller),
+        load_and_summarize(&controller),
         "listen CONTROLLER://:9093\nadvertise CONTROLLER://controller-1:9093\n"
     );
     let broker = format!(
@@ -204,7 +204,7 @@ env KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka-1:19092,PLAINTEXT_HOST://localh
     );
     let addresses = "listen PLAINTEXT://:19092\nlisten PLAINTEXT_HOST://:9092\n\
                      advertise PLAINTEXT://kafka-1:19092\nadvertise PLAINTEXT_HOST://localhost:29092\n";
-    assert_eq!(check(&broker), addresses);
+    assert_eq!(load_and_summarize(&broker), addresses);
 }
 
 #[test]
@@ -222,28 +222,36 @@ env KAFKA_ENABLE_KRAFT=yes
 ";
     let all_interfaces =
         "listen PLAINTEXT://:9092\nlisten CONTROLLER://:9093\nadvertise PLAINTEXT://:9092\n";
-    assert!(check(bitnami).starts_with(all_interfaces), "{}", check(bitnami));
-    assert!(!check(bitnami).contains("unknown"), "{}", check(bitnami));
+    assert!(
+        load_and_summarize(bitnami).starts_with(all_interfaces),
+        "{}",
+        load_and_summarize(bitnami)
+    );
+    assert!(!load_and_summarize(bitnami).contains("unknown"), "{}", load_and_summarize(bitnami));
     assert_eq!(
-        check(&bitnami.replace("CONTROLLER://:9093", "CONTROLLER://:x")).lines().next(),
+        load_and_summarize(&bitnami.replace("CONTROLLER://:9093", "CONTROLLER://:x"))
+            .lines()
+            .next(),
         Some(
             "! environment variable KAFKA_CFG_LISTENERS: Invalid value CONTROLLER://:x for configuration listeners: \
              expected NAME://host:port"
         )
     );
-    let missing =
-        check(&bitnami.replace("env KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER\n", ""));
+    let missing = load_and_summarize(
+        &bitnami.replace("env KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER\n", ""),
+    );
     assert!(
         missing.contains("! environment variable KAFKA_CONTROLLER_LISTENER_NAMES: Missing"),
         "{missing}"
     );
-    let secure = check(&bitnami.replace(",PLAINTEXT:PLAINTEXT", ",PLAINTEXT:SASL_SSL"));
+    let secure =
+        load_and_summarize(&bitnami.replace(",PLAINTEXT:PLAINTEXT", ",PLAINTEXT:SASL_SSL"));
     assert!(secure.contains("listener PLAINTEXT enables GSSAPI, the default of"), "{secure}");
     let both = "---\nenv KAFKA_NUM_PARTITIONS=2\nenv KAFKA_CFG_NUM_PARTITIONS=3\n";
     assert!(
-        check(both).contains("both set num.partitions; KAFKA_NUM_PARTITIONS is used"),
+        load_and_summarize(both).contains("both set num.partitions; KAFKA_NUM_PARTITIONS is used"),
         "{}",
-        check(both)
+        load_and_summarize(both)
     );
 
     let zookeeper = "---
@@ -254,25 +262,25 @@ env KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:9093,PLAINTEXT_HOST://localhos
 env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1
 env KAFKA_LISTENERS=
 ";
-    let output = check(zookeeper);
+    let output = load_and_summarize(zookeeper);
     let expected = "listen PLAINTEXT://:9093\nlisten PLAINTEXT_HOST://:9092\nlisten CONTROLLER://127.0.0.1:9094\n\
               advertise PLAINTEXT://broker:9093\nadvertise PLAINTEXT_HOST://localhost:9092\n";
     assert!(output.starts_with(expected) && !output.contains("on loopback"), "{output}");
     for multi_broker_setting in
         ["env KAFKA_BROKER_ID=2", "env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"]
     {
-        let output = check(&format!("{zookeeper}{multi_broker_setting}\n"));
+        let output = load_and_summarize(&format!("{zookeeper}{multi_broker_setting}\n"));
         assert!(output.starts_with("! environment variable KAFKA_ZOOKEEPER_CONNECT: "), "{output}");
     }
     let older = "---\nenv KAFKA_ZOOKEEPER_CONNECT=z\nenv KAFKA_ADVERTISED_HOST_NAME=kafka\nenv KAFKA_PORT=tcp://10.0.0.1:9092\n";
     let expected = "listen PLAINTEXT://:9092\nlisten CONTROLLER://127.0.0.1:9093\nadvertise PLAINTEXT://kafka:9092\n";
-    assert!(check(older).starts_with(expected), "{}", check(older));
+    assert!(load_and_summarize(older).starts_with(expected), "{}", load_and_summarize(older));
 }
 
 #[test]
 fn misspelled_critical_key_prevents_startup() {
     let assert_suggests = |line: &str, key: &str| {
-        let output = check(&format!("{COMBINED}{line}\n"));
+        let output = load_and_summarize(&format!("{COMBINED}{line}\n"));
         let name = line.split('=').next().unwrap();
         assert!(
             output.contains(&format!("! f:5: unknown key {name}; did you mean {key}?")),
@@ -290,19 +298,19 @@ fn misspelled_critical_key_prevents_startup() {
     );
     // A misspelling is only a notice if the correct key is also set, or if it may be another program's variable.
     let with_correct_key = "listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nlistener=x\nport=1\n---\nenv KAFKA_LISTENERR=x\n";
-    let output = check(&format!("{COMBINED}{with_correct_key}"));
+    let output = load_and_summarize(&format!("{COMBINED}{with_correct_key}"));
     assert!(output.contains("note f:6: unknown key listener; did you mean listeners?"), "{output}");
     assert!(
         output.contains("note f:7: port has no effect: it was removed in Kafka 3.0"),
         "{output}"
     );
-    let quoted = check(&format!("{COMBINED}log.dirs=\"/data\"\n"));
+    let quoted = load_and_summarize(&format!("{COMBINED}log.dirs=\"/data\"\n"));
     assert!(quoted.contains("! f:5:") && quoted.contains("remove the quotes"), "{quoted}");
     let listeners = "\"PLAINTEXT://:9092,CONTROLLER://:9093\"";
-    let quoted = check(&format!("{COMBINED}---\nenv KAFKA_LISTENERS={listeners}\n"));
+    let quoted = load_and_summarize(&format!("{COMBINED}---\nenv KAFKA_LISTENERS={listeners}\n"));
     let first = quoted.lines().next().unwrap();
     assert!(first.contains("KAFKA_LISTENERS") && first.contains("remove the quotes"), "{quoted}");
-    let commented = check(&format!("{COMBINED}log.dirs=/data # the large disk\n"));
+    let commented = load_and_summarize(&format!("{COMBINED}log.dirs=/data # the large disk\n"));
     assert!(commented.contains("note f:5: log.dirs: the text after # is part"), "{commented}");
 }
 
@@ -314,7 +322,7 @@ fn removed_keys_are_notices_even_in_strict_mode() {
         "password.encoder.secret",
         "reserved.broker.max.id",
     ] {
-        let output = check(&format!("{COMBINED}{key}=1\n---\nstrict\n"));
+        let output = load_and_summarize(&format!("{COMBINED}{key}=1\n---\nstrict\n"));
         assert!(output.contains(&format!("note f:5: {key} has no effect: ")), "{output}");
     }
 }
@@ -330,7 +338,7 @@ fn settings_can_be_explained_despite_invalid_lines() {
 
 #[test]
 fn kafka_default_server_properties_is_accepted() {
-    let output = check(KAFKA_DEFAULT_FILE);
+    let output = load_and_summarize(KAFKA_DEFAULT_FILE);
     assert!(
         output.starts_with("listen PLAINTEXT://:9092\nlisten CONTROLLER://:9093\n"),
         "{output}"
@@ -345,7 +353,7 @@ fn kafka_default_server_properties_is_accepted() {
 #[test]
 fn a_file_without_listeners_stays_on_loopback() {
     assert_eq!(
-        check(COMBINED),
+        load_and_summarize(COMBINED),
         "\
 listen PLAINTEXT://127.0.0.1:9092
 listen CONTROLLER://127.0.0.1:9093
@@ -369,7 +377,7 @@ fn later_sources_take_precedence() {
         "\"5\" (--override)"
     );
     assert!(
-        check(&script)
+        load_and_summarize(&script)
             .contains("note f:6: num.partitions is set more than once; the last line is used")
     );
 }
@@ -379,7 +387,7 @@ fn unknown_and_removed_keys_are_reported() {
     let script = format!(
         "{COMBINED}listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nnum.partitons=1\nzookeeper.connect=x\n"
     );
-    let output = check(&script);
+    let output = load_and_summarize(&script);
     assert!(
         output.contains("note f:6: unknown key num.partitons; did you mean num.partitions?"),
         "{output}"
@@ -389,7 +397,7 @@ fn unknown_and_removed_keys_are_reported() {
         "{output}"
     );
     assert_eq!(
-        check(&format!("{script}---\nstrict\n")),
+        load_and_summarize(&format!("{script}---\nstrict\n")),
         "! f:6: unknown key num.partitons; did you mean num.partitions?\n"
     );
 }
@@ -405,8 +413,6 @@ fn unsupported_security_feature_prevents_startup() {
             "authorizer.class.name?",
         ),
         ("listener.name.a.authorizer.class.name=com.acme.Rules", "authorizer.class.name?"),
-        ("listener.name.a.ssl.client.auht=required\nssl.client.auth=none", "ssl.client.auth?"),
-        ("sasl.oauthbearer.jwks.endpoint=file:/keys", "sasl.oauthbearer.jwks.endpoint.url?"),
         ("principal.builder=com.acme.Builder", "principal.builder.class?"),
         ("principal.builder.class=kafka.acme.DefaultKafkaPrincipalBuilder", "Java classes"),
         ("principal.builder.class=com.acme.Builder", "Java classes"),
@@ -415,36 +421,61 @@ fn unsupported_security_feature_prevents_startup() {
         ("authorizer.class.name=com.acme.Authorizer", "Java class"),
         ("remote.log.storage.system.enable=true", "tiered storage"),
     ] {
-        let output = check(&format!("{COMBINED}{line}\n"));
+        let output = load_and_summarize(&format!("{COMBINED}{line}\n"));
         assert!(output.contains("! f:5:") && output.contains(expected), "{line}: {output}");
         assert!(!output.contains("secret;") && !output.contains("=secret"), "{output}");
     }
-    let output = check(&format!("{COMBINED}---\nenv KAFKA_AUTHORIZER_CLASS=com.acme.Authorizer\n"));
+    let output = load_and_summarize(&format!(
+        "{COMBINED}---\nenv KAFKA_AUTHORIZER_CLASS=com.acme.Authorizer\n"
+    ));
     assert!(output.contains('!') && output.contains("authorizer.class.name?"), "{output}");
     let map = "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT";
     let secured = format!(
         "{COMBINED}listeners=SASL_SSL://:1,CONTROLLER://:2\n{map}\ninter.broker.listener.name=SASL_SSL\n"
     );
-    let output = check(&secured);
+    let output = load_and_summarize(&secured);
     assert!(output.contains("listener SASL_SSL enables GSSAPI, the default of"), "{output}");
-    let custom = check(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
+    let custom = load_and_summarize(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
     assert!(
         custom.contains("listener SASL_SSL enables MINE, which Ottla does not support"),
         "{custom}"
     );
     let with_plain = format!("{secured}sasl.enabled.mechanisms=PLAIN\n");
-    assert!(!check(&with_plain).contains('!'), "{}", check(&with_plain));
-    let java = check(&format!("{with_plain}ssl.engine.factory.class=com.acme.Engine\n"));
+    assert!(!load_and_summarize(&with_plain).contains('!'), "{}", load_and_summarize(&with_plain));
+    let java =
+        load_and_summarize(&format!("{with_plain}ssl.engine.factory.class=com.acme.Engine\n"));
     assert!(java.contains("ssl.engine.factory.class requires loading Java classes"), "{java}");
-    assert!(!check(&format!("{with_plain}rest.extension=com.acme.RestAuthorizer\n")).contains('!'));
-    let upper = check(&format!("{with_plain}listener.name.sasl_ssl.PLAIN.sasl.jaas.config=a;\n"));
+    assert!(
+        !load_and_summarize(&format!("{with_plain}rest.extension=com.acme.RestAuthorizer\n"))
+            .contains('!')
+    );
+    for line in [
+        "listener.name.a.ssl.client.auht=required\nssl.client.auth=none",
+        "sasl.oauthbearer.jwks.endpoint=file:/keys",
+        "---\nenv KAFKA_TLS_CLIENT_AUTH=required",
+    ] {
+        let output = load_and_summarize(&format!("{with_plain}{line}\n"));
+        assert!(output.starts_with('!') && output.contains("did you mean"), "{line}: {output}");
+        assert!(
+            !load_and_summarize(&format!("{COMBINED}{line}\n")).contains('!'),
+            "{line} without TLS or SASL"
+        );
+    }
+    let builder = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+    let output = load_and_summarize(&format!(
+        "{with_plain}listener.name.sasl_ssl.principal.builder.class={builder}\n"
+    ));
+    assert!(!output.contains("principal.builder"), "{output}");
+    let upper = load_and_summarize(&format!(
+        "{with_plain}listener.name.sasl_ssl.PLAIN.sasl.jaas.config=a;\n"
+    ));
     assert!(upper.contains("PLAIN is not the lower-case name"), "{upper}");
     for line in [
         "expected.issuer=https://a",
         "expected.audience=kafka",
         "jwt.validator.class=org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
     ] {
-        let output = check(&format!(
+        let output = load_and_summarize(&format!(
             "{secured}sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.{line}\n"
         ));
         assert!(output.contains("has no keys to verify them"), "{line}: {output}");
@@ -476,15 +507,16 @@ fn unsupported_security_feature_prevents_startup() {
             false,
         ),
     ] {
-        let output =
-            check(&format!("{with_plain}{key}=org.apache.kafka.common.security.{class}\n"));
+        let output = load_and_summarize(&format!(
+            "{with_plain}{key}=org.apache.kafka.common.security.{class}\n"
+        ));
         assert_eq!(!output.contains("loading Java classes"), is_built_in, "{key}: {output}");
     }
 }
 
 #[test]
 fn exposed_http_listener_without_authentication_is_reported() {
-    let load_with = |lines: &str| check(&format!("{COMBINED}{lines}"));
+    let load_with = |lines: &str| load_and_summarize(&format!("{COMBINED}{lines}"));
     let open = "ottla.http.listener=0.0.0.0:9404\n";
     assert!(load_with(open).contains("set ottla.http.token.file"), "{}", load_with(open));
     for quiet in ["", "ottla.http.listener=[::1]:9404\n", "ottla.http.listener=none\n"] {
@@ -522,11 +554,11 @@ fn unused_security_keys_are_accepted_and_reported_once() {
         ("listener.name.plaintext.ssl.client.auth", "required"),
     ];
     for line in silent {
-        let output = check(&format!("{COMBINED}{line}\n"));
+        let output = load_and_summarize(&format!("{COMBINED}{line}\n"));
         assert!(!output.contains('!') && !output.contains("no effect"), "{line}: {output}");
     }
     for (key, value) in reported {
-        let output = check(&format!("{COMBINED}{key}={value}\n"));
+        let output = load_and_summarize(&format!("{COMBINED}{key}={value}\n"));
         let notice = format!(
             "note no effect while listeners are PLAINTEXT and there is no authorizer: {key}\n"
         );
@@ -578,7 +610,7 @@ fn cross_key_violations_are_rejected() {
         ("broker.rack=${env:NOPE}", "environment variable NOPE is not set"),
         ("broker.rack=\\u12", "! f:4: line 4: a \\u escape"),
     ] {
-        let output = check(&format!("{base}{lines}\n"));
+        let output = load_and_summarize(&format!("{base}{lines}\n"));
         assert!(output.contains(expected) && output.starts_with('!'), "{lines}: {output}");
     }
 }
@@ -587,10 +619,10 @@ fn cross_key_violations_are_rejected() {
 fn single_role_nodes_are_validated() {
     let broker = "process.roles=broker\nnode.id=2\ncontroller.listener.names=C\n\
                   controller.quorum.voters=1@h:1\nlisteners=PLAINTEXT://b:1\n";
-    assert_eq!(check(broker), "listen PLAINTEXT://b:1\nadvertise PLAINTEXT://b:1\n");
+    assert_eq!(load_and_summarize(broker), "listen PLAINTEXT://b:1\nadvertise PLAINTEXT://b:1\n");
     let controller = "process.roles=controller\nnode.id=1\ncontroller.listener.names=C\n\
                       controller.quorum.voters=1@h:1\nlisteners=C://:1\n";
-    assert_eq!(check(controller), "listen C://:1\nadvertise C://h:1\n");
+    assert_eq!(load_and_summarize(controller), "listen C://:1\nadvertise C://h:1\n");
     for (lines, expected) in [
         (format!("{broker}node.id=1\n"), "must not be included in the set of voters"),
         (
@@ -602,14 +634,19 @@ fn single_role_nodes_are_validated() {
         ("node.id=1\n".to_owned(), "Missing required configuration \"process.roles\""),
         ("process.roles=observer\n".to_owned(), "String must be one of: broker, controller"),
     ] {
-        assert!(check(&lines).contains(expected), "{lines}: {}", check(&lines));
+        assert!(
+            load_and_summarize(&lines).contains(expected),
+            "{lines}: {}",
+            load_and_summarize(&lines)
+        );
     }
 }
 
 #[test]
 fn all_problems_are_reported_together() {
-    let output =
-        check(&format!("{COMBINED}num.partitions=0\nlog.segment.bytes=x\nlog.retention.ms=0\n"));
+    let output = load_and_summarize(&format!(
+        "{COMBINED}num.partitions=0\nlog.segment.bytes=x\nlog.retention.ms=0\n"
+    ));
     assert_eq!(output.lines().filter(|line| line.starts_with('!')).count(), 3, "{output}");
 }
 
@@ -629,7 +666,7 @@ fn controller_listener_is_added_only_without_a_file() {
         assert_eq!(config.listeners.controller().count(), 1, "{script}");
     }
     // With a file, no controller listener is added automatically.
-    let output = check(
+    let output = load_and_summarize(
         "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092\ncontroller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@h:1\n",
     );
     assert!(

@@ -116,8 +116,8 @@ fn an_empty_trust_store_value_does_not_select_the_default_cas() {
 
 #[test]
 fn java_security_options_outside_kafka_opts_are_reported() {
-    struct Environment;
-    impl Lookup for Environment {
+    struct FakeEnvironment;
+    impl Lookup for FakeEnvironment {
         fn env(&self, name: &str) -> Option<String> {
             (name == "KAFKA_JMX_OPTS").then(|| "-Da=b -Djavax.net.ssl.trustStore=t".to_owned())
         }
@@ -126,7 +126,7 @@ fn java_security_options_outside_kafka_opts_are_reported() {
         }
     }
     let input = Input { file: Some(("f".to_owned(), NODE.to_owned())), ..Input::default() };
-    let notices = load(&input, &Environment).unwrap().notices;
+    let notices = load(&input, &FakeEnvironment).unwrap().notices;
     assert_eq!(notices.iter().filter(|it| it.to_string().contains("KAFKA_JMX_OPTS")).count(), 1);
 }
 

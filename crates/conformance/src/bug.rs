@@ -40,7 +40,7 @@ impl BugInjector {
     }
 
     /// Forwards a Produce request, with the bug if it is due, and returns the response. Both have their length prefix.
-    pub(crate) fn produce(
+    pub(crate) fn forward_produce(
         &mut self,
         broker: &str,
         frame: Vec<u8>,

@@ -7,16 +7,16 @@
 
 mod bug;
 mod driver;
-pub mod dynamic;
 mod http;
+pub mod json_codec;
 mod json_process;
-pub mod load;
 mod members;
+pub mod produce_requests;
 mod proxy;
 mod raw;
 pub mod script;
 mod setup;
-pub mod stuck;
+pub mod stalled_connections;
 mod tools;
 mod well_behaved;
 
@@ -25,8 +25,8 @@ pub use driver::{ClientError, Driver};
 pub use http::http_request;
 pub use json_process::JsonProcess;
 pub use proxy::{HeldRequest, Proxy};
-pub use raw::{RawClient, frame};
-pub use setup::{Setup, repetitions, run_tool, tool_class};
+pub use raw::{RawClient, encode_frame};
+pub use setup::{NodeFixture, repetitions, run_tool, tool_class};
 pub use tools::ToolRunner;
 pub use well_behaved::WellBehavedClient;
 

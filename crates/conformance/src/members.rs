@@ -6,12 +6,12 @@ use anyhow::Result;
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
-use crate::Setup;
+use crate::NodeFixture;
 
 /// The timeout for a group to stabilize.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl Setup {
+impl NodeFixture {
     /// Returns the partitions assigned to a member. Panics if the member has failed.
     pub fn assignment(&mut self, member: &str) -> Vec<String> {
         let state =
@@ -34,7 +34,7 @@ impl Setup {
                 && all.len() == partitions
                 && total == partitions
         });
-        balanced.map_err(|e| e.context(format!("{last:?}\n{}", self.node.tail())))
+        balanced.map_err(|e| e.context(format!("{last:?}\n{}", self.node.output_tail())))
     }
 
     /// Waits until a member fails with an error that starts with `error`.
@@ -45,6 +45,6 @@ impl Setup {
             last = state.unwrap_or_default();
             last["error"].as_str().is_some_and(|e| e.starts_with(error))
         });
-        result.map_err(|e| e.context(format!("{error}: {last}\n{}", self.node.tail())))
+        result.map_err(|e| e.context(format!("{error}: {last}\n{}", self.node.output_tail())))
     }
 }

@@ -27,11 +27,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 #[derive(Debug)]
 pub struct Proxy {
     bootstrap: String,
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct ProxyState {
     /// Maps each broker port to its proxy port.
     ports: BTreeMap<i32, i32>,
     holds: Mutex<Vec<(ApiKey, Sender<HeldRequest>)>>,
@@ -43,7 +43,7 @@ struct Shared {
 }
 
 /// The API and version of each in-flight request by correlation id, needed to decode the responses.
-type InFlight = Arc<Mutex<BTreeMap<i32, (ApiKey, i16)>>>;
+type InFlightRequests = Arc<Mutex<BTreeMap<i32, (ApiKey, i16)>>>;
 
 /// A request that the proxy holds back.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Proxy {
     /// Starts the proxy in front of `brokers`, a comma-separated list of `host:port`.
     pub fn start(brokers: &str) -> Result<Self> {
         let mut listeners = Vec::new();
-        let mut shared = Shared::default();
+        let mut shared = ProxyState::default();
         for broker in brokers.split(',') {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             let port = broker.rsplit(':').next().unwrap_or_default().parse()?;
@@ -87,7 +87,7 @@ impl Proxy {
 
     /// Holds back the next request of this API and passes it to the returned receiver. Its connection gets no more
     /// responses, but a retry on another connection is forwarded.
-    pub fn hold(&self, api: ApiKey) -> Receiver<HeldRequest> {
+    pub fn hold_next_request(&self, api: ApiKey) -> Receiver<HeldRequest> {
         let (sender, held) = channel();
         lock(&self.shared.holds).push((api, sender));
         held
@@ -132,7 +132,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl ProxyState {
     fn wait_while_blocked(&self) {
         let blocked = lock(&self.blocked);
         drop(
@@ -160,14 +160,14 @@ impl Shared {
 
 /// Forwards traffic on a connection until either side closes it.
 fn forward_connection(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyState>,
     broker: &str,
     downstream: TcpStream,
     upstream: TcpStream,
 ) -> Result<()> {
     downstream.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
-    let in_flight = InFlight::default();
+    let in_flight = InFlightRequests::default();
     let streams = (downstream.try_clone()?, upstream.try_clone()?);
     let (thread_shared, thread_in_flight, broker) =
         (shared.clone(), in_flight.clone(), broker.to_owned());
@@ -195,9 +195,9 @@ fn forward_connection(
 }
 
 fn forward_requests(
-    shared: &Shared,
+    shared: &ProxyState,
     broker: &str,
-    in_flight: &InFlight,
+    in_flight: &InFlightRequests,
     downstream: &mut TcpStream,
     upstream: &mut TcpStream,
 ) -> Result<()> {
@@ -209,7 +209,7 @@ fn forward_requests(
             return Ok(());
         }
         if let Some(injector) = lock(&shared.bug).as_mut().filter(|_| api == ApiKey::Produce) {
-            let response = injector.produce(broker, frame, version)?;
+            let response = injector.forward_produce(broker, frame, version)?;
             downstream.write_all(&response)?;
             continue;
         }
@@ -221,8 +221,8 @@ fn forward_requests(
 }
 
 fn forward_responses(
-    shared: &Shared,
-    in_flight: &InFlight,
+    shared: &ProxyState,
+    in_flight: &InFlightRequests,
     upstream: &mut TcpStream,
     downstream: &mut TcpStream,
 ) -> Result<()> {
@@ -272,7 +272,7 @@ fn response_header_len(api: ApiKey, version: i16) -> usize {
 
 /// Replaces the broker addresses in a response with the proxy's addresses.
 fn rewrite_addresses(
-    shared: &Shared,
+    shared: &ProxyState,
     api: ApiKey,
     version: i16,
     frame: Vec<u8>,

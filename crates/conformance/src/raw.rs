@@ -65,7 +65,7 @@ impl RawClient {
     /// Sends a request body and returns the response body.
     pub fn exchange(&mut self, api: ApiKey, version: i16, body: &[u8]) -> Result<Bytes> {
         self.correlation_id += 1;
-        self.stream.write_all(&frame(api, version, self.correlation_id, body)?)?;
+        self.stream.write_all(&encode_frame(api, version, self.correlation_id, body)?)?;
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
@@ -106,7 +106,12 @@ impl RawClient {
 }
 
 /// Encodes a request frame: length prefix, header and body.
-pub fn frame(api: ApiKey, version: i16, correlation_id: i32, body: &[u8]) -> Result<Vec<u8>> {
+pub fn encode_frame(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    body: &[u8],
+) -> Result<Vec<u8>> {
     let header = RequestHeader {
         request_api_key: api.key(),
         request_api_version: version,

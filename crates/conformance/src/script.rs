@@ -18,7 +18,7 @@ use ottla_schema::Message;
 use ottla_testkit::{Node, wait_for};
 use serde_json::Value as Json;
 
-use crate::dynamic;
+use crate::json_codec;
 use crate::raw::RawClient;
 
 pub use batch::with_compressed_records;
@@ -151,24 +151,25 @@ pub struct ScriptRunner {
 impl ScriptRunner {
     /// Connects to the node's broker and controller listeners without authentication.
     pub fn connect(node: &Node) -> Result<Self> {
-        let endpoints = [node.bootstrap(), node.controller()].map(Endpoint::unauthenticated);
-        Self::connect_to(node, endpoints)
+        let endpoints =
+            [node.bootstrap(), node.controller_address()].map(Endpoint::unauthenticated);
+        Self::connect_to_endpoints(node, endpoints)
     }
 
     /// Connects to one endpoint for broker requests and another for controller requests.
-    pub fn connect_to(node: &Node, [broker, controller]: [Endpoint; 2]) -> Result<Self> {
+    pub fn connect_to_endpoints(node: &Node, [broker, controller]: [Endpoint; 2]) -> Result<Self> {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_string();
         let placeholders = vec![
             (node.dir().display().to_string(), "<folder>"),
             (port(node.bootstrap()), "<port>"),
-            (port(node.controller()), "<controller port>"),
+            (port(node.controller_address()), "<controller port>"),
         ];
         Ok(Self {
             broker: Connection::new(broker)?,
             controller: Connection::new(controller)?,
             variables: BTreeMap::new(),
             placeholders,
-            messages: ottla_schema::parse(dynamic::SCHEMA_TABLE)?,
+            messages: ottla_schema::parse(json_codec::SCHEMA_TABLE)?,
         })
     }
 
@@ -211,13 +212,16 @@ impl ScriptRunner {
             serde_json::from_str(&text).with_context(|| format!("line {}: {text}", step.line))?;
         batch::expand_specs(&mut json)?;
         let name = step.api.name();
-        let body = dynamic::encode(find_message(&self.messages, name, "Request")?, version, &json)
-            .with_context(|| format!("line {}", step.line))?;
+        let body =
+            json_codec::encode(find_message(&self.messages, name, "Request")?, version, &json)
+                .with_context(|| format!("line {}", step.line))?;
         let connection = if step.at_controller { &mut self.controller } else { &mut self.broker };
         match connection.client.exchange(step.api, version, &body) {
-            Ok(response) => {
-                dynamic::decode(find_message(&self.messages, name, "Response")?, version, response)
-            }
+            Ok(response) => json_codec::decode(
+                find_message(&self.messages, name, "Response")?,
+                version,
+                response,
+            ),
             Err(_) => {
                 connection.client = connection.endpoint.connect()?;
                 Ok("the connection was closed".into())

@@ -46,20 +46,20 @@ const TOOLS: &[(&str, &str)] = &[
 
 /// A running node and a driver connected to it.
 #[derive(Debug)]
-pub struct Setup {
+pub struct NodeFixture {
     /// The node.
     pub node: Node,
     /// The driver with the Java clients.
     pub driver: Driver,
 }
 
-impl Setup {
+impl NodeFixture {
     /// Starts the broker under test, which `OTTLA_CONFORMANCE_TARGET` selects, and a driver.
     pub fn start() -> Result<Self> {
         Self::start_with(NodeOptions::default())
     }
 
-    /// Like [`Setup::start`], with additional node properties.
+    /// Like [`NodeFixture::start`], with additional node properties.
     pub fn start_with(options: NodeOptions) -> Result<Self> {
         let node = Node::start_target(options)?;
         let driver = Driver::start(node.bootstrap())?;
@@ -74,7 +74,12 @@ impl Setup {
     }
 
     /// Runs a Kafka tool by script name and returns its output and exit code.
-    pub fn tool(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
+    pub fn run_kafka_tool(
+        &self,
+        name: &str,
+        arguments: &[&str],
+        stdin: &str,
+    ) -> Result<ProgramOutput> {
         run_tool(name, arguments, stdin)
     }
 
@@ -83,7 +88,7 @@ impl Setup {
         self.tool_stdout_with_input(name, arguments, "")
     }
 
-    /// Like [`Setup::tool_stdout`], with input on stdin.
+    /// Like [`NodeFixture::tool_stdout`], with input on stdin.
     pub fn tool_stdout_with_input(
         &self,
         name: &str,
@@ -99,7 +104,7 @@ impl Setup {
             output.code,
             output.stdout,
             output.stderr,
-            self.node.tail()
+            self.node.output_tail()
         );
         Ok(output.stdout)
     }
@@ -107,7 +112,7 @@ impl Setup {
     /// Executes a driver command. On failure, the error includes the tail of the node's log.
     pub fn call(&mut self, command: Value) -> Result<Value> {
         let result = self.driver.call(&command);
-        result.with_context(|| self.node.tail())
+        result.with_context(|| self.node.output_tail())
     }
 }
 

@@ -59,7 +59,7 @@ impl WellBehavedClient {
     ///
     /// # Errors
     /// Fails if the broker rejects a record.
-    pub fn fill(&mut self, records: u32, bytes: usize) -> Result<()> {
+    pub fn produce_records(&mut self, records: u32, bytes: usize) -> Result<()> {
         let value = vec![b'h'; bytes];
         for _ in 0..records {
             let error = self.produce_value(&value)?;

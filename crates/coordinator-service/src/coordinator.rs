@@ -143,7 +143,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         }
         let shard = Shard::new(partition, epoch, self.0.env.clone());
         self.0.shards.insert(index, shard.clone());
-        self.0.env.runtime.spawn(load::run(shard));
+        self.0.env.runtime.spawn(load::load_shard(shard));
     }
 
     /// Closes the shard of a partition that was deleted or has a new leader; pending requests are rejected.
@@ -151,7 +151,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let lost = self.0.shards.remove_if(&index, |_, shard| shard.topic_id() == topic);
         if let Some((_, shard)) = lost {
             shard.close();
-            shard.read(|machine| self.context().retire(machine));
+            shard.read_machine(|machine| self.context().on_shard_removed(machine));
         }
     }
 

@@ -9,7 +9,7 @@ use ottla_txn::TxnError;
 use ottla_types::ErrorCode;
 
 /// The error code for a group coordinator error.
-pub const fn group_error(error: GroupError) -> ErrorCode {
+pub const fn group_error_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::UnknownServerError => ErrorCode::UnknownServerError,
         GroupError::CoordinatorLoadInProgress => ErrorCode::CoordinatorLoadInProgress,
@@ -40,21 +40,21 @@ pub const fn group_error(error: GroupError) -> ErrorCode {
     }
 }
 
-/// Like [`group_error`], but keeps the coordinator's error message.
+/// Like [`group_error_code`], but keeps the coordinator's error message.
 pub(crate) fn group_rejection(rejected: ottla_group::RequestRejection) -> Rejection {
-    match (group_error(rejected.error), rejected.message) {
+    match (group_error_code(rejected.error), rejected.message) {
         (code, Some(text)) => Rejection::with_message(code, text),
         (code, None) => code.into(),
     }
 }
 
 /// The numeric error code for one item of a group response; `None` maps to 0 (success).
-pub fn group_code(error: Option<GroupError>) -> i16 {
-    error.map_or(ErrorCode::None, group_error).code()
+pub fn group_wire_code(error: Option<GroupError>) -> i16 {
+    error.map_or(ErrorCode::None, group_error_code).code()
 }
 
 /// The error code for a transaction coordinator error.
-pub const fn txn_error(error: TxnError) -> ErrorCode {
+pub const fn txn_error_code(error: TxnError) -> ErrorCode {
     match error {
         TxnError::UnknownServerError => ErrorCode::UnknownServerError,
         TxnError::CoordinatorLoadInProgress => ErrorCode::CoordinatorLoadInProgress,

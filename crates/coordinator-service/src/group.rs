@@ -98,7 +98,7 @@ impl GroupHandle {
 
     /// Applies a metadata delta: loads partitions that this broker now leads, unloads the others, and deletes the
     /// offsets of deleted topics.
-    pub(crate) fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
+    pub(crate) fn apply_delta(&self, delta: &ImageDelta, image: &SharedImage) {
         self.reconfigure(image);
         self.update_topics(delta, image);
         self.shards.apply_delta(&self.replicas, delta);
@@ -109,7 +109,7 @@ impl GroupHandle {
             .collect();
         if !deleted.is_empty() {
             for shard in self.shards.shards() {
-                shard.update(|groups, _| groups.topics_deleted(&deleted));
+                shard.deliver_event(|groups, _| groups.topics_deleted(&deleted));
             }
         }
     }
@@ -119,7 +119,9 @@ impl GroupHandle {
         self.shards.context().topics.store(Arc::new(topics.clone()));
         let (changed, created) = topics::changed_topics(delta);
         for shard in self.shards.shards() {
-            shard.update(|groups, _| groups.topics_changed(topics.clone(), &changed, created));
+            shard.deliver_event(|groups, _| {
+                groups.topics_changed(topics.clone(), &changed, created)
+            });
         }
     }
 
@@ -140,7 +142,7 @@ impl GroupHandle {
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
             for shard in self.shards.shards() {
-                shard.update(|groups, _| groups.set_config(settings.core.clone()));
+                shard.deliver_event(|groups, _| groups.set_config(settings.core.clone()));
             }
         }
     }
@@ -158,7 +160,7 @@ impl GroupHandle {
     /// Whether `group` is a share group that this broker coordinates.
     pub fn is_share_group(&self, group: &GroupId) -> bool {
         let shard = self.shards.shard(self.partition_for(group));
-        shard.is_some_and(|shard| shard.read(|groups| groups.is_share_group(group)))
+        shard.is_some_and(|shard| shard.read_machine(|groups| groups.is_share_group(group)))
     }
 
     /// Submits a share group request.
@@ -250,7 +252,7 @@ impl GroupHandle {
     pub fn offsets(&self) -> Vec<(GroupId, Topic, PartitionIndex, CommittedOffset)> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
-            shard.read(|groups| {
+            shard.read_machine(|groups| {
                 let offsets = groups.offsets();
                 all.extend(
                     offsets
@@ -262,10 +264,10 @@ impl GroupHandle {
     }
 
     /// The member count of each group on this broker.
-    pub fn sizes(&self) -> Vec<(GroupId, usize)> {
+    pub fn member_counts(&self) -> Vec<(GroupId, usize)> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
-            shard.read(|groups| {
+            shard.read_machine(|groups| {
                 all.extend(groups.sizes().map(|(group, members)| (group.clone(), members)));
             });
         }
@@ -276,7 +278,7 @@ impl GroupHandle {
     pub fn history(&self) -> Vec<GroupEvent> {
         let mut all = Vec::new();
         for shard in self.shards.shards() {
-            shard.read(|groups| all.extend(groups.history().cloned()));
+            shard.read_machine(|groups| all.extend(groups.history().cloned()));
         }
         all.sort_by_key(|event| event.at);
         all
@@ -286,7 +288,7 @@ impl GroupHandle {
     pub fn metrics(&self) -> GroupMetrics {
         let mut sum = *self.shards.context().retired.lock();
         for shard in self.shards.shards() {
-            let (phase, stats) = shard.read(|groups| (groups.phase(), groups.stats()));
+            let (phase, stats) = shard.read_machine(|groups| (groups.phase(), groups.stats()));
             sum.add(phase, &stats);
         }
         sum

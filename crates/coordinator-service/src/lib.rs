@@ -17,7 +17,7 @@ use ottla_node_context::{BrokerLinks, Forwarder, SharedImage};
 use ottla_partitions::ReplicaManager;
 
 pub use coordinator::CoordinatorResponse;
-pub use error_code::{group_code, group_error, txn_error};
+pub use error_code::{group_error_code, group_wire_code, txn_error_code};
 pub use group::{GroupHandle, GroupMetrics, OFFSETS_TOPIC};
 pub use producer_ids::ProducerIds;
 pub use share::{
@@ -25,8 +25,8 @@ pub use share::{
     SharePartitionManager, SharePartitionMetrics, ShareSessions, ShareStore, TopicIdPartition,
 };
 pub use transaction::{
-    PartitionVerification, ProducerQueues, ProducerTurn, TRANSACTION_TOPIC, TransactionHandle,
-    TransactionVerifier, partition_errors,
+    PartitionVerification, ProducerQueueTicket, ProducerQueues, TRANSACTION_TOPIC,
+    TransactionHandle, TransactionVerifier, partition_errors,
 };
 pub use write_markers::write_markers;
 
@@ -58,7 +58,7 @@ impl Coordinators {
 
     /// Applies a published metadata delta.
     pub fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
-        self.groups.apply(delta, image);
+        self.groups.apply_delta(delta, image);
         self.transactions.apply(delta, image);
         self.shares.apply(delta, image);
     }

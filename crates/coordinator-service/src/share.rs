@@ -73,7 +73,7 @@ impl ShareHandle {
     ///
     /// # Errors
     /// Fails if the group coordinator rejects the request.
-    pub async fn initialize(
+    pub async fn initialize_group_state(
         &self,
         group: &GroupId,
         work: ShareStatePartitions,
@@ -83,7 +83,9 @@ impl ShareHandle {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
         let (mut done, mut failed) = (PartitionSet::new(), Vec::new());
-        for (key, result) in self.store.call_all(group, &work.partitions, make_request).await {
+        for (key, result) in
+            self.store.call_for_each_partition(group, &work.partitions, make_request).await
+        {
             match result {
                 Ok(_) => drop(done.entry(key.topic).or_default().insert(key.partition)),
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
@@ -106,7 +108,7 @@ impl ShareHandle {
     ///
     /// # Errors
     /// Fails if the group coordinator rejects the request.
-    pub async fn delete(
+    pub async fn delete_group_state(
         &self,
         group: &GroupId,
         topics: Option<Vec<TopicId>>,
@@ -116,8 +118,10 @@ impl ShareHandle {
         else {
             unreachable!("unexpected response to ShareRequest::Delete")
         };
-        let outcomes =
-            self.store.call_all(group, &work.partitions, |_, _| StateRequest::Delete).await;
+        let outcomes = self
+            .store
+            .call_for_each_partition(group, &work.partitions, |_, _| StateRequest::Delete)
+            .await;
         let failures: Vec<_> = outcomes
             .into_iter()
             .filter_map(|(key, result)| Some((key.topic, result.err()?)))

@@ -24,7 +24,8 @@ use crate::producer_ids::ProducerIds;
 use kind::{TransactionContext, TransactionSettings};
 use markers::MarkerSender;
 pub use verification::{
-    PartitionVerification, ProducerQueues, ProducerTurn, TransactionVerifier, partition_errors,
+    PartitionVerification, ProducerQueueTicket, ProducerQueues, TransactionVerifier,
+    partition_errors,
 };
 
 /// The internal topic that stores transaction state.
@@ -85,7 +86,9 @@ impl TransactionHandle {
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
             for shard in self.shards.shards() {
-                shard.update(|transactions, _| transactions.set_config(settings.core.clone()));
+                shard.deliver_event(|transactions, _| {
+                    transactions.set_config(settings.core.clone())
+                });
             }
         }
         self.shards.apply_delta(&self.replicas, delta);
@@ -105,7 +108,7 @@ impl TransactionHandle {
     /// Number of transactions whose markers are all written but whose final record is not yet in the coordinator's log.
     pub fn pending_completions(&self) -> usize {
         let shards = self.shards.shards();
-        shards.iter().map(|shard| shard.read(|it| it.stats().unfinished)).sum()
+        shards.iter().map(|shard| shard.read_machine(|it| it.stats().unfinished)).sum()
     }
 
     /// Number of markers waiting for their partitions to get a leader.

@@ -17,7 +17,7 @@ use ottla_txn::TransactionVersion;
 use ottla_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
 use crate::coordinator::CoordinatorResponse;
-use crate::error_code::group_error;
+use crate::error_code::group_error_code;
 use crate::group::{GroupHandle, OFFSETS_TOPIC};
 
 enum MarkerWrite {
@@ -131,7 +131,7 @@ async fn finish_write(write: MarkerWrite) -> ErrorCode {
                 | GroupError::CoordinatorNotAvailable
                 | GroupError::CoordinatorLoadInProgress,
             ))) => ErrorCode::NotLeaderOrFollower,
-            Some(Response::EndTransaction(Err(error))) => group_error(error),
+            Some(Response::EndTransaction(Err(error))) => group_error_code(error),
             Some(_) => unreachable!("unexpected response to EndTransaction"),
         },
     }

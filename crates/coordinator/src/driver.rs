@@ -73,7 +73,7 @@ pub struct Driver<M: Machine, C> {
 
 impl<M: Machine, C> Driver<M, C> {
     /// Creates a driver for a partition that this broker leads in `epoch`. The unloaded `machine` rejects requests
-    /// until [`Self::replayed`] supplies a loaded state machine.
+    /// until [`Self::on_replayed`] supplies a loaded state machine.
     pub fn new(machine: M, epoch: LeaderEpoch) -> Self {
         Self {
             machine,
@@ -120,10 +120,16 @@ impl<M: Machine, C> Driver<M, C> {
     }
 
     /// Supplies a `machine` that has replayed the log up to `end`. It becomes active once that offset is committed.
-    pub fn replayed(&mut self, machine: M, end: Offset) {
+    pub fn on_replayed(&mut self, machine: M, end: Offset) {
         if self.phase() == Phase::Loading {
             self.replayed = Some((machine, end));
         }
+    }
+
+    /// Deprecated alias of [`Self::on_replayed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_replayed`")]
+    pub fn replayed(&mut self, machine: M, end: Offset) {
+        self.on_replayed(machine, end)
     }
 
     /// Handles a request.
@@ -180,7 +186,7 @@ impl<M: Machine, C> Driver<M, C> {
                 }
             }
             // An append that needs neither an fsync nor replication has already advanced the high watermark.
-            if !self.advance(now, log) {
+            if !self.report_high_watermark(now, log) {
                 return None;
             }
         }
@@ -202,7 +208,7 @@ impl<M: Machine, C> Driver<M, C> {
     }
 
     /// Reports the high watermark to the state machine and returns true, if it has reached [`Self::next_uncommitted`].
-    fn advance(&mut self, now: Now, log: &impl Log) -> bool {
+    fn report_high_watermark(&mut self, now: Now, log: &impl Log) -> bool {
         let Some(next) = self.next_uncommitted() else { return false };
         let high_watermark = log.high_watermark();
         if high_watermark < next {

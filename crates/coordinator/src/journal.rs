@@ -159,7 +159,7 @@ impl<C, W> Journal<C, W> {
         self.wait_for_uncommitted(waiting)
     }
 
-    /// The next append to write; it is outstanding until [`Self::appended`] or [`Self::failed`].
+    /// The next append to write; it is outstanding until [`Self::mark_appended`] or [`Self::remove_failed`].
     ///
     /// # Panics
     /// If an append is already outstanding.
@@ -177,7 +177,7 @@ impl<C, W> Journal<C, W> {
     ///
     /// # Panics
     /// If `id` is not the outstanding append.
-    pub fn appended(&mut self, id: AppendId, end: Offset, since: MonoTime, timeout: Duration) {
+    pub fn mark_appended(&mut self, id: AppendId, end: Offset, since: MonoTime, timeout: Duration) {
         let count = self.take_outstanding(id);
         if let Some(last) = self.appended.back() {
             assert!(last.end < end, "end offsets must increase");
@@ -186,26 +186,44 @@ impl<C, W> Journal<C, W> {
         self.appended.push_back(WrittenAppend { end, since, deadline, count });
     }
 
+    /// Deprecated alias of [`Self::mark_appended`].
+    #[deprecated(since = "0.1.2", note = "renamed to `mark_appended`")]
+    pub fn appended(&mut self, id: AppendId, end: Offset, since: MonoTime, timeout: Duration) {
+        self.mark_appended(id, end, since, timeout)
+    }
+
     /// Removes only the failed outstanding append; the queued appends are kept.
     ///
     /// # Panics
     /// If `id` is not the outstanding append.
-    pub fn failed(&mut self, id: AppendId) -> Failed<C, W> {
+    pub fn remove_failed(&mut self, id: AppendId) -> Failed<C, W> {
         let failed = self.take_outstanding(id);
         let later: ItemCount = self.queued.iter().map(|queued| queued.count).sum();
         self.remove(1, failed, later)
+    }
+
+    /// Deprecated alias of [`Self::remove_failed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `remove_failed`")]
+    pub fn failed(&mut self, id: AppendId) -> Failed<C, W> {
+        self.remove_failed(id)
     }
 
     /// Removes the failed outstanding append and all queued appends, which depend on its changes.
     ///
     /// # Panics
     /// If `id` is not the outstanding append.
-    pub fn failed_with_later(&mut self, id: AppendId) -> Failed<C, W> {
+    pub fn remove_failed_and_later(&mut self, id: AppendId) -> Failed<C, W> {
         let outstanding = self.take_outstanding(id);
         let appends = 1 + self.queued.len();
         let queued = self.queued.drain(..).map(|queued| queued.count);
         let failed = queued.chain([outstanding]).sum();
         self.remove(appends, failed, ItemCount::default())
+    }
+
+    /// Deprecated alias of [`Self::remove_failed_and_later`].
+    #[deprecated(since = "0.1.2", note = "renamed to `remove_failed_and_later`")]
+    pub fn failed_with_later(&mut self, id: AppendId) -> Failed<C, W> {
+        self.remove_failed_and_later(id)
     }
 
     fn take_outstanding(&mut self, id: AppendId) -> ItemCount {
@@ -283,8 +301,14 @@ impl<C, W> Journal<C, W> {
     }
 
     /// Number of [`Self::push`] calls so far; used to detect whether an operation wrote records.
-    pub fn pushed(&self) -> u64 {
+    pub fn push_count(&self) -> u64 {
         self.pushed
+    }
+
+    /// Deprecated alias of [`Self::push_count`].
+    #[deprecated(since = "0.1.2", note = "renamed to `push_count`")]
+    pub fn pushed(&self) -> u64 {
+        self.push_count()
     }
 
     /// Number of uncommitted appends.
@@ -313,11 +337,11 @@ mod tests {
     fn append(journal: &mut TestJournal, end: u64, second: u64) -> usize {
         let (id, _, records) = journal.next_append().unwrap();
         let since = MonoTime::from_millis(second * 1000);
-        journal.appended(id, Offset(end), since, Duration::from_secs(5));
+        journal.mark_appended(id, Offset(end), since, Duration::from_secs(5));
         records.len()
     }
 
-    fn committed(journal: &mut TestJournal, high_watermark: u64) -> String {
+    fn drain_committed(journal: &mut TestJournal, high_watermark: u64) -> String {
         let parts = std::iter::from_fn(|| journal.next_committed(Offset(high_watermark)));
         let text = parts.map(|part| match part {
             Committed::Change(change) => change.to_string(),
@@ -336,9 +360,9 @@ mod tests {
         assert_eq!(append(&mut journal, 3, 1), 1);
         assert_eq!(journal.wait_for_uncommitted(4), None);
         assert_eq!((journal.appends(), journal.changes()), (2, 3));
-        assert_eq!(committed(&mut journal, 1), "");
-        assert_eq!(committed(&mut journal, 2), "ab12");
-        assert_eq!(committed(&mut journal, 9), "c34");
+        assert_eq!(drain_committed(&mut journal, 1), "");
+        assert_eq!(drain_committed(&mut journal, 2), "ab12");
+        assert_eq!(drain_committed(&mut journal, 9), "c34");
         assert_eq!(journal.wait_for_uncommitted(5), Some(5));
     }
 
@@ -351,11 +375,11 @@ mod tests {
         append(&mut journal, 1, 0);
         let (second, ..) = journal.next_append().unwrap();
         let failed = Failed { appends: 1, changes: vec!['b'], waiting: vec![2] };
-        assert_eq!(journal.failed(second), failed);
+        assert_eq!(journal.remove_failed(second), failed);
         let (third, ..) = journal.next_append().unwrap();
         let failed = Failed { appends: 2, changes: vec!['c', 'd'], waiting: vec![3, 4] };
-        assert_eq!(journal.failed_with_later(third), failed);
-        assert_eq!(committed(&mut journal, 1), "a1");
+        assert_eq!(journal.remove_failed_and_later(third), failed);
+        assert_eq!(drain_committed(&mut journal, 1), "a1");
     }
 
     #[test]
@@ -372,7 +396,7 @@ mod tests {
         assert_eq!(journal.take_timed_out(at(5)), [1]);
         assert_eq!(journal.next_deadline(), Some(at(6)));
         assert_eq!(
-            committed(&mut journal, 1),
+            drain_committed(&mut journal, 1),
             "a",
             "the timed-out request's change is still committed"
         );

@@ -39,11 +39,11 @@ pub(crate) struct Cluster {
 pub(crate) struct LocalPorts<'a>(pub(crate) FreePorts, pub(crate) &'a Network);
 
 impl PortAllocator for LocalPorts<'_> {
-    fn free_port(&mut self) -> io::Result<u16> {
+    fn allocate_port(&mut self) -> io::Result<u16> {
         self.0.take()
     }
 
-    fn proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16> {
+    fn open_proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16> {
         self.1.open_proxy(node, target)
     }
 }
@@ -72,7 +72,7 @@ impl Cluster {
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
         let mut id: Option<String> = None;
         for spec in &specs {
-            let text = plan::properties(spec, &specs, &overrides).map_err(Failure::usage)?;
+            let text = plan::render_properties(spec, &specs, &overrides).map_err(Failure::usage)?;
             std::fs::create_dir_all(&spec.dir)
                 .and_then(|()| std::fs::write(spec.properties_file(), text))
                 .map_err(|error| failure(&spec.dir.display().to_string(), &error))?;
@@ -141,7 +141,7 @@ impl Cluster {
                 if pairs.is_empty() {
                     return Err("no matching nodes".to_owned());
                 }
-                self.network.change(&pairs, |route| change.apply(route));
+                self.network.change_routes(&pairs, |route| change.apply(route));
                 Ok(())
             }
             ControlCommand::Node(id, action) => {
@@ -168,7 +168,7 @@ impl Cluster {
     /// controlled shutdown. On timeout or another message on `stops`, the remaining nodes are killed.
     pub(crate) async fn stop(mut self, mut stops: mpsc::Receiver<()>) -> Exit {
         let faulty: Vec<_> = self.network.faulty_routes().into_keys().collect();
-        self.network.change(&faulty, |route| *route = Route::default());
+        self.network.change_routes(&faulty, |route| *route = Route::default());
         for node in &mut self.nodes {
             // Fails for nodes that are not running, which need no signal.
             let _ = node
@@ -194,7 +194,7 @@ impl Cluster {
         Exit::Interrupted
     }
 
-    fn bootstrap(&self) -> String {
+    fn bootstrap_servers(&self) -> String {
         let ports = self.nodes.iter().filter_map(|node| node.spec.client_port);
         ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
@@ -222,7 +222,7 @@ impl Cluster {
             json!({ "from": from.0, "to": to.0, "state": state, "delay_ms": delay })
         };
         json!({
-            "bootstrap": self.bootstrap(),
+            "bootstrap": self.bootstrap_servers(),
             "cluster_id": self.id,
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
             "network": self.network.faulty_routes().iter().map(route).collect::<Vec<_>>(),
@@ -230,7 +230,7 @@ impl Cluster {
     }
 
     /// Prints the cluster's addresses; `faults` is the address of the fault injection endpoint.
-    pub(crate) fn announce(&self, format: DevFormat, data: &Path, faults: &str) {
+    pub(crate) fn print_addresses(&self, format: DevFormat, data: &Path, faults: &str) {
         if format == DevFormat::Json {
             let mut line = self.describe();
             if let Value::Object(line) = &mut line {
@@ -256,7 +256,7 @@ impl Cluster {
         }
         println!("Ottla is ready: a cluster of {} nodes.", self.nodes.len());
         print!("{}", table.render(true));
-        println!("  bootstrap.servers  {}", self.bootstrap());
+        println!("  bootstrap.servers  {}", self.bootstrap_servers());
         println!("  faults             curl http://{faults}/help");
         println!("  data               {}", data.display());
         println!("Press Ctrl-C to stop.");

@@ -65,7 +65,7 @@ impl EmbeddedCluster {
             plan::plan_nodes(ClusterSize { brokers, controllers }, None, data, &mut ports)?
         };
         for spec in &specs {
-            let text = plan::properties(spec, &specs, &[]).map_err(io::Error::other)?;
+            let text = plan::render_properties(spec, &specs, &[]).map_err(io::Error::other)?;
             std::fs::create_dir_all(&spec.dir)?;
             std::fs::write(spec.properties_file(), text)?;
         }
@@ -144,7 +144,7 @@ impl EmbeddedCluster {
             LinkState::Held => RouteState::Held,
             LinkState::Reset => RouteState::Broken,
         };
-        self.network.change(&[(from, to)], |route| route.state = state);
+        self.network.change_routes(&[(from, to)], |route| route.state = state);
     }
 
     fn node(&self, id: NodeId) -> &NodeProcess {

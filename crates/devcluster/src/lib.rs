@@ -12,13 +12,13 @@
 
 mod cluster;
 mod control_command;
-mod disk;
 mod embedded;
 mod http;
 mod network;
 mod plan;
 mod ports;
 mod process;
+mod sync_delay;
 
 use std::path::Path;
 
@@ -26,8 +26,8 @@ use ottla_cli::{DevArgs, Exit, Failure};
 use tokio::sync::mpsc;
 
 use cluster::Cluster;
-pub use disk::read_sync_delays;
 pub use embedded::{EmbeddedCluster, LinkState};
+pub use sync_delay::read_sync_delays;
 
 /// Runs a throwaway cluster with its data in `data` until `stops` receives a message; a second message kills the nodes
 /// immediately. Must run on the main thread, because nodes are killed when the thread that started them exits.
@@ -54,7 +54,7 @@ pub async fn run(
     let faults = http::listen(command_tx).await;
     let faults =
         faults.map_err(|error| failure("failed to open the fault injection port", &error))?;
-    cluster.announce(args.format, data, &faults);
+    cluster.print_addresses(args.format, data, &faults);
     loop {
         tokio::select! {
             biased;

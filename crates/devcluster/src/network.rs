@@ -84,7 +84,7 @@ impl Network {
     }
 
     /// Applies `change` to the route of each (from, to) pair. Only routes with a fault are stored.
-    pub(crate) fn change(&self, pairs: &[(NodeId, NodeId)], change: impl Fn(&mut Route)) {
+    pub(crate) fn change_routes(&self, pairs: &[(NodeId, NodeId)], change: impl Fn(&mut Route)) {
         self.routes.send_modify(|routes| {
             for pair in pairs {
                 change(routes.entry(*pair).or_default());
@@ -114,7 +114,8 @@ impl Network {
         let processes = self.processes.clone();
         let proxy = inbound.local_addr();
         let origin =
-            tokio::task::spawn_blocking(move || origin(&processes, peer, proxy.ok()?)).await;
+            tokio::task::spawn_blocking(move || find_source_node(&processes, peer, proxy.ok()?))
+                .await;
         let from = origin.ok().flatten();
         let request_link =
             Link { pair: from.map(|from| (from, to)), routes: self.routes.subscribe() };
@@ -129,8 +130,8 @@ impl Network {
             let (inbound_read, inbound_write) = inbound.into_split();
             let (outbound_read, outbound_write) = outbound.into_split();
             tokio::try_join!(
-                pump(inbound_read, outbound_write, request_link),
-                pump(outbound_read, inbound_write, response_link)
+                copy_through_link(inbound_read, outbound_write, request_link),
+                copy_through_link(outbound_read, inbound_write, response_link)
             )
         };
         // Ignore the result: an error on one side closes the other, which is all that the nodes need to see.
@@ -142,7 +143,7 @@ impl Network {
 }
 
 /// Finds the node that opened a connection; `None` if it was a client.
-fn origin(
+fn find_source_node(
     processes: &Mutex<BTreeMap<u32, NodeId>>,
     peer: SocketAddr,
     proxy: SocketAddr,
@@ -151,7 +152,7 @@ fn origin(
     let nodes = processes.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let pids: Vec<u32> = nodes.keys().copied().collect();
     for _ in 0..LOOKUP_ATTEMPTS {
-        match ottla_sys::connected_process(peer, proxy, &pids).ok()? {
+        match ottla_sys::find_connection_owner(peer, proxy, &pids).ok()? {
             ConnectionOwner::Of(pid) => return nodes.get(&pid).copied(),
             ConnectionOwner::Foreign => return None,
             ConnectionOwner::Unlisted => std::thread::sleep(LOOKUP_BACKOFF),
@@ -171,7 +172,8 @@ impl Link {
     /// Waits until data sent at `sent_at` may be delivered.
     async fn wait_for_delivery(&mut self, sent_at: Instant) -> io::Result<()> {
         let Some(pair) = self.pair else { return Ok(()) };
-        let settled = self.routes.wait_for(|routes| state(routes, pair) != RouteState::Held).await;
+        let settled =
+            self.routes.wait_for(|routes| route_state(routes, pair) != RouteState::Held).await;
         let route = settled.map(|routes| routes.get(&pair).copied().unwrap_or_default());
         match route {
             Ok(Route { state: RouteState::Open, delay }) => {
@@ -188,19 +190,23 @@ impl Link {
     async fn wait_until_broken(&mut self) {
         let Some((from, to)) = self.pair else { return std::future::pending().await };
         let is_broken = |routes: &Routes| {
-            state(routes, (from, to)) == RouteState::Broken
-                || state(routes, (to, from)) == RouteState::Broken
+            route_state(routes, (from, to)) == RouteState::Broken
+                || route_state(routes, (to, from)) == RouteState::Broken
         };
         // An error means that the network was dropped, which also closes the connection.
         let _ = self.routes.wait_for(is_broken).await;
     }
 }
 
-fn state(routes: &Routes, pair: (NodeId, NodeId)) -> RouteState {
+fn route_state(routes: &Routes, pair: (NodeId, NodeId)) -> RouteState {
     routes.get(&pair).copied().unwrap_or_default().state
 }
 
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: Link) -> io::Result<()> {
+async fn copy_through_link(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    mut link: Link,
+) -> io::Result<()> {
     let (queue, mut queued) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
     let read = async move {
         loop {
@@ -250,13 +256,13 @@ mod tests {
         source.write_u8(1).await.unwrap();
         let (mut destination, _) = target.accept().await.unwrap();
         assert_eq!(read_byte(&mut destination).await, 1);
-        network.change(&[(NodeId(1), NodeId(2))], |route| route.state = RouteState::Held);
+        network.change_routes(&[(NodeId(1), NodeId(2))], |route| route.state = RouteState::Held);
         source.write_u8(2).await.unwrap();
         // The opposite direction is open: its byte arrives, but the held one does not.
         destination.write_u8(3).await.unwrap();
         assert_eq!(read_byte(&mut source).await, 3);
         assert!(destination.try_read(&mut [0]).is_err());
-        network.change(&[(NodeId(1), NodeId(2))], |route| *route = Route::default());
+        network.change_routes(&[(NodeId(1), NodeId(2))], |route| *route = Route::default());
         assert!(network.faulty_routes().is_empty());
         assert_eq!(read_byte(&mut destination).await, 2);
     }
@@ -265,7 +271,7 @@ mod tests {
     async fn broken_route_resets_node_connections_but_not_clients() {
         let network = Network::default();
         let pair = [(NodeId(2), NodeId(1))];
-        network.change(&pair, |route| route.state = RouteState::Broken);
+        network.change_routes(&pair, |route| route.state = RouteState::Broken);
         let (mut client, target) = connect(&network, 2).await;
         client.write_u8(1).await.unwrap();
         assert_eq!(read_byte(&mut target.accept().await.unwrap().0).await, 1);
@@ -280,7 +286,7 @@ mod tests {
         let network = Network::default();
         network.start_node(NodeId(1), || Ok(std::process::id())).unwrap();
         let delay = Duration::from_millis(60);
-        network.change(&[(NodeId(1), NodeId(2))], |route| route.delay = delay);
+        network.change_routes(&[(NodeId(1), NodeId(2))], |route| route.delay = delay);
         let (mut source, target) = connect(&network, 2).await;
         let started = Instant::now();
         source.write_u8(1).await.unwrap();

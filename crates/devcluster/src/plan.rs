@@ -46,9 +46,9 @@ pub(crate) struct Listener {
 
 pub(crate) trait PortAllocator {
     /// Returns a free port for a node's listener.
-    fn free_port(&mut self) -> io::Result<u16>;
+    fn allocate_port(&mut self) -> io::Result<u16>;
     /// Returns a proxy port that forwards to the node's port `target`.
-    fn proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16>;
+    fn open_proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16>;
 }
 
 impl NodeSpec {
@@ -78,10 +78,10 @@ pub(crate) fn plan_nodes(
         let is_controller = !is_broker || size.controllers == 0;
         let mut listener = |is_needed: bool| {
             let open = |ports: &mut _| {
-                let bound = PortAllocator::free_port(ports)?;
+                let bound = PortAllocator::allocate_port(ports)?;
                 Ok::<_, io::Error>(Listener {
                     port: bound,
-                    proxy: PortAllocator::proxy(ports, id, bound)?,
+                    proxy: PortAllocator::open_proxy(ports, id, bound)?,
                 })
             };
             is_needed.then(|| open(ports)).transpose()
@@ -89,7 +89,7 @@ pub(crate) fn plan_nodes(
         let (broker, controller) = (listener(is_broker)?, listener(is_controller)?);
         let client_port = match port {
             _ if !is_broker => None,
-            None => Some(ports.free_port()?),
+            None => Some(ports.allocate_port()?),
             Some(first) => {
                 let overflow = || io::Error::other("--port is too high for this number of nodes");
                 let next = u16::try_from(number - 1).ok().and_then(|n| first.checked_add(n));
@@ -106,7 +106,7 @@ pub(crate) fn plan_nodes(
             client_port,
             broker,
             controller,
-            http_port: ports.free_port()?,
+            http_port: ports.allocate_port()?,
             dir: data.join(format!("node-{id}")),
         });
     }
@@ -117,7 +117,7 @@ pub(crate) fn plan_nodes(
 ///
 /// # Errors
 /// Fails if an override sets a per-node property, such as `node.id`.
-pub(crate) fn properties(
+pub(crate) fn render_properties(
     spec: &NodeSpec,
     all: &[NodeSpec],
     overrides: &[(String, String)],
@@ -196,12 +196,12 @@ mod tests {
     struct SequentialPorts(u16);
 
     impl PortAllocator for SequentialPorts {
-        fn free_port(&mut self) -> io::Result<u16> {
+        fn allocate_port(&mut self) -> io::Result<u16> {
             self.0 += 1;
             Ok(self.0)
         }
 
-        fn proxy(&mut self, _node: NodeId, target: u16) -> io::Result<u16> {
+        fn open_proxy(&mut self, _node: NodeId, target: u16) -> io::Result<u16> {
             Ok(target + 1000)
         }
     }
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn nodes_bind_own_ports_and_advertise_proxies() {
         let specs = planned_nodes(2, 0, Some(9092));
-        let text = properties(&specs[1], &specs, &[("a".into(), "b".into())]).unwrap();
+        let text = render_properties(&specs[1], &specs, &[("a".into(), "b".into())]).unwrap();
         for line in [
             "a=b",
             "process.roles=broker,controller",
@@ -226,7 +226,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
         }
-        assert!(properties(&specs[1], &specs, &[("node.id".into(), "7".into())]).is_err());
+        assert!(render_properties(&specs[1], &specs, &[("node.id".into(), "7".into())]).is_err());
     }
 
     #[test]
@@ -235,7 +235,7 @@ mod tests {
         let roles: Vec<_> = specs.iter().map(|spec| spec.roles).collect();
         assert_eq!(roles, ["broker", "broker", "controller"]);
         assert!(specs[0].controller.is_none() && specs[2].client_port.is_none());
-        let text = properties(&specs[2], &specs, &[]).unwrap();
+        let text = render_properties(&specs[2], &specs, &[]).unwrap();
         assert!(!text.contains("INTERNAL://") && text.contains("controller.quorum.voters=3@"));
     }
 

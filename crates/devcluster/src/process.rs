@@ -12,8 +12,8 @@ use std::time::Duration;
 use ottla_net::Endpoint;
 use ottla_sys::{ProcessSignal, send_signal};
 
-use crate::disk::write_sync_delay;
 use crate::plan::NodeSpec;
+use crate::sync_delay::write_sync_delay;
 
 /// Timeout of one readiness check.
 const READY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ mod convert;
 mod join;
 mod leave;
 mod rebalance;
-mod replace;
+mod static_replacement;
 mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_types::{Generation, WallTime};
 
-pub(crate) use join::detach_protocols;
-pub(crate) use replace::StaticReplacement;
+pub(crate) use join::copy_and_dedup_protocols;
+pub(crate) use static_replacement::StaticReplacement;
 
 use crate::api::{GroupError, JoinGroupResponse, JoinedMember, Response, SyncGroupResponse};
 use crate::effects::Effects;
@@ -328,7 +328,12 @@ impl ClassicGroup {
     }
 
     /// Rejects all parked requests of a member.
-    pub(crate) fn reject_parked(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
+    pub(crate) fn reject_parked_requests(
+        &mut self,
+        fx: &mut Effects,
+        id: &MemberId,
+        error: GroupError,
+    ) {
         self.respond_to_join(fx, id, || JoinGroupResponse {
             error: Some(error),
             ..JoinGroupResponse::default()
@@ -340,7 +345,7 @@ impl ClassicGroup {
     /// Rejects the parked requests of all members, because the group is being removed.
     pub(crate) fn reject_all_parked(&mut self, fx: &mut Effects, error: GroupError) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.reject_parked(fx, &id, error);
+            self.reject_parked_requests(fx, &id, error);
         }
         assert!(self.awaiting_join == 0, "no join may remain parked");
     }
@@ -411,7 +416,7 @@ impl ClassicGroup {
             let Some(protocol) = &self.protocol_name else { return };
             for member in self.members.values() {
                 let metadata = member.metadata(Some(protocol));
-                let Some(names) = subscription::topics(&metadata) else { return };
+                let Some(names) = subscription::parse_topics(&metadata) else { return };
                 topics.extend(names);
             }
         }

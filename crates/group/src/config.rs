@@ -164,20 +164,20 @@ impl GroupConfig {
         self.share_of_group.get(group).unwrap_or(&self.share)
     }
 
-    fn consumer_times(&self, group: &GroupId) -> &ConsumerTimes {
+    fn consumer_timeouts(&self, group: &GroupId) -> &ConsumerTimes {
         self.consumer_of_group.get(group).unwrap_or(&self.consumer)
     }
 
     pub(crate) fn consumer_session_timeout(&self, group: &GroupId) -> Duration {
-        self.consumer_times(group).session_timeout
+        self.consumer_timeouts(group).session_timeout
     }
 
     pub(crate) fn consumer_heartbeat_interval(&self, group: &GroupId) -> Duration {
-        self.consumer_times(group).heartbeat_interval
+        self.consumer_timeouts(group).heartbeat_interval
     }
 
     pub(crate) fn consumer_assignment_interval(&self, group: &GroupId) -> Duration {
-        self.consumer_times(group).assignment_interval
+        self.consumer_timeouts(group).assignment_interval
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) mod partitions;
 mod reconcile;
 pub(crate) mod records;
 pub(crate) mod regex;
-mod resolve;
+mod regex_resolution;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,7 +23,7 @@ use ottla_types::{MonoTime, TopicId};
 use crate::api::{GroupKind, Record, TopicView};
 use crate::editor::EditableGroup;
 use crate::effects::Effects;
-use crate::journal::Op;
+use crate::journal::JournalOp;
 use crate::registry::Group;
 use crate::types::{Epoch, GroupId, InstanceId, MemberId, Now, Topic};
 use member::{CurrentAssignment, Member, Partitions, Subscription};
@@ -189,7 +189,7 @@ impl EditableGroup for ConsumerGroup {
                 Undo::Member(id, before)
             }
             Change::Regex(regex, resolved) => {
-                let before = self.set_resolved(&regex, resolved);
+                let before = self.set_resolved_regex(&regex, resolved);
                 Undo::Regex(regex, before)
             }
             Change::LegacyMetadata(present) => {
@@ -200,8 +200,8 @@ impl EditableGroup for ConsumerGroup {
         }
     }
 
-    fn undo_op(&self, undo: Undo) -> Op {
-        Op::Consumer { group: self.id.clone(), undo }
+    fn to_journal_op(&self, undo: Undo) -> JournalOp {
+        JournalOp::Consumer { group: self.id.clone(), undo }
     }
 
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Undo) {
@@ -221,7 +221,7 @@ impl EditableGroup for ConsumerGroup {
                 self.targets.remove(&id);
             }
             Undo::Regex(regex, resolved) => {
-                self.set_resolved(&regex, resolved);
+                self.set_resolved_regex(&regex, resolved);
             }
             Undo::LegacyMetadata(present) => self.has_legacy_metadata = present,
         }
@@ -297,7 +297,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn set_resolved(
+    fn set_resolved_regex(
         &mut self,
         regex: &Arc<str>,
         after: Option<ResolvedRegex>,

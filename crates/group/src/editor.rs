@@ -6,7 +6,7 @@
 
 use crate::api::{GroupKind, Record, Response};
 use crate::effects::Effects;
-use crate::journal::{Completion, Op};
+use crate::journal::{Completion, JournalOp};
 use crate::registry::Group;
 use crate::topics::TopicMetadata;
 use crate::types::{GroupId, Now, Token};
@@ -33,7 +33,7 @@ pub(crate) trait EditableGroup: Sized + 'static {
     fn apply(&mut self, change: Self::Change) -> Self::Undo;
 
     /// Wraps an undo step for the journal.
-    fn undo_op(&self, undo: Self::Undo) -> Op;
+    fn to_journal_op(&self, undo: Self::Undo) -> JournalOp;
 
     /// Undoes the newest change after a failed append. If that restores a member, restarts the member's timers.
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Self::Undo);
@@ -50,7 +50,7 @@ pub(crate) struct GroupEditor<'a, G> {
     pub(crate) topics: &'a mut TopicMetadata,
     pub(crate) now: Now,
     pub(crate) records: Vec<Record>,
-    pub(crate) ops: Vec<Op>,
+    pub(crate) ops: Vec<JournalOp>,
 }
 
 impl<G: EditableGroup> GroupEditor<'_, G> {
@@ -58,7 +58,7 @@ impl<G: EditableGroup> GroupEditor<'_, G> {
     pub(crate) fn apply(&mut self, change: G::Change) {
         self.records.push(self.group.encode(&change));
         let undo = self.group.apply(change);
-        self.ops.push(self.group.undo_op(undo));
+        self.ops.push(self.group.to_journal_op(undo));
     }
 
     /// Appends the records and sends `reply` once they are committed. If the edit produced no records, `reply` waits

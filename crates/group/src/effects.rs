@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::api::{GroupError, JoinGroupResponse, Record, Response, SyncGroupResponse, Writer};
 use crate::config::GroupConfig;
 use crate::history::History;
-use crate::journal::{Completion, Journal, Op};
+use crate::journal::{Completion, Journal, JournalOp};
 use crate::stats::Counters;
 use crate::timers::{Timer, TimerKey, Timers};
 use crate::types::{GroupId, MemberId, Now, Token};
@@ -66,7 +66,12 @@ impl Effects {
     }
 
     /// Queues an append; `done` runs when the append is committed or has failed.
-    pub(crate) fn append(&mut self, records: Vec<Record>, ops: Vec<Op>, done: Vec<Completion>) {
+    pub(crate) fn append(
+        &mut self,
+        records: Vec<Record>,
+        ops: Vec<JournalOp>,
+        done: Vec<Completion>,
+    ) {
         self.append_as(Writer::Coordinator, records, ops, done);
     }
 
@@ -75,7 +80,7 @@ impl Effects {
         &mut self,
         writer: Writer,
         records: Vec<Record>,
-        ops: Vec<Op>,
+        ops: Vec<JournalOp>,
         done: Vec<Completion>,
     ) {
         let target = self.config.append_bytes_target;

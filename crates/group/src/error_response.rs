@@ -8,8 +8,14 @@ use crate::types::{GroupId, ProtocolName, ProtocolType};
 
 impl Request {
     /// Builds the error response for the entire request, for a caller that has no shard to pass the request to.
-    pub fn refuse(self, error: GroupError) -> Response {
+    pub fn into_rejection_response(self, error: GroupError) -> Response {
         reject(self, error)
+    }
+
+    /// Deprecated alias of [`Self::into_rejection_response`].
+    #[deprecated(since = "0.1.2", note = "renamed to `into_rejection_response`")]
+    pub fn refuse(self, error: GroupError) -> Response {
+        self.into_rejection_response(error)
     }
 }
 

@@ -15,11 +15,11 @@ use crate::offsets::{OffsetEntry, OffsetKey};
 use crate::types::{GroupId, MemberId, Token, Topic};
 
 /// All uncommitted appends.
-pub(crate) type Journal = ottla_coordinator::Journal<Op, Completion>;
+pub(crate) type Journal = ottla_coordinator::Journal<JournalOp, Completion>;
 
 /// A state change, committed or undone together with its records.
 #[derive(Debug)]
-pub(crate) enum Op {
+pub(crate) enum JournalOp {
     /// An offset was set or removed.
     Offset { group: GroupId, topic: Topic, partition: PartitionIndex },
     /// A transaction wrote a pending offset; `before` is what the same transaction had written for this key, if any.

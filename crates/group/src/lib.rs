@@ -29,9 +29,9 @@ mod classic;
 mod config;
 mod consumer;
 mod consumer_api;
+mod consumer_protocol;
 mod editor;
 mod effects;
-mod embedded;
 mod error_response;
 #[allow(
     unused_variables,

@@ -30,7 +30,7 @@ pub(crate) enum ReadIsolation {
 }
 
 #[derive(Debug, Default)]
-struct Versions {
+struct OffsetVersions {
     committed: Option<OffsetEntry>,
     /// The uncommitted writes with their positions, oldest first; `None` is a tombstone. The last one is the newest
     /// view. `Versions` is dropped when this queue becomes empty.
@@ -46,7 +46,7 @@ type PendingOffsets = BTreeMap<OffsetKey, OffsetEntry>;
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     newest: HashMap<GroupId, GroupOffsets>,
-    versions: HashMap<GroupId, BTreeMap<(Topic, PartitionIndex), Versions>>,
+    versions: HashMap<GroupId, BTreeMap<(Topic, PartitionIndex), OffsetVersions>>,
     transactions: BTreeMap<ProducerId, PendingOffsets>,
     /// Number of open transactions that have written each offset.
     pending_counts: BTreeMap<OffsetKey, usize>,
@@ -137,7 +137,7 @@ impl Offsets {
         let versions = self.versions.entry(group.clone()).or_default();
         let versions = versions
             .entry((topic.clone(), partition))
-            .or_insert_with(|| Versions { committed: old, uncommitted: VecDeque::new() });
+            .or_insert_with(|| OffsetVersions { committed: old, uncommitted: VecDeque::new() });
         versions.uncommitted.push_back((at, entry));
     }
 
@@ -172,7 +172,7 @@ impl Offsets {
         group: &GroupId,
         topic: &Topic,
         partition: PartitionIndex,
-        change: impl FnOnce(&mut Versions),
+        change: impl FnOnce(&mut OffsetVersions),
     ) {
         let group_versions =
             self.versions.get_mut(group).expect("the group must have uncommitted writes");
@@ -407,7 +407,10 @@ impl Offsets {
     }
 
     /// Offsets of the group that exist only in open transactions.
-    pub(crate) fn pending_only(&self, group: &GroupId) -> BTreeSet<(Topic, PartitionIndex)> {
+    pub(crate) fn pending_only_partitions(
+        &self,
+        group: &GroupId,
+    ) -> BTreeSet<(Topic, PartitionIndex)> {
         self.pending_partitions(group)
             .filter(|(topic, partition)| {
                 self.get(ReadIsolation::Newest, group, topic, *partition).is_none()

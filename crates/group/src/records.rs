@@ -38,20 +38,20 @@ pub(crate) fn group_metadata(
     assignments: &BTreeMap<MemberId, Bytes>,
 ) -> Record {
     let member = |member: &Member| MemberMetadata {
-        member_id: text(&member.id),
-        group_instance_id: member.instance.as_ref().map(|id| text(id)),
-        client_id: text(&member.client_id),
-        client_host: text(&member.client_host),
+        member_id: to_wire_str(&member.id),
+        group_instance_id: member.instance.as_ref().map(|id| to_wire_str(id)),
+        client_id: to_wire_str(&member.client_id),
+        client_host: to_wire_str(&member.client_host),
         rebalance_timeout: to_wire_millis(member.rebalance_timeout),
         session_timeout: to_wire_millis(member.session_timeout),
         subscription: member.metadata(group.protocol_name.as_ref()),
         assignment: assignments.get(&member.id).cloned().unwrap_or_default(),
     };
     let value = GroupMetadataValue {
-        protocol_type: group.protocol_type.as_deref().map(text).unwrap_or_default(),
+        protocol_type: group.protocol_type.as_deref().map(to_wire_str).unwrap_or_default(),
         generation: group.generation.to_wire(),
-        protocol: group.protocol_name.as_deref().map(text),
-        leader: group.leader.as_deref().map(text),
+        protocol: group.protocol_name.as_deref().map(to_wire_str),
+        leader: group.leader.as_deref().map(to_wire_str),
         current_state_timestamp: group.state_since.map_or(-1, WallTime::as_millis),
         members: group.members().map(member).collect(),
     };
@@ -85,7 +85,7 @@ pub(crate) fn offset_commit(
     let message = OffsetCommitValue {
         offset: value.offset.0,
         leader_epoch: LeaderEpoch::option_to_wire(value.leader_epoch),
-        metadata: text(&value.metadata),
+        metadata: to_wire_str(&value.metadata),
         commit_timestamp: value.committed_at.0,
         expire_timestamp: value.expires_at.unwrap_or_default().0,
         topic_id: value.topic_id.0,
@@ -107,11 +107,11 @@ pub(crate) fn offset_tombstone(
 }
 
 fn group_key(group: &GroupId) -> Bytes {
-    encode_versioned(GROUP_METADATA, &GroupMetadataKey { group: text(group) })
+    encode_versioned(GROUP_METADATA, &GroupMetadataKey { group: to_wire_str(group) })
 }
 
 fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Bytes {
-    let (group, topic, partition) = (text(group), text(topic), partition.to_wire());
+    let (group, topic, partition) = (to_wire_str(group), to_wire_str(topic), partition.to_wire());
     encode_versioned(OFFSET_COMMIT, &OffsetCommitKey { group, topic, partition })
 }
 
@@ -124,8 +124,8 @@ pub(crate) fn encode_versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
 
 /// Encodes the key of any share or streams group record: the group id, optionally followed by a member id.
 pub(crate) fn encode_key(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
-    let group_id = text(group);
-    match member.map(|member| text(member)) {
+    let group_id = to_wire_str(group);
+    match member.map(|member| to_wire_str(member)) {
         Some(member_id) => {
             encode_versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id })
         }
@@ -139,7 +139,9 @@ pub(crate) fn encode_value(value: &impl Message) -> Bytes {
 }
 
 /// Decodes a copy of the value, so that its strings do not keep the entire read buffer alive.
-pub(crate) fn read_owned<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, DecodeError> {
+pub(crate) fn decode_copied_value<M: Message>(
+    value: Option<&Bytes>,
+) -> Result<Option<M>, DecodeError> {
     value.map(|value| read_versioned(&Bytes::copy_from_slice(value))).transpose()
 }
 
@@ -155,7 +157,7 @@ pub(crate) fn replace_member_value<V>(
     }
 }
 
-pub(crate) fn text(text: &str) -> Str {
+pub(crate) fn to_wire_str(text: &str) -> Str {
     Str::from(text)
 }
 

@@ -91,7 +91,7 @@ impl GroupRegistry {
     }
 
     /// The group with this id in the committed view.
-    pub(crate) fn committed(&self, id: &str) -> Option<&Group> {
+    pub(crate) fn get_committed(&self, id: &str) -> Option<&Group> {
         let slot = match self.removed.get(id).and_then(VecDeque::front) {
             Some(slot) => slot,
             None => self.newest.get(id)?,
@@ -100,7 +100,7 @@ impl GroupRegistry {
     }
 
     /// The group with this id if clients can see it, which they still can while its removal is uncommitted.
-    pub(crate) fn visible(&self, id: &str) -> Option<&Group> {
+    pub(crate) fn get_visible(&self, id: &str) -> Option<&Group> {
         let newest = self.newest.get(id).filter(|slot| slot.is_visible());
         let removed =
             self.removed.get(id).and_then(VecDeque::front).filter(|slot| slot.is_visible());
@@ -113,7 +113,7 @@ impl GroupRegistry {
     }
 
     /// All groups of type `G` in the newest view, sorted by id so that runs are reproducible.
-    pub(crate) fn all_of<G: Any>(&mut self) -> impl Iterator<Item = &mut G> {
+    pub(crate) fn all_of_type_mut<G: Any>(&mut self) -> impl Iterator<Item = &mut G> {
         let slots = self.newest.iter_mut();
         let mut groups: Vec<(&GroupId, &mut G)> =
             slots.filter_map(|(id, slot)| Some((id, slot.group.downcast_mut()?))).collect();
@@ -125,7 +125,7 @@ impl GroupRegistry {
     pub(crate) fn all_visible(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
         let removed = self.removed.keys().filter(|id| !self.newest.contains_key(*id));
         let ids = self.newest.keys().chain(removed);
-        ids.filter_map(|id| Some((id, self.visible(id)?)))
+        ids.filter_map(|id| Some((id, self.get_visible(id)?)))
     }
 
     /// Adds a group; the creation is committed or undone later.

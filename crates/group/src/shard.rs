@@ -1,11 +1,11 @@
 //! One shard: the groups of one partition of `__consumer_offsets`.
 //!
-//! This file checks the shard's phase and dispatches requests to their handlers. [`commit`] handles append results,
-//! [`load`] replays the log, and [`edit`] changes consumer, share and streams groups.
+//! This file checks the shard's phase and dispatches requests to their handlers. [`append_results`] handles append
+//! results, [`load`] replays the log, and [`edit`] changes consumer, share and streams groups.
 
 mod admin;
+mod append_results;
 mod classic_members;
-mod commit;
 mod consumer;
 mod edit;
 mod fetch;
@@ -174,7 +174,7 @@ impl GroupShard {
 
     /// When [`Self::handle_timeout`] must be called next.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
-        self.fx.timers.next_at()
+        self.fx.timers.next_deadline()
     }
 
     /// The next output: responses first, then appends.
@@ -265,7 +265,7 @@ impl GroupShard {
                 self.fx.reply(token, error_response::into_error_response(response, error));
             }
         }
-        for group in self.groups.all_of::<ClassicGroup>() {
+        for group in self.groups.all_of_type_mut::<ClassicGroup>() {
             if !matches!(group.state(), State::Dead) {
                 group.reject_all_parked(&mut self.fx, error);
                 group.transition_to(State::Dead, now.wall);

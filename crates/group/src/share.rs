@@ -24,7 +24,7 @@ use crate::generated::{
     ShareGroupTargetAssignmentMemberValue as Target,
     ShareGroupTargetAssignmentMetadataValue as TargetEpoch,
 };
-use crate::journal::Op;
+use crate::journal::JournalOp;
 use crate::records::replace_member_value;
 use crate::registry::Group;
 use crate::topics::Topics;
@@ -105,8 +105,8 @@ impl EditableGroup for ShareGroup {
         }
     }
 
-    fn undo_op(&self, undo: Change) -> Op {
-        Op::Share { group: self.id.clone(), undo: Box::new(undo) }
+    fn to_journal_op(&self, undo: Change) -> JournalOp {
+        JournalOp::Share { group: self.id.clone(), undo: Box::new(undo) }
     }
 
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Change) {
@@ -157,7 +157,7 @@ impl ShareGroup {
         BTreeSet::from_iter(names.map(|name| name.as_str())).into_iter().map(Topic::from).collect()
     }
 
-    fn target_of(&self, member: &MemberId) -> PartitionSet {
+    fn target_assignment_of(&self, member: &MemberId) -> PartitionSet {
         let topics = self.targets.get(member).into_iter().flat_map(|it| &it.topic_partitions);
         to_partition_set(topics.map(|it| (it.topic_id, &it.partitions)))
     }
@@ -191,7 +191,7 @@ impl ShareGroup {
             topics: member.subscribed_topic_names.iter().map(|it| it.as_str().into()).collect(),
             regex: None,
             assignment: with_names(self.assigned_to(id)),
-            target: with_names(self.target_of(id)),
+            target: with_names(self.target_assignment_of(id)),
             is_classic: false,
         });
         DescribedConsumerGroup {

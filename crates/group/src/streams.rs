@@ -26,11 +26,11 @@ use crate::generated::{
     StreamsGroupTargetAssignmentMetadataValue as TargetEpoch,
     StreamsGroupTopologyValue as Topology,
 };
-use crate::journal::Op;
+use crate::journal::JournalOp;
 use crate::records::replace_member_value;
 use crate::registry::Group;
 use crate::types::{Epoch, GroupId, MemberId, Now};
-pub(crate) use heartbeat::{Rejection, check_heartbeat};
+pub(crate) use heartbeat::{HeartbeatRejection, check_heartbeat};
 use reconcile::CurrentAssignment;
 use topology::ResolvedTopology;
 
@@ -123,8 +123,8 @@ impl EditableGroup for StreamsGroup {
         }
     }
 
-    fn undo_op(&self, undo: Change) -> Op {
-        Op::Streams { group: self.id.clone(), undo: Box::new(undo) }
+    fn to_journal_op(&self, undo: Change) -> JournalOp {
+        JournalOp::Streams { group: self.id.clone(), undo: Box::new(undo) }
     }
 
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Change) {

@@ -36,7 +36,7 @@ impl TaskRole {
     pub const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
 
     /// Expands a subtopology and its partitions, as listed in a message, into tasks with this role.
-    pub fn of<'a>(
+    pub fn expand_to_tasks<'a>(
         self,
         subtopology: &'a Str,
         partitions: &'a [i32],
@@ -44,6 +44,16 @@ impl TaskRole {
         let task =
             move |at: &i32| (self, Task { subtopology: subtopology.clone(), partition: *at });
         partitions.iter().map(task)
+    }
+
+    /// Deprecated alias of [`Self::expand_to_tasks`].
+    #[deprecated(since = "0.1.2", note = "renamed to `expand_to_tasks`")]
+    pub fn of<'a>(
+        self,
+        subtopology: &'a Str,
+        partitions: &'a [i32],
+    ) -> impl Iterator<Item = (Self, Task)> + 'a {
+        self.expand_to_tasks(subtopology, partitions)
     }
 
     /// The partitions of the tasks that have this role, by subtopology.

@@ -11,7 +11,7 @@ use crate::types::Topic;
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The topics, or `None` if the metadata is not a subscription.
-pub(crate) fn topics(metadata: &Bytes) -> Option<Vec<Topic>> {
+pub(crate) fn parse_topics(metadata: &Bytes) -> Option<Vec<Topic>> {
     read(metadata).ok().flatten()
 }
 
@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn parses_prefix_and_ignores_malformed_metadata() {
-        let parse = |bytes: &'static [u8]| topics(&Bytes::from_static(bytes));
+        let parse = |bytes: &'static [u8]| parse_topics(&Bytes::from_static(bytes));
         assert_eq!(parse(b"\0\0\0\0\0\x01\0\x01a"), Some(vec!["a".into()]));
         assert_eq!(
             parse(b"\0\x09\0\0\0\x01\0\x01a-and-what-version-9-adds"),

@@ -107,7 +107,7 @@ impl Timers {
         self.by_key.contains_key(key)
     }
 
-    pub(crate) fn next_at(&self) -> Option<MonoTime> {
+    pub(crate) fn next_deadline(&self) -> Option<MonoTime> {
         self.by_time.keys().next().map(|(at, _)| *at)
     }
 
@@ -147,7 +147,7 @@ mod tests {
         timers.schedule(at(7), Timer::Retention);
         timers.cancel(&TimerKey::Retention);
         assert_eq!(timers.len(), 2);
-        assert_eq!(timers.next_at(), Some(at(5)));
+        assert_eq!(timers.next_deadline(), Some(at(5)));
         assert_eq!(timers.pop_due(at(4)), None);
         assert_eq!(timers.pop_due(at(5)), Some(Timer::CompleteJoin("b".into())));
         assert_eq!(timers.pop_due(at(5)), Some(Timer::CompleteJoin("a".into())));

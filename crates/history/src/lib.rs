@@ -9,13 +9,13 @@
 #![doc = include_str!("../README.md")]
 
 mod commits;
-mod line;
+mod json_lines;
 mod operation;
 mod order;
 mod report;
 mod values;
 
-pub use line::LineError;
+pub use json_lines::LineError;
 pub use operation::{ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 pub use report::{Anomaly, Finding, Report};
 

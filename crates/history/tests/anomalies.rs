@@ -103,8 +103,8 @@ fn a_report_counts_and_shows_examples() {
         "2 acknowledged, 1 failed, 1 unknown, 1 read\nlost-write: 1\n  client 1, partition 0, offset 0, value 7"
     );
     assert_eq!(report.read_times.iter().next(), Some((&2, &1)));
-    assert!(!report.is_clean_but_for(&[]));
-    assert!(report.is_clean_but_for(&[ottla_history::Anomaly::LostWrite]));
+    assert!(!report.has_only_anomalies(&[]));
+    assert!(report.has_only_anomalies(&[ottla_history::Anomaly::LostWrite]));
 }
 
 /// The history is so large that a quadratic check would not finish.
@@ -129,6 +129,6 @@ fn check_scales_to_millions_of_records() {
         operation(2, OperationKind::Poll(vec![Read { partition, offset, value: Value(at) }]))
     });
     let report = check(&sends.chain(polls).collect::<Vec<_>>());
-    assert!(report.is_clean_but_for(&[]), "{report}");
+    assert!(report.has_only_anomalies(&[]), "{report}");
     assert_eq!((report.acked, report.read_times[&1]), (1_000_000, 1_000_000));
 }

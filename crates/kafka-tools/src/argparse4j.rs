@@ -31,7 +31,10 @@ pub(crate) struct Argument {
 }
 
 /// Defines an optional string argument.
-pub(crate) const fn text(names: &'static [&'static str], about: &'static str) -> Argument {
+pub(crate) const fn string_argument(
+    names: &'static [&'static str],
+    about: &'static str,
+) -> Argument {
     Argument { names, value: ValueType::Text, required: false, about }
 }
 
@@ -41,7 +44,10 @@ pub(crate) const fn flag(names: &'static [&'static str], about: &'static str) ->
 }
 
 /// Defines an optional integer argument.
-pub(crate) const fn number(names: &'static [&'static str], about: &'static str) -> Argument {
+pub(crate) const fn integer_argument(
+    names: &'static [&'static str],
+    about: &'static str,
+) -> Argument {
     Argument { names, value: ValueType::Number, required: false, about }
 }
 
@@ -115,7 +121,7 @@ impl Grammar {
             return if rest.is_empty() {
                 self.check_required(&self.tool, &parsed).map(|()| parsed)
             } else {
-                tool_error(&unrecognized(rest))
+                tool_error(&unrecognized_arguments_message(rest))
             };
         }
         let Some((first, rest)) = rest.split_first() else {
@@ -124,7 +130,7 @@ impl Grammar {
         if first == "--" {
             return match rest {
                 [] => tool_error("too few arguments"),
-                rest => tool_error(&unrecognized(rest)),
+                rest => tool_error(&unrecognized_arguments_message(rest)),
             };
         }
         let command = self.find_command(first)?;
@@ -135,7 +141,7 @@ impl Grammar {
             _ => rest,
         };
         if !rest.is_empty() {
-            return Err(self.invalid_usage(command, unrecognized(rest)));
+            return Err(self.invalid_usage(command, unrecognized_arguments_message(rest)));
         }
         self.check_required(command, &parsed)?;
         self.check_required(&self.tool, &parsed)?;
@@ -143,7 +149,7 @@ impl Grammar {
     }
 
     /// Converts a parse error or help request to the output and exit code that most tools use.
-    pub(crate) fn exit(&self, error: ParseError) -> EarlyExit {
+    pub(crate) fn early_exit_for(&self, error: ParseError) -> EarlyExit {
         match error {
             ParseError::Help(text) => EarlyExit::success(text.trim_end()),
             ParseError::Invalid { usage, message } => EarlyExit::fail_with_stderr(format!(
@@ -220,7 +226,7 @@ impl Grammar {
             OptionMatch::None if !arg.starts_with("--") && arg.is_char_boundary(2) => {
                 let (letter, more) = arg.split_at(2);
                 let OptionMatch::One(argument) = find_option(spec, letter) else {
-                    return invalid(unrecognized(std::slice::from_ref(&arg)));
+                    return invalid(unrecognized_arguments_message(std::slice::from_ref(&arg)));
                 };
                 if argument.value == ValueType::None && !more.is_empty() {
                     self.store_value(spec, argument, "", parsed)?;
@@ -228,7 +234,9 @@ impl Grammar {
                 }
                 (argument, Some(more).filter(|more| !more.is_empty()))
             }
-            OptionMatch::None => return invalid(unrecognized(std::slice::from_ref(&arg))),
+            OptionMatch::None => {
+                return invalid(unrecognized_arguments_message(std::slice::from_ref(&arg)));
+            }
         };
         if argument.value == ValueType::None {
             if let Some(value) = inline {
@@ -315,13 +323,13 @@ impl Grammar {
         ParseError::Invalid { usage: self.usage(spec), message }
     }
 
-    fn is_tool(&self, spec: &CommandSpec) -> bool {
+    fn is_top_level_command(&self, spec: &CommandSpec) -> bool {
         spec.name == self.tool.name
     }
 
     fn usage(&self, spec: &CommandSpec) -> String {
         let mut line = format!("usage: {}", self.tool.name);
-        if !self.is_tool(spec) {
+        if !self.is_top_level_command(spec) {
             // A subcommand's usage line shows the tool's required arguments before the subcommand name.
             let names = self.tool.exclusive.iter().filter(|_| self.tool.one_required);
             let required: Vec<_> = names
@@ -339,7 +347,7 @@ impl Grammar {
             let text = if argument.required { text } else { format!("[{text}]") };
             let _ = write!(line, " {text}");
         }
-        if self.is_tool(spec) && !self.commands.is_empty() {
+        if self.is_top_level_command(spec) && !self.commands.is_empty() {
             let names: Vec<_> = self.commands.iter().map(|command| command.name).collect();
             let _ = write!(line, " {{{}}} ...", names.join(","));
         }
@@ -354,7 +362,7 @@ impl Grammar {
         let mut row = |syntax: &str, about: &str| {
             let _ = writeln!(text, "  {syntax:<42} {about}");
         };
-        if self.is_tool(spec) {
+        if self.is_top_level_command(spec) {
             for command in self.commands {
                 row(command.name, command.about);
             }
@@ -422,7 +430,7 @@ fn argument_syntax(argument: &Argument) -> String {
     }
 }
 
-fn unrecognized(args: &[impl AsRef<str>]) -> String {
+fn unrecognized_arguments_message(args: &[impl AsRef<str>]) -> String {
     let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();
     format!("unrecognized arguments: '{}'", args.join(" "))
 }
@@ -442,7 +450,7 @@ mod tests {
         tool: CommandSpec {
             name: "tool",
             about: "A tool.",
-            arguments: &[text(&["--file"], "A file.")],
+            arguments: &[string_argument(&["--file"], "A file.")],
             exclusive: &[],
             one_required: false,
         },
@@ -451,9 +459,9 @@ mod tests {
                 name: "begin",
                 about: "Begins.",
                 arguments: &[
-                    text(&["--server", "-s"], "Where."),
-                    text(&["--service", "-S"], "Where else."),
-                    required(number(&["--id", "-i"], "Which.")),
+                    string_argument(&["--server", "-s"], "Where."),
+                    string_argument(&["--service", "-S"], "Where else."),
+                    required(integer_argument(&["--id", "-i"], "Which.")),
                     flag(&["--dry-run", "-d"], "Only looks."),
                 ],
                 exclusive: &["server", "service"],
@@ -462,7 +470,7 @@ mod tests {
             CommandSpec {
                 name: "bend",
                 about: "Bends.",
-                arguments: &[text(&["--feature", "-f"], "What.")],
+                arguments: &[string_argument(&["--feature", "-f"], "What.")],
                 exclusive: &[],
                 one_required: false,
             },

@@ -13,7 +13,7 @@ use ottla_protocol::ApiKey;
 use ottla_types::ErrorCode;
 
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::hash_order_by;
+use crate::java::sort_in_hash_map_order_by;
 
 /// Client configs from a file and from the command line; later entries override earlier ones.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +62,7 @@ impl Properties {
     }
 
     /// Resolves config provider references, and falls back to the JAAS file if `sasl.jaas.config` is not set.
-    fn resolved(&self) -> ToolResult<Self> {
+    fn resolve_references(&self) -> ToolResult<Self> {
         let configs = ottla_config::resolve_client_settings(
             self.0.iter().cloned().collect(),
             &ottla_cli_support::SystemLookup,
@@ -95,7 +95,7 @@ impl Properties {
 
 /// Creates a client. `id` is the client ID to use if `properties` has no `client.id`.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
-    options(bootstrap, &properties.resolved()?, id).map(new_client)
+    client_options(bootstrap, &properties.resolve_references()?, id).map(new_client)
 }
 
 /// Creates a client for the `bootstrap.servers` in `properties`, and also returns the producer and consumer settings.
@@ -103,8 +103,9 @@ pub(crate) fn client_and_settings(
     properties: &Properties,
     id: &str,
 ) -> ToolResult<(Client, Settings)> {
-    let properties = &properties.resolved()?;
-    let options = options(properties.get("bootstrap.servers").unwrap_or_default(), properties, id)?;
+    let properties = &properties.resolve_references()?;
+    let options =
+        client_options(properties.get("bootstrap.servers").unwrap_or_default(), properties, id)?;
     let keys = properties.entries().map(|(key, value)| (key.to_owned(), value.to_owned()));
     let settings = Settings::new(options, &keys.collect()).map_err(|error| {
         EarlyExit::Exception { class: CONFIG_EXCEPTION.to_owned(), message: error.to_string() }
@@ -118,7 +119,7 @@ fn new_client(options: ClientOptions) -> Client {
     client
 }
 
-fn options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<ClientOptions> {
+fn client_options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<ClientOptions> {
     if bootstrap.is_empty() {
         return Err(EarlyExit::Exception {
             class: CONFIG_EXCEPTION.to_owned(),
@@ -152,23 +153,27 @@ fn options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Cli
 
 /// Creates an admin client. Config errors are wrapped in a `KafkaException`, as in Kafka's admin client.
 pub(crate) fn admin(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Admin> {
-    admin_for(bootstrap, false, properties, id)
+    admin_for_brokers_or_controllers(bootstrap, false, properties, id)
 }
 
 /// Like [`admin`], but bootstraps from controllers if `controllers` is set.
-pub(crate) fn admin_for(
+pub(crate) fn admin_for_brokers_or_controllers(
     bootstrap: &str,
     controllers: bool,
     properties: &Properties,
     id: &str,
 ) -> ToolResult<Admin> {
-    let options = options(bootstrap, &properties.resolved()?, id).map_err(|exit| match exit {
-        EarlyExit::Exception { class, .. } if class == CONFIG_EXCEPTION => EarlyExit::Exception {
-            class: "org.apache.kafka.common.KafkaException".to_owned(),
-            message: "Failed to create new KafkaAdminClient".to_owned(),
+    let options = client_options(bootstrap, &properties.resolve_references()?, id).map_err(
+        |exit| match exit {
+            EarlyExit::Exception { class, .. } if class == CONFIG_EXCEPTION => {
+                EarlyExit::Exception {
+                    class: "org.apache.kafka.common.KafkaException".to_owned(),
+                    message: "Failed to create new KafkaAdminClient".to_owned(),
+                }
+            }
+            other => other,
         },
-        other => other,
-    });
+    );
     let mut options = options?;
     options.controllers = controllers;
     // Cap `request.timeout.ms` at `default.api.timeout.ms`, the timeout of the whole admin call.
@@ -178,9 +183,9 @@ pub(crate) fn admin_for(
 }
 
 /// Lists the brokers, or the controllers if the tool bootstrapped from controllers.
-pub(crate) async fn nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<Node>> {
+pub(crate) async fn list_nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<Node>> {
     let mut nodes = describe_cluster(admin, controllers).await?.brokers;
-    hash_order_by(&mut nodes, 16, |node| node.id.to_wire().cast_unsigned());
+    sort_in_hash_map_order_by(&mut nodes, 16, |node| node.id.to_wire().cast_unsigned());
     Ok(nodes)
 }
 
@@ -193,9 +198,15 @@ pub(crate) async fn describe_cluster(
         return Ok(admin.describe_controllers().await?);
     }
     // Kafka's clients send a Metadata request first, which controllers do not support.
-    if admin.client().bootstrap().await?.range(ApiKey::Metadata).is_none() {
+    if admin
+        .client()
+        .connect_to_any_broker()
+        .await?
+        .supported_version_range(ApiKey::Metadata)
+        .is_none()
+    {
         let text = "The node does not support METADATA";
-        return Err(EarlyExit::kafka(ErrorCode::UnsupportedVersion, text));
+        return Err(EarlyExit::from_error_code(ErrorCode::UnsupportedVersion, text));
     }
     Ok(admin.describe_cluster().await?)
 }

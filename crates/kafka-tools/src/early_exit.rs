@@ -34,7 +34,7 @@ impl EarlyExit {
     }
 
     /// Exits silently after a signal; `code` is the exit code that a JVM would have for that signal.
-    pub(crate) fn signal(code: u8) -> Self {
+    pub(crate) fn from_signal(code: u8) -> Self {
         Self::Exit { out: String::new(), err: String::new(), code }
     }
 
@@ -44,7 +44,7 @@ impl EarlyExit {
     }
 
     /// The exception for one of Kafka's error codes.
-    pub(crate) fn kafka(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn from_error_code(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Exception { class: exception_class(code), message: message.into() }
     }
 
@@ -107,7 +107,7 @@ impl From<BrokerError> for EarlyExit {
     fn from(rejection: BrokerError) -> Self {
         let broker_message = rejection.message.filter(|text| !text.is_empty());
         let message = broker_message.unwrap_or_else(|| default_message(rejection.code));
-        Self::kafka(rejection.code, message)
+        Self::from_error_code(rejection.code, message)
     }
 }
 
@@ -120,7 +120,7 @@ impl From<ClientError> for EarlyExit {
             }
             ClientError::Invalid(message) => Self::illegal_argument(message),
             ClientError::Unsupported { .. } => {
-                Self::kafka(ErrorCode::UnsupportedVersion, error.to_string())
+                Self::from_error_code(ErrorCode::UnsupportedVersion, error.to_string())
             }
             other => {
                 let class = "org.apache.kafka.common.errors.TimeoutException".to_owned();
@@ -141,7 +141,7 @@ pub(crate) fn check_error_code(code: i16, message: Option<&str>) -> ToolResult<(
 }
 
 /// Exits with code 1 and the first line that a JVM prints for an uncaught exception.
-pub(crate) fn uncaught(class: &str, message: &str) -> EarlyExit {
+pub(crate) fn uncaught_exception(class: &str, message: &str) -> EarlyExit {
     EarlyExit::fail_with_stderr(format!("Exception in thread \"main\" {class}: {message}"))
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn option_exception(text: &str) -> EarlyExit {
     } else {
         "OptionMissingRequiredArgumentException"
     };
-    uncaught(&format!("joptsimple.{class}"), text)
+    uncaught_exception(&format!("joptsimple.{class}"), text)
 }
 
 /// The exception class that Kafka's client uses for an error code.

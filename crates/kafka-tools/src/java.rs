@@ -21,12 +21,20 @@ pub(crate) fn partition_hash(topic: &str, partition: PartitionIndex) -> u32 {
 
 /// Sorts `items` into the iteration order of a `HashMap` with this initial capacity. Keys in the same bucket stay in
 /// insertion order.
-pub(crate) fn hash_order<T>(items: &mut [T], capacity: usize, key: impl Fn(&T) -> &str) {
-    hash_order_by(items, capacity, |item| hash(key(item)));
+pub(crate) fn sort_in_hash_map_order<T>(
+    items: &mut [T],
+    capacity: usize,
+    key: impl Fn(&T) -> &str,
+) {
+    sort_in_hash_map_order_by(items, capacity, |item| hash(key(item)));
 }
 
-/// Like [`hash_order`], with a custom hash function.
-pub(crate) fn hash_order_by<T>(items: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
+/// Like [`sort_in_hash_map_order`], with a custom hash function.
+pub(crate) fn sort_in_hash_map_order_by<T>(
+    items: &mut [T],
+    capacity: usize,
+    hash: impl Fn(&T) -> u32,
+) {
     let mut size = capacity.max(1).next_power_of_two();
     while size * 3 / 4 < items.len() {
         size *= 2;
@@ -137,7 +145,7 @@ impl IncludeList {
 }
 
 /// Whether `topic` is one of Kafka's internal topics.
-pub(crate) fn is_internal(topic: &str) -> bool {
+pub(crate) fn is_internal_topic(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
 
@@ -151,16 +159,16 @@ mod tests {
         assert_eq!(hash(""), 0);
         // The expected orders were printed by Java 17.
         let mut items = ["retention.ms", "cleanup.policy", "a", "b", "flush.ms", "ü"];
-        hash_order(&mut items, 16, |item| item);
+        sort_in_hash_map_order(&mut items, 16, |item| item);
         assert_eq!(items, ["a", "cleanup.policy", "b", "flush.ms", "retention.ms", "ü"]);
         let mut topics: Vec<String> = (0..13).map(|number| format!("topic-{number}")).collect();
-        hash_order(&mut topics, 16, |item| item);
+        sort_in_hash_map_order(&mut topics, 16, |item| item);
         let numbers: Vec<&str> = topics.iter().map(|topic| &topic["topic-".len()..]).collect();
         assert_eq!(numbers.join(" "), "6 7 8 9 0 1 2 3 10 4 11 5 12");
         // "Aa" and "BB" have the same hash.
         for mut keys in [["x", "Aa", "BB"], ["BB", "x", "Aa"]] {
             let inserted: Vec<&str> = keys.into_iter().filter(|key| *key != "x").collect();
-            hash_order(&mut keys, 16, |key| key);
+            sort_in_hash_map_order(&mut keys, 16, |key| key);
             assert_eq!(keys.into_iter().filter(|key| *key != "x").collect::<Vec<_>>(), inserted);
         }
     }

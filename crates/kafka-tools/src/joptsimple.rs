@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 /// The kind of an option's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Argument {
+pub(crate) enum ArgumentKind {
     None,
     /// A required argument, with its placeholder in the usage message.
     Required(&'static str),
@@ -20,23 +20,23 @@ pub(crate) enum Argument {
 pub(crate) struct OptionSpec {
     /// The option's name, without dashes.
     pub name: &'static str,
-    pub argument: Argument,
+    pub argument: ArgumentKind,
     /// The help text.
     pub about: &'static str,
 }
 
 /// Defines an option that takes no argument.
 pub(crate) const fn flag(name: &'static str, about: &'static str) -> OptionSpec {
-    OptionSpec { name, argument: Argument::None, about }
+    OptionSpec { name, argument: ArgumentKind::None, about }
 }
 
 /// Defines an option with a required argument.
-pub(crate) const fn with_argument(
+pub(crate) const fn option_with_argument(
     name: &'static str,
     placeholder: &'static str,
     about: &'static str,
 ) -> OptionSpec {
-    OptionSpec { name, argument: Argument::Required(placeholder), about }
+    OptionSpec { name, argument: ArgumentKind::Required(placeholder), about }
 }
 
 /// A parsed command line.
@@ -76,13 +76,13 @@ impl Options {
             };
             let inline = inline.filter(|text| !text.is_empty());
             let value = match spec.argument {
-                Argument::None => None,
-                Argument::Required(_) => {
+                ArgumentKind::None => None,
+                ArgumentKind::Required(_) => {
                     let value = inline.or_else(|| remaining.next().map(String::as_str));
                     let missing = || format!("Option {name} requires an argument");
                     Some(value.ok_or_else(missing)?.to_owned())
                 }
-                Argument::Optional(_) => {
+                ArgumentKind::Optional(_) => {
                     let next = remaining.as_slice().first().filter(|next| !next.starts_with('-'));
                     let value = inline.map(str::to_owned).or_else(|| next.cloned());
                     if inline.is_none() && value.is_some() {
@@ -132,7 +132,7 @@ impl Options {
     }
 
     /// The options among `names` that are present, in command-line order, with repetitions.
-    pub(crate) fn in_order(&self, names: &[&str]) -> Vec<&'static str> {
+    pub(crate) fn present_in_order(&self, names: &[&str]) -> Vec<&'static str> {
         self.order.iter().copied().filter(|name| names.contains(name)).collect()
     }
 
@@ -188,9 +188,9 @@ pub(crate) fn usage(specs: &[OptionSpec]) -> String {
         .chain(&HELP)
         .map(|spec| {
             let left = match spec.argument {
-                Argument::None => format!("--{}", spec.name),
-                Argument::Required(placeholder) => format!("--{} <{placeholder}>", spec.name),
-                Argument::Optional(placeholder) => format!("--{} [{placeholder}]", spec.name),
+                ArgumentKind::None => format!("--{}", spec.name),
+                ArgumentKind::Required(placeholder) => format!("--{} <{placeholder}>", spec.name),
+                ArgumentKind::Optional(placeholder) => format!("--{} [{placeholder}]", spec.name),
             };
             (left, spec.about)
         })
@@ -239,8 +239,8 @@ mod tests {
 
     const OPTIONS: &[OptionSpec] = &[
         flag("list", "lists"),
-        with_argument("topic", "name", "topic"),
-        OptionSpec { name: "codec", argument: Argument::Optional("codec"), about: "codec" },
+        option_with_argument("topic", "name", "topic"),
+        OptionSpec { name: "codec", argument: ArgumentKind::Optional("codec"), about: "codec" },
     ];
 
     fn check(line: &str, expected: &str) {

@@ -31,7 +31,7 @@ impl JsonFile {
     }
 
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, String> {
-        let (text, lines) = scan(text);
+        let (text, lines) = strip_trailing_commas_and_index_lines(text);
         let value = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
         Ok(Self { value, path: path.to_owned(), lines })
     }
@@ -49,7 +49,7 @@ impl JsonFile {
 }
 
 /// Blanks out trailing commas, and collects the line number of each object in the arrays of the top-level object.
-fn scan(text: &str) -> (Vec<u8>, Vec<usize>) {
+fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = text.as_bytes().to_vec();
     let (mut line, mut depth, mut quoted, mut escaped) = (1, 0_usize, false, false);
     let mut comma = None;
@@ -105,20 +105,23 @@ pub(crate) fn field<'v>(value: &'v Value, name: &str) -> ToolResult<&'v Value> {
 }
 
 /// Decodes an `Integer`.
-pub(crate) fn integer(value: &Value) -> ToolResult<i32> {
+pub(crate) fn decode_integer(value: &Value) -> ToolResult<i32> {
     let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
     number.ok_or_else(|| mapping_exception(format!("Expected `Integer` value, received {value}")))
 }
 
 /// Decodes a `String`.
-pub(crate) fn text(value: &Value) -> ToolResult<String> {
+pub(crate) fn decode_string(value: &Value) -> ToolResult<String> {
     let text = value.as_str().map(str::to_owned);
     text.ok_or_else(|| mapping_exception(format!("Expected `String` value, received {value}")))
 }
 
 /// Decodes an object with `topic` and `partition` fields.
-pub(crate) fn partition(value: &Value) -> ToolResult<TopicPartition> {
-    topic_partition(&text(field(value, "topic")?)?, integer(field(value, "partition")?)?)
+pub(crate) fn decode_partition(value: &Value) -> ToolResult<TopicPartition> {
+    topic_partition(
+        &decode_string(field(value, "topic")?)?,
+        decode_integer(field(value, "partition")?)?,
+    )
 }
 
 /// Builds a `TopicPartition`, rejecting a negative partition number.
@@ -129,20 +132,20 @@ pub(crate) fn topic_partition(topic: &str, partition: i32) -> ToolResult<TopicPa
     Ok(TopicPartition::new(topic, index))
 }
 
-pub(crate) fn array(value: &Value) -> ToolResult<&[Value]> {
+pub(crate) fn decode_array(value: &Value) -> ToolResult<&[Value]> {
     let array = value.as_array().map(Vec::as_slice);
     array.ok_or_else(|| mapping_exception(format!("Expected JSON array, received {value}")))
 }
 
-/// Like [`array`], with the error message that Kafka uses for typed lists.
-pub(crate) fn list(value: &Value) -> ToolResult<&[Value]> {
+/// Like [`decode_array`], with the error message that Kafka uses for typed lists.
+pub(crate) fn decode_list(value: &Value) -> ToolResult<&[Value]> {
     let list = value.as_array().map(Vec::as_slice);
     list.ok_or_else(|| mapping_exception(format!("Expected `JSON array` value, received {value}")))
 }
 
 /// Checks that the `version` field is 1 or absent.
 pub(crate) fn check_version(value: &Value) -> ToolResult<()> {
-    match value.get("version").map(integer).transpose()? {
+    match value.get("version").map(decode_integer).transpose()? {
         None | Some(1) => Ok(()),
         Some(other) => {
             Err(admin_operation_exception(format!("Not supported version field value {other}")))

@@ -1,8 +1,8 @@
 //! Drop-in replacements for Kafka's command-line tools: when `ottla` is invoked through a link named `kafka-topics.sh`,
 //! it acts as that tool.
 //!
-//! Flags, output and exit codes match Kafka 4.3's tools; `crates/conformance/tests/it/names.rs` runs both and compares
-//! them. The usage messages differ, and there are no stack traces.
+//! Flags, output and exit codes match Kafka 4.3's tools; `crates/conformance/tests/it/tool_parity.rs` runs both and
+//! compares them. The usage messages differ, and there are no stack traces.
 //!
 //! `ottla`'s own subcommands are not available through these links. If the link is named after an unsupported Kafka
 //! script, the binary reports that the tool is missing instead of parsing the arguments as an `ottla` command.
@@ -184,7 +184,7 @@ impl Tool {
         let arguments: Vec<String> =
             arguments.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let (options, result) = tools::run(self, &arguments, disk).await;
-        exit_code(options, result)
+        report_exit(options, result)
     }
 }
 
@@ -192,12 +192,12 @@ impl PerfTool {
     /// Runs the tool and returns its exit code. Unlike [`Tool::run`], it needs no [`StorageFormatter`].
     pub async fn run(self, arguments: &[String]) -> u8 {
         let (options, result) = tools::run_perf_tool(self, arguments).await;
-        exit_code(options, result)
+        report_exit(options, result)
     }
 }
 
 /// Prints the output of an early exit, if any, and returns the tool's exit code.
-fn exit_code(options: &[OptionSpec], result: ToolResult<()>) -> u8 {
+fn report_exit(options: &[OptionSpec], result: ToolResult<()>) -> u8 {
     match result {
         Ok(()) => 0,
         Err(EarlyExit::Usage(message)) => {
@@ -222,7 +222,7 @@ fn exit_code(options: &[OptionSpec], result: ToolResult<()>) -> u8 {
 }
 
 /// Handles `--help`, `--version` and an empty command line, which most tools check first.
-fn help_or_version(options: &Options, about: &str) -> ToolResult<()> {
+fn handle_help_or_version(options: &Options, about: &str) -> ToolResult<()> {
     if options.is_empty() || options.has("help") {
         return Err(EarlyExit::Usage(about.to_owned()));
     }

@@ -25,7 +25,7 @@ use crate::segment::Segment;
 use crate::topics::{self, Offsets, POLL_INTERVAL};
 use reader::Reader;
 pub(crate) use reader::start_readers;
-use transaction::Transactor;
+use transaction::TransactionWorker;
 use writer::Writer;
 
 /// State shared by all scenarios of a run.
@@ -54,7 +54,7 @@ pub(crate) struct Worker(WorkerKind);
 
 enum WorkerKind {
     Produce(Box<Writer>),
-    Transaction(Box<Transactor>),
+    Transaction(Box<TransactionWorker>),
     /// A consumer group member. The duration is the `stay` of a `churn` scenario, in which each iteration joins the
     /// group and leaves after that long.
     Member(Option<Box<Reader>>, Option<Duration>),
@@ -68,7 +68,7 @@ impl Worker {
                 WorkerKind::Produce(Box::new(Writer::new(runner, index, None)))
             }
             Action::Transaction { abort_rate, .. } => {
-                WorkerKind::Transaction(Box::new(Transactor::new(runner, index, abort_rate)))
+                WorkerKind::Transaction(Box::new(TransactionWorker::new(runner, index, abort_rate)))
             }
             Action::Consume => WorkerKind::Member(None, None),
             Action::Churn { stay } => WorkerKind::Member(None, Some(stay)),
@@ -82,7 +82,7 @@ impl Worker {
         match &mut self.0 {
             WorkerKind::Produce(writer) => writer.prepare().await,
             WorkerKind::Transaction(transactor) => transactor.writer.prepare().await,
-            WorkerKind::Admin(admin, _) => admin.client().bootstrap().await.map(drop),
+            WorkerKind::Admin(admin, _) => admin.client().connect_to_any_broker().await.map(drop),
             WorkerKind::Member(..) => Ok(()),
         }
     }
@@ -98,7 +98,7 @@ impl Worker {
         }
         while let Some(iteration) = inbox.recv().await {
             let result = tokio::select! {
-                result = self.iterate(&runner, iteration) => result,
+                result = self.run_iteration(&runner, iteration) => result,
                 _ = inbox.recv() => break,
             };
             if let Err(error) = result {
@@ -106,7 +106,7 @@ impl Worker {
                 // Back off, so that immediate errors do not cause a busy loop.
                 sleep(POLL_INTERVAL).await;
             }
-            runner.finish(&[iteration], runner.now());
+            runner.finish_iterations(&[iteration], runner.now());
             tokio::task::coop::consume_budget().await;
         }
         let _ = match self.0 {
@@ -116,13 +116,13 @@ impl Worker {
         };
     }
 
-    async fn iterate(
+    async fn run_iteration(
         &mut self,
         runner: &Arc<ScenarioRunner>,
         iteration: Iteration,
     ) -> Result<(), ClientError> {
         let join = || {
-            Box::new(Reader::member(
+            Box::new(Reader::new_group_member(
                 runner,
                 runner.shared.group_id(&runner.scenario),
                 &runner.scenario.topics,
@@ -130,7 +130,7 @@ impl Worker {
         };
         match &mut self.0 {
             WorkerKind::Produce(_) => {}
-            WorkerKind::Transaction(transactor) => transactor.transact(iteration).await?,
+            WorkerKind::Transaction(transactor) => transactor.run_transaction(iteration).await?,
             WorkerKind::Admin(admin, call) => {
                 run_admin_call(admin, *call, runner, iteration).await?;
                 runner.meter.lock().record_latency(Metric::Admin, runner.now(), iteration.due, 1);
@@ -180,7 +180,7 @@ async fn run_admin_call(
         AdminCall::ListGroups => drop(admin.list_groups().await?),
         AdminCall::ListOffsets => {
             for topic in topic_names {
-                topics::offsets(admin, topic, OffsetSpec::Latest).await?;
+                topics::list_offsets(admin, topic, OffsetSpec::Latest).await?;
             }
         }
         AdminCall::CreateAndDelete => {
@@ -202,7 +202,7 @@ pub(crate) fn error_tag(error: &ClientError) -> &'static str {
     match (error.code(), error) {
         (Some(code), _) => code.name(),
         (_, ClientError::TimedOut { .. }) => ErrorCode::RequestTimedOut.name(),
-        _ if error.is_connection() => ErrorCode::NetworkException.name(),
+        _ if error.is_connection_failure() => ErrorCode::NetworkException.name(),
         _ => CLIENT_ERROR,
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use hdrhistogram::Histogram;
 
-use crate::metric::Kind;
+use crate::metric::MetricKind;
 
 /// A statistic of a series, named as in k6.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,7 +21,7 @@ pub(crate) enum Stat {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Aggregate {
-    pub(crate) kind: Kind,
+    pub(crate) kind: MetricKind,
     pub(crate) count: u64,
     pub(crate) sum: f64,
     last: f64,
@@ -51,13 +51,13 @@ impl Stat {
     }
 
     /// The standard statistics for a metric kind. A trend also supports any other percentile.
-    pub(crate) const fn for_kind(kind: Kind) -> &'static [Self] {
+    pub(crate) const fn for_kind(kind: MetricKind) -> &'static [Self] {
         use Stat::Percentile;
         match kind {
-            Kind::Counter | Kind::Data => &[Self::Count, Self::Rate],
-            Kind::Gauge => &[Self::Value, Self::Min, Self::Max],
-            Kind::Rate => &[Self::Rate],
-            Kind::Trend => &[
+            MetricKind::Counter | MetricKind::Data => &[Self::Count, Self::Rate],
+            MetricKind::Gauge => &[Self::Value, Self::Min, Self::Max],
+            MetricKind::Rate => &[Self::Rate],
+            MetricKind::Trend => &[
                 Self::Avg,
                 Self::Min,
                 Self::Med,
@@ -71,9 +71,9 @@ impl Stat {
         }
     }
 
-    pub(crate) fn applies_to(self, kind: Kind) -> bool {
+    pub(crate) fn applies_to(self, kind: MetricKind) -> bool {
         Self::for_kind(kind).contains(&self)
-            || matches!((self, kind), (Self::Percentile(_), Kind::Trend))
+            || matches!((self, kind), (Self::Percentile(_), MetricKind::Trend))
     }
 }
 
@@ -89,8 +89,8 @@ impl fmt::Display for Stat {
 }
 
 impl Aggregate {
-    pub(crate) fn new(kind: Kind) -> Self {
-        let micros = (kind == Kind::Trend)
+    pub(crate) fn new(kind: MetricKind) -> Self {
+        let micros = (kind == MetricKind::Trend)
             .then(|| Histogram::new(3).expect("histograms support up to five significant digits"));
         Self { kind, count: 0, sum: 0.0, last: 0.0, min: f64::INFINITY, max: 0.0, micros }
     }
@@ -126,7 +126,7 @@ impl Aggregate {
 
     /// Computes a statistic over a period of `seconds`. Without values, returns `None`, or 0 for a counter.
     pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
-        let is_counter = matches!(self.kind, Kind::Counter | Kind::Data);
+        let is_counter = matches!(self.kind, MetricKind::Counter | MetricKind::Data);
         Some(match stat {
             Stat::Count => self.sum,
             Stat::Rate if is_counter => self.sum / seconds.max(1e-9),

@@ -11,7 +11,7 @@ use ottla_client::ConsumedRecord;
 
 pub(crate) use journal::Journal;
 pub(crate) use read_back::read_back;
-pub(crate) use verify::Verdict;
+pub(crate) use verify::CheckResults;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {

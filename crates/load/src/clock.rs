@@ -12,12 +12,12 @@ impl Clock {
         self.0.get_or_init(|| (Instant::now(), unix_time()));
     }
 
-    pub(crate) fn now(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.0.get().map(|(start, _)| start.elapsed()).unwrap_or_default()
     }
 
     /// Converts a time since the start of the run to a time since the Unix epoch.
-    pub(crate) fn wall(&self, time: Duration) -> Duration {
+    pub(crate) fn to_unix_time(&self, time: Duration) -> Duration {
         self.0.get().map_or_else(unix_time, |(_, start)| *start) + time
     }
 }

@@ -97,7 +97,7 @@ impl ScenarioRunner {
     }
 
     pub(crate) fn now(&self) -> Duration {
-        self.shared.clock.now()
+        self.shared.clock.elapsed()
     }
 
     fn scenario_time(&self) -> Duration {
@@ -105,16 +105,16 @@ impl ScenarioRunner {
     }
 
     /// The number of producers shared by the VUs; `None` if each VU has its own clients.
-    pub(crate) fn producers(&self) -> Option<usize> {
+    pub(crate) fn shared_producer_count(&self) -> Option<usize> {
         let Action::Produce { producers, .. } = self.scenario.action else { return None };
-        Some(self.shared.segment.scale(producers as u64).max(1) as usize)
+        Some(self.shared.segment.share_of(producers as u64).max(1) as usize)
     }
 
     /// Connects the clients in advance, so that the first iterations do not include connection time.
     pub(crate) async fn prepare(self: &Arc<Self>) -> Result<(), ClientError> {
         let count = self
-            .producers()
-            .unwrap_or_else(|| self.scenario.executor.vus(self.shared.segment).0 as usize);
+            .shared_producer_count()
+            .unwrap_or_else(|| self.scenario.executor.vu_limits(self.shared.segment).0 as usize);
         let (mut indexes, mut preparing) = (0..count, JoinSet::new());
         loop {
             for index in indexes.by_ref().take(MAX_CONCURRENT_PREPARES - preparing.len()) {
@@ -125,7 +125,7 @@ impl ScenarioRunner {
             let (index, worker) =
                 prepared.map_err(|error| ClientError::Invalid(error.to_string()))??;
             let DispatchState { inboxes, workers, .. } = &mut *self.state.lock();
-            *slot(inboxes, index) = Some(self.spawn_worker(worker, workers));
+            *grow_and_get_slot(inboxes, index) = Some(self.spawn_worker(worker, workers));
         }
         let readers = start_readers(self).await?;
         self.state.lock().readers = readers;
@@ -174,47 +174,53 @@ impl ScenarioRunner {
             }
             self.timer_wakeup.wait_for(&mut state, remaining);
         }
-        while let Some(next) = self.advance(&mut state) {
+        while let Some(next) = self.dispatch_due_iterations(&mut state) {
             self.timer_wakeup
                 .wait_for(&mut state, next.saturating_sub(self.scenario_time()).max(MIN_SLEEP));
         }
     }
 
-    fn advance(
+    fn dispatch_due_iterations(
         self: &Arc<Self>,
         DispatchState { pacer, inboxes, workers, .. }: &mut DispatchState,
     ) -> Option<Duration> {
-        let (producers, dropped) = (self.producers(), pacer.counts.dropped);
+        let (producers, dropped) = (self.shared_producer_count(), pacer.counts.dropped);
         let next = pacer.advance(self.scenario_time(), &mut |command| match command {
             PacerCommand::Start(iteration) => {
                 let index =
                     producers.map_or(iteration.vu, |count| iteration.number as usize % count);
-                let inbox = slot(inboxes, index)
+                let inbox = grow_and_get_slot(inboxes, index)
                     .get_or_insert_with(|| self.spawn_worker(Worker::new(self, index), workers));
                 // Sending fails if the worker has panicked; the iteration is later counted as interrupted.
                 let _ =
                     inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
             }
-            PacerCommand::Retire(vu) if producers.is_none() => *slot(inboxes, vu) = None,
+            PacerCommand::Retire(vu) if producers.is_none() => {
+                *grow_and_get_slot(inboxes, vu) = None
+            }
             PacerCommand::Retire(_) => {}
         });
         if dropped < pacer.counts.dropped {
-            self.meter.lock().count(Metric::Dropped, self.now(), pacer.counts.dropped - dropped);
+            self.meter.lock().increment_counter(
+                Metric::Dropped,
+                self.now(),
+                pacer.counts.dropped - dropped,
+            );
         }
         next
     }
 
     /// Records finished iterations, then starts any that are due, now that their VUs are idle.
-    pub(crate) fn finish(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
+    pub(crate) fn finish_iterations(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
         let (mut state, mut complete) = (self.state.lock(), 0);
         let mut meter = self.meter.lock();
         for iteration in iterations.iter().filter(|iteration| state.pacer.complete(**iteration)) {
             meter.record_latency(Metric::IterationDuration, now, iteration.due, 1);
             complete += 1;
         }
-        meter.count(Metric::Iterations, now, complete);
+        meter.increment_counter(Metric::Iterations, now, complete);
         drop(meter);
-        if 0 < complete && self.advance(&mut state).is_none() {
+        if 0 < complete && self.dispatch_due_iterations(&mut state).is_none() {
             self.timer_wakeup.notify_one();
         }
     }
@@ -249,20 +255,21 @@ impl ScenarioRunner {
 
     /// Records the current values of the scenario's gauges.
     pub(crate) fn sample_gauges(&self) {
-        let max_vus = self.scenario.executor.vus(self.shared.segment).1;
+        let max_vus = self.scenario.executor.vu_limits(self.shared.segment).1;
         let all = [
             (Metric::Vus, self.progress().vus),
             (Metric::VusMax, max_vus),
             (Metric::Lag, self.lag.load(Relaxed) as u64),
         ];
-        for (metric, value) in all.into_iter().filter(|(metric, _)| self.scenario.measures(*metric))
+        for (metric, value) in
+            all.into_iter().filter(|(metric, _)| self.scenario.has_metric(*metric))
         {
             self.meter.lock().add((metric, None), self.now(), value as f64, 1);
         }
     }
 }
 
-fn slot<T>(all: &mut Vec<Option<T>>, index: usize) -> &mut Option<T> {
+fn grow_and_get_slot<T>(all: &mut Vec<Option<T>>, index: usize) -> &mut Option<T> {
     all.resize_with(all.len().max(index + 1), || None);
     all.get_mut(index).expect("the vector was just resized to include this index")
 }

@@ -41,10 +41,13 @@ impl Fault {
         clock: Arc<Clock>,
         mut ended: watch::Receiver<bool>,
     ) -> Result<Option<Self>, String> {
-        if timeout(self.start.saturating_sub(clock.now()), ended.wait_for(|it| *it)).await.is_ok() {
+        if timeout(self.start.saturating_sub(clock.elapsed()), ended.wait_for(|it| *it))
+            .await
+            .is_ok()
+        {
             return Ok(None);
         }
-        let start = clock.now();
+        let start = clock.elapsed();
         send_command(&address, &format!("{}/{}", self.kind, self.node)).await?;
         let _ = timeout(self.duration, ended.wait_for(|it| *it)).await;
         let revert_command = match self.kind {
@@ -60,12 +63,12 @@ impl Fault {
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Ok(Some(Self { start, duration: clock.now() - start, ..self }))
+        Ok(Some(Self { start, duration: clock.elapsed() - start, ..self }))
     }
 }
 
 /// Checks that the control endpoint belongs to the cluster under test, and that the target nodes exist.
-pub(crate) async fn verify(
+pub(crate) async fn check_fault_targets(
     faults: &[Fault],
     address: &str,
     cluster: Option<&str>,
@@ -94,10 +97,10 @@ fn endpoint(address: &str, path: &str) -> Result<Endpoint, String> {
 }
 
 async fn send_command(address: &str, path: &str) -> Result<(), String> {
-    let reason = match endpoint(address, path)?.submit(None, String::new()).await {
+    let reason = match endpoint(address, path)?.post_form(None, String::new()).await {
         Ok(response) if response.status == 200 => return Ok(()),
         Ok(response) => String::from_utf8_lossy(&response.body).trim().to_owned(),
-        Err(error) => ottla_types::with_causes(&error),
+        Err(error) => ottla_types::format_with_causes(&error),
     };
     Err(format!("fault command {path} failed: {reason}"))
 }

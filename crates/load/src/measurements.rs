@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::aggregate::{Aggregate, Stat};
-use crate::metric::{Kind, Metric};
+use crate::metric::{Metric, MetricKind};
 use crate::units::millis;
 
 /// A metric and the value of its [metric-specific tag](Metric::specific_tag).
@@ -35,14 +35,14 @@ pub(crate) struct Meter {
 impl Meter {
     pub(crate) fn add(&mut self, key: SeriesKey, time: Duration, value: f64, times: u64) {
         self.add_unsampled(key, value, times);
-        self.sample(Sample { key, time, value, times });
+        self.buffer_sample(Sample { key, time, value, times });
     }
 
     pub(crate) fn add_unsampled(&mut self, key: SeriesKey, value: f64, times: u64) {
         self.values.entry(key).or_insert_with(|| Aggregate::new(key.0.kind())).add(value, times);
     }
 
-    pub(crate) fn sample(&mut self, sample: Sample) {
+    pub(crate) fn buffer_sample(&mut self, sample: Sample) {
         match &mut self.samples {
             Some(samples) if samples.len() < SAMPLES_MAX => samples.push(sample),
             Some(_) => self.dropped_samples += sample.times,
@@ -50,7 +50,7 @@ impl Meter {
         }
     }
 
-    pub(crate) fn count(&mut self, metric: Metric, now: Duration, count: u64) {
+    pub(crate) fn increment_counter(&mut self, metric: Metric, now: Duration, count: u64) {
         if 0 < count {
             self.add((metric, None), now, count as f64, 1);
         }
@@ -97,14 +97,14 @@ impl Measurements {
     /// Extends the time range to `now` and updates the gauge sums. Call it after appending every scenario's values.
     pub(crate) fn advance_to(&mut self, now: Duration) {
         self.to = now;
-        for metric in Metric::ALL.iter().filter(|metric| metric.kind() == Kind::Gauge) {
+        for metric in Metric::ALL.iter().filter(|metric| metric.kind() == MetricKind::Gauge) {
             let all = self.series.iter().filter(|((key, _), _)| key.0 == *metric);
             if let Some(sum) =
                 all.filter_map(|(_, it)| it.stat(Stat::Value, 1.0)).reduce(|sum, it| sum + it)
             {
                 self.gauge_sums
                     .entry(*metric)
-                    .or_insert_with(|| Aggregate::new(Kind::Gauge))
+                    .or_insert_with(|| Aggregate::new(MetricKind::Gauge))
                     .add(sum, 1);
             }
         }
@@ -115,11 +115,14 @@ impl Measurements {
     }
 
     pub(crate) fn total(&self, metric: Metric) -> Aggregate {
-        self.gauge_sums.get(&metric).cloned().unwrap_or_else(|| self.select(metric, |_, _| true))
+        self.gauge_sums
+            .get(&metric)
+            .cloned()
+            .unwrap_or_else(|| self.merge_selected(metric, |_, _| true))
     }
 
     /// Merges the series of a metric that the predicate selects by scenario index and metric-specific tag.
-    pub(crate) fn select(
+    pub(crate) fn merge_selected(
         &self,
         metric: Metric,
         is_selected: impl Fn(usize, Option<&str>) -> bool,
@@ -134,12 +137,12 @@ impl Measurements {
     }
 
     /// Reduces the series to the statistics that charts need.
-    pub(crate) fn to_period(&self) -> Period {
+    pub(crate) fn to_timeline_point(&self) -> TimelinePoint {
         let mut results = Vec::new();
         for metric in Metric::ALL {
             let values = self.total(*metric);
-            let stats = if metric.kind() == Kind::Trend {
-                &Period::TREND_STATS
+            let stats = if metric.kind() == MetricKind::Trend {
+                &TimelinePoint::TREND_STATS
             } else {
                 Stat::for_kind(metric.kind())
             };
@@ -150,20 +153,20 @@ impl Measurements {
             );
         }
         let failed_rate = self.total(Metric::ProduceFailed).sum / self.seconds().max(1e-9);
-        Period { end: self.to, failed_rate, stats: results }
+        TimelinePoint { end: self.to, failed_rate, stats: results }
     }
 }
 
 /// One point of the timeline: one second, or more in a long run.
 #[derive(Clone, Debug)]
-pub(crate) struct Period {
+pub(crate) struct TimelinePoint {
     pub(crate) end: Duration,
     /// Records per second that failed to be produced.
     pub(crate) failed_rate: f64,
     stats: Vec<(Metric, Stat, f64)>,
 }
 
-impl Period {
+impl TimelinePoint {
     pub(crate) const TREND_STATS: [Stat; 8] = {
         use Stat::Percentile;
         [

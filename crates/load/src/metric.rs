@@ -1,7 +1,7 @@
 //! Metric names and types.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MetricKind {
     Counter,
     /// A counter of bytes.
     Data,
@@ -11,7 +11,7 @@ pub(crate) enum Kind {
     Trend,
 }
 
-impl Kind {
+impl MetricKind {
     /// The `type` and `contains` fields of k6's JSON output.
     pub(crate) const fn k6_type(self) -> (&'static str, &'static str) {
         match self {
@@ -36,8 +36,8 @@ macro_rules! metrics {
                 match self { $(Self::$metric => $name,)* }
             }
 
-            pub(crate) const fn kind(self) -> Kind {
-                match self { $(Self::$metric => Kind::$kind,)* }
+            pub(crate) const fn kind(self) -> MetricKind {
+                match self { $(Self::$metric => MetricKind::$kind,)* }
             }
         }
     };

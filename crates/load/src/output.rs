@@ -2,8 +2,8 @@
 
 mod chart;
 mod html;
-mod lines;
 mod omb;
+mod sample_writer;
 mod series;
 
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::error::unknown_name_error;
 use crate::plan::Plan;
 use crate::run::RunOptions;
 use crate::summary::{RunOutcome, Summary};
-use lines::{LineOutput, SampleWriter};
+use sample_writer::{LineOutput, SampleWriter};
 use series::SeriesExporter;
 
 /// An output, as specified by `--out KIND=TARGET`.
@@ -187,8 +187,8 @@ impl Outputs {
         failures.into_iter().for_each(|reason| summary.fail(RunOutcome::Failed, reason));
         for (format, sink) in &mut self.reports {
             let text = match format {
-                OutputFormat::Html => html::page(summary),
-                OutputFormat::Omb => format!("{:#}\n", omb::result(summary)),
+                OutputFormat::Html => html::render_page(summary),
+                OutputFormat::Omb => format!("{:#}\n", omb::build_result_json(summary)),
                 _ => format!("{:#}\n", summary.json()),
             };
             sink.write(&text, true)

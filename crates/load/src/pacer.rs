@@ -39,7 +39,7 @@ pub(crate) enum PacerCommand {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct IterationCounts {
     pub(crate) started: u64,
     pub(crate) complete: u64,
     pub(crate) interrupted: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Pacer {
     /// No iteration starts after this time; running iterations get `grace` to finish.
     end: Duration,
     grace: Duration,
-    vus: Vec<Vu>,
+    vus: Vec<VirtualUser>,
     idle: VecDeque<usize>,
     /// The target number of VUs. VUs with a lower index are active.
     target_vus: usize,
@@ -63,11 +63,11 @@ pub(crate) struct Pacer {
     next_arrival: u64,
     /// This segment's total number of iterations, if the executor has a fixed count.
     planned: Option<u64>,
-    pub(crate) counts: Counts,
+    pub(crate) counts: IterationCounts,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Vu {
+struct VirtualUser {
     running: Option<u64>,
     started: u64,
 }
@@ -83,21 +83,21 @@ impl Executor {
     }
 
     /// The number of preallocated VUs and the maximum number of VUs.
-    pub(crate) fn vus(&self, segment: Segment) -> (u64, u64) {
+    pub(crate) fn vu_limits(&self, segment: Segment) -> (u64, u64) {
         let max_vus = match self {
             Self::Arrivals { preallocated, max_vus, .. } => {
-                return (segment.scale(*preallocated), segment.scale(*max_vus).max(1));
+                return (segment.share_of(*preallocated), segment.share_of(*max_vus).max(1));
             }
             Self::Vus { ramps, .. } => {
                 ramps.iter().map(|it| it.from.max(it.to) as u64).max().unwrap_or(0)
             }
             Self::Iterations { vus, .. } => *vus,
         };
-        (segment.scale(max_vus), segment.scale(max_vus))
+        (segment.share_of(max_vus), segment.share_of(max_vus))
     }
 }
 
-impl Counts {
+impl IterationCounts {
     pub(crate) fn running(self) -> u64 {
         self.started - self.complete - self.interrupted
     }
@@ -111,7 +111,9 @@ impl Pacer {
                 let vu_range = segment.range(vus);
                 Some(iterations * vu_range.end / vus - iterations * vu_range.start / vus)
             }
-            Executor::Iterations { vus, iterations, .. } => Some(segment.scale(vus) * iterations),
+            Executor::Iterations { vus, iterations, .. } => {
+                Some(segment.share_of(vus) * iterations)
+            }
             _ => None,
         };
         Self {
@@ -125,7 +127,7 @@ impl Pacer {
             retiring: VecDeque::new(),
             next_arrival: 0,
             planned,
-            counts: Counts::default(),
+            counts: IterationCounts::default(),
         }
     }
 
@@ -170,12 +172,12 @@ impl Pacer {
             _ if self.end <= now => self.end,
             Executor::Iterations { vus, iterations, .. } => {
                 let max_per_vu = *iterations;
-                self.set_target_vus(self.segment.scale(*vus) as usize, now);
+                self.set_target_vus(self.segment.share_of(*vus) as usize, now);
                 self.restart_idle_vus(now, max_per_vu, emit);
                 self.end
             }
             Executor::Vus { ramps, ramp_down } => {
-                self.set_target_vus(vus_at(ramps, now, self.segment), now + *ramp_down);
+                self.set_target_vus(target_vus_at(ramps, now, self.segment), now + *ramp_down);
                 self.restart_idle_vus(now, u64::MAX, emit);
                 now + RAMP_STEP
             }
@@ -194,7 +196,7 @@ impl Pacer {
     }
 
     fn start_arrivals(&mut self, now: Duration, emit: &mut impl FnMut(PacerCommand)) -> Duration {
-        let (_, max_vus) = self.executor.vus(self.segment);
+        let (_, max_vus) = self.executor.vu_limits(self.segment);
         // Bound the loop, so that a rate this machine cannot sustain does not starve the caller.
         for _ in 0..MAX_ARRIVALS_PER_CALL {
             let Executor::Arrivals { ramps, .. } = &self.executor else { break };
@@ -202,15 +204,15 @@ impl Pacer {
             else {
                 return self.end;
             };
-            if self.segment.has_arrival(self.next_arrival) {
+            if self.segment.owns_iteration(self.next_arrival) {
                 if now < due {
                     return due;
                 }
                 match self.idle.pop_back() {
-                    Some(vu) => self.start(vu, due, emit),
+                    Some(vu) => self.start_iteration(vu, due, emit),
                     None if (self.vus.len() as u64) < max_vus => {
-                        self.vus.push(Vu::default());
-                        self.start(self.vus.len() - 1, due, emit);
+                        self.vus.push(VirtualUser::default());
+                        self.start_iteration(self.vus.len() - 1, due, emit);
                     }
                     None => self.counts.dropped += 1,
                 }
@@ -221,7 +223,7 @@ impl Pacer {
     }
 
     fn set_target_vus(&mut self, target_vus: usize, deadline: Duration) {
-        self.vus.resize(self.vus.len().max(target_vus), Vu::default());
+        self.vus.resize(self.vus.len().max(target_vus), VirtualUser::default());
         let changed = self
             .vus
             .iter()
@@ -259,27 +261,32 @@ impl Pacer {
                 && vu.started < max_per_vu
                 && self.planned != Some(self.counts.started)
             {
-                self.start(index, now, emit);
+                self.start_iteration(index, now, emit);
             } else {
                 emit(PacerCommand::Retire(index));
             }
         }
     }
 
-    fn start(&mut self, index: usize, due: Duration, emit: &mut impl FnMut(PacerCommand)) {
+    fn start_iteration(
+        &mut self,
+        index: usize,
+        due: Duration,
+        emit: &mut impl FnMut(PacerCommand),
+    ) {
         let Some(vu) = self.vus.get_mut(index) else { return };
         let number = self.counts.started;
-        *vu = Vu { running: Some(number), started: vu.started + 1 };
+        *vu = VirtualUser { running: Some(number), started: vu.started + 1 };
         self.counts.started += 1;
         emit(PacerCommand::Start(Iteration { vu: index, number, due }));
     }
 }
 
 /// The target number of VUs at `time`. As in k6, the count changes when the ramp reaches the next integer.
-fn vus_at(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
+fn target_vus_at(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
     for ramp in ramps {
         if time < ramp.duration {
-            let [from, to] = [ramp.from, ramp.to].map(|vus| segment.scale(vus as u64) as f64);
+            let [from, to] = [ramp.from, ramp.to].map(|vus| segment.share_of(vus as u64) as f64);
             return (from + ((to - from) * time.div_duration_f64(ramp.duration)).trunc()) as usize;
         }
         time -= ramp.duration;

@@ -51,7 +51,7 @@ pub(crate) enum KeyDistribution {
 }
 
 #[derive(Debug)]
-pub(crate) struct Generator {
+pub(crate) struct RecordGenerator {
     values: ValueSource,
     keys: Option<KeySpace>,
     random: Rng,
@@ -92,7 +92,7 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
     Ok(pieces)
 }
 
-impl Generator {
+impl RecordGenerator {
     pub(crate) fn new(values: ValueSource, keys: Option<KeySpace>, seed: u64) -> Self {
         Self { values, keys, random: Rng::with_seed(seed), key: Vec::new(), value: Vec::new() }
     }
@@ -180,7 +180,7 @@ mod tests {
             size: SizeDistribution::Normal { mean: 1000.0, deviation: 100.0 },
             compressibility: 0.75,
         };
-        let mut generator = Generator::new(values, None, 1);
+        let mut generator = RecordGenerator::new(values, None, 1);
         let all: Vec<u8> =
             (0..500).flat_map(|number| generator.next(number, 0).1.to_vec()).collect();
         assert!(all.len().abs_diff(500_000) < 10_000);
@@ -208,7 +208,7 @@ mod tests {
             parse_template(r#"{"k":{{key}},"n":{{ number }},"at":{{time}},"i":{{int 5 5}}}"#)
                 .unwrap(),
         );
-        let mut generator = Generator::new(
+        let mut generator = RecordGenerator::new(
             values,
             Some(KeySpace { count: 4, distribution: KeyDistribution::Sequential }),
             1,

@@ -67,7 +67,7 @@ pub(crate) enum Action {
     /// The `produce` action, or `e2e` if it has readers.
     Produce {
         producers: usize,
-        readers: Option<Readers>,
+        readers: Option<ReaderSettings>,
     },
     Consume,
     /// If `from` is set, copies records from that topic.
@@ -82,7 +82,7 @@ pub(crate) enum Action {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Readers {
+pub(crate) struct ReaderSettings {
     /// The number of independent sets of consumers, such as consumer groups. Each set reads every record.
     pub(crate) subscriptions: usize,
     /// Consumers per subscription.
@@ -106,7 +106,7 @@ impl Plan {
     /// Returns [`LoadError::Invalid`], naming the file and the key, if the file is unreadable or invalid.
     pub fn read(path: &Path, tags: &BTreeMap<String, String>) -> Result<Self, LoadError> {
         tree::load(path)
-            .and_then(|tree| file::read(&tree, path, tags))
+            .and_then(|tree| file::parse_plan(&tree, path, tags))
             .map_err(|reason| invalid_file(path, &reason))
     }
 
@@ -123,12 +123,12 @@ impl Plan {
             .and_then(|tree| omb::Driver::read(&tree))
             .map_err(|reason| invalid_file(driver, &reason))?;
         tree::load(workload)
-            .and_then(|tree| parsed_driver.plan(&tree, workload, tags))
+            .and_then(|tree| parsed_driver.into_plan(&tree, workload, tags))
             .map_err(|reason| invalid_file(workload, &reason))
     }
 
     /// The file's `bootstrap.servers`, if set.
-    pub fn brokers(&self) -> Option<&str> {
+    pub fn bootstrap_servers(&self) -> Option<&str> {
         self.brokers.as_deref()
     }
 
@@ -144,7 +144,7 @@ fn invalid_file(path: &Path, reason: &str) -> LoadError {
 }
 
 impl Scenario {
-    pub(crate) fn writes(&self) -> bool {
+    pub(crate) fn produces_records(&self) -> bool {
         matches!(self.action, Action::Produce { .. } | Action::Transaction { .. })
     }
 
@@ -166,7 +166,7 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn measures(&self, metric: Metric) -> bool {
+    pub(crate) fn has_metric(&self, metric: Metric) -> bool {
         let reads = matches!(
             self.action,
             Action::Consume | Action::Churn { .. } | Action::Produce { readers: Some(_), .. }
@@ -177,7 +177,7 @@ impl Scenario {
             | Metric::ProduceFailed
             | Metric::Sent
             | Metric::SendDelay
-            | Metric::DataSent => self.writes(),
+            | Metric::DataSent => self.produces_records(),
             Metric::Lag
             | Metric::Fetch
             | Metric::Received

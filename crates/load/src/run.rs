@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::action::RunContext;
-use crate::check::{Verdict, read_back};
+use crate::check::{CheckResults, read_back};
 use crate::dispatch::{Progress, ScenarioRunner};
 use crate::error::LoadError;
 use crate::measurements::{Measurements, Sample};
@@ -95,7 +95,7 @@ pub async fn run(
     }
     let setup_timeout = plan.setup_timeout;
     let mut run = Run {
-        admin: Admin::new(Client::new(settings(&options, &plan.client)?.client)),
+        admin: Admin::new(Client::new(client_settings(&options, &plan.client)?.client)),
         outputs: Outputs::open(&options, &plan).await.map_err(LoadError::Invalid)?,
         summary: Summary::new(plan, &options.client.bootstrap),
         options,
@@ -111,8 +111,8 @@ pub async fn run(
         () = &mut interrupt => Err(LoadError::Interrupted),
     };
     if let Ok(shared) = &prepared {
-        run.load(shared, interrupt).await;
-        run.check(shared).await;
+        run.generate_load(shared, interrupt).await;
+        run.run_checks(shared).await;
     }
     run.scenarios.iter().for_each(|scenario| drop(scenario.shut_down()));
     run.tear_down().await;
@@ -123,7 +123,7 @@ pub async fn run(
     prepared.map(|_| run.summary)
 }
 
-fn settings(
+fn client_settings(
     options: &RunOptions,
     configs: &BTreeMap<String, String>,
 ) -> Result<Settings, LoadError> {
@@ -133,7 +133,7 @@ fn settings(
 
 /// The scenario's client settings, with defaults suited to load testing.
 fn scenario_settings(options: &RunOptions, scenario: &Scenario) -> Result<Settings, LoadError> {
-    let mut resolved = settings(options, &scenario.client)?;
+    let mut resolved = client_settings(options, &scenario.client)?;
     let is_unset = |key| !scenario.client.contains_key(key);
     if is_unset("auto.offset.reset")
         && (matches!(scenario.action, Action::Consume) || scenario.source_topic().is_some())
@@ -152,7 +152,7 @@ impl Run<'_> {
         let Summary { plan, warnings, .. } = &mut self.summary;
         let cluster = self.admin.client().metadata(Some(&[]), false).await?.cluster_id;
         if let Some(address) = self.options.faults.as_ref().filter(|_| !plan.faults.is_empty()) {
-            faults::verify(&plan.faults, address, cluster.as_deref())
+            faults::check_fault_targets(&plan.faults, address, cluster.as_deref())
                 .await
                 .map_err(LoadError::Invalid)?;
         }
@@ -181,13 +181,13 @@ impl Run<'_> {
         Ok(shared)
     }
 
-    async fn load(
+    async fn generate_load(
         &mut self,
         shared: &RunContext,
         mut interrupt: Pin<&mut impl Future<Output = ()>>,
     ) {
         shared.clock.start();
-        self.summary.started = shared.clock.wall(Duration::ZERO);
+        self.summary.started = shared.clock.to_unix_time(Duration::ZERO);
         self.outputs.start(&self.scenarios, self.summary.started);
         let mut tasks: JoinSet<_> = self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
         let ended = watch::Sender::new(false);
@@ -205,16 +205,16 @@ impl Run<'_> {
         let mut end = Duration::ZERO;
         while !tasks.is_empty() {
             tokio::select! {
-                Some(end_time) = tasks.join_next() => end = end.max(end_time.unwrap_or_else(|_| shared.clock.now())),
-                _ = ticks.tick() => self.tick(shared.clock.now()),
+                Some(end_time) = tasks.join_next() => end = end.max(end_time.unwrap_or_else(|_| shared.clock.elapsed())),
+                _ = ticks.tick() => self.tick(shared.clock.elapsed()),
                 () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(RunOutcome::Interrupted),
             }
         }
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
-        self.collect(end);
+        self.collect_measurements(end);
         // Omit a final period shorter than half a second, which would show as a dip in every rate chart.
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
-            self.summary.timeline.push(self.period.to_period());
+            self.summary.timeline.push(self.period.to_timeline_point());
         }
         self.report_progress(end);
         ended.send_replace(true);
@@ -238,10 +238,11 @@ impl Run<'_> {
         let period = 1 << (timeline.len() / 500);
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
-            self.collect(now);
+            self.collect_measurements(now);
             if self.period.from.as_secs() + period <= now.as_secs() {
                 self.summary.timeline.push(
-                    std::mem::replace(&mut self.period, Measurements::starting_at(now)).to_period(),
+                    std::mem::replace(&mut self.period, Measurements::starting_at(now))
+                        .to_timeline_point(),
                 );
             }
             self.outputs.publish(&self.summary);
@@ -267,7 +268,7 @@ impl Run<'_> {
         self.scenarios.iter().for_each(|scenario| scenario.stop());
     }
 
-    fn collect(&mut self, now: Duration) {
+    fn collect_measurements(&mut self, now: Duration) {
         for scenario in &self.scenarios {
             let values = std::mem::take(&mut scenario.meter.lock().values);
             for measurements in [&mut self.summary.totals, &mut self.period] {
@@ -304,13 +305,13 @@ impl Run<'_> {
         self.reported_warnings = self.summary.warnings.len();
     }
 
-    async fn check(&mut self, shared: &RunContext) {
+    async fn run_checks(&mut self, shared: &RunContext) {
         let (plan, end) = (&self.summary.plan, self.summary.totals.to);
         let mut progress = |read, sent| (self.on_event)(Event::Checking(read, sent));
         if plan.scenarios.iter().any(|it| !it.checks().is_empty()) {
             progress(0, 0);
         }
-        let Verdict { counts, examples, warnings } =
+        let CheckResults { counts, examples, warnings } =
             read_back(&self.admin, shared, &plan.scenarios, plan.teardown_timeout, &mut progress)
                 .await;
         for ((scenario, check), (checked, failed)) in
@@ -322,12 +323,12 @@ impl Run<'_> {
             let key = (Metric::Checks, Some(check.name()));
             meter.add_unsampled(key, 1.0, checked.saturating_sub(failed));
             meter.add_unsampled(key, 0.0, failed);
-            meter.sample(Sample { key, time: end, value: f64::from(failed == 0), times: 1 });
+            meter.buffer_sample(Sample { key, time: end, value: f64::from(failed == 0), times: 1 });
         }
         self.summary.examples = examples;
         self.summary.warnings.extend(warnings);
-        self.collect(end);
-        let nothing_acked = self.summary.plan.scenarios.iter().any(Scenario::writes)
+        self.collect_measurements(end);
+        let nothing_acked = self.summary.plan.scenarios.iter().any(Scenario::produces_records)
             && self.summary.totals.total(Metric::Sent).count == 0;
         if nothing_acked && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted)
         {

@@ -49,13 +49,13 @@ impl Segment {
         at(self.from)..at(self.to)
     }
 
-    pub(crate) fn scale(self, count: u64) -> u64 {
+    pub(crate) fn share_of(self, count: u64) -> u64 {
         self.range(count).end - self.range(count).start
     }
 
     /// Whether this segment runs iteration `number` of an arrival-rate executor. The number is mapped to the fractional
     /// part of its multiple of the golden ratio. Those are evenly spread, so every segment gets a steady rate.
-    pub(crate) fn has_arrival(self, number: u64) -> bool {
+    pub(crate) fn owns_iteration(self, number: u64) -> bool {
         let position =
             (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64;
         (self.from..self.to).contains(&position)

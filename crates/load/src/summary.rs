@@ -10,8 +10,8 @@ use crate::aggregate::{Aggregate, Stat};
 use crate::check::Check;
 use crate::dispatch::Progress;
 use crate::faults::Fault;
-use crate::measurements::{Measurements, Period};
-use crate::metric::{Kind, Metric};
+use crate::measurements::{Measurements, TimelinePoint};
+use crate::metric::{Metric, MetricKind};
 use crate::plan::Plan;
 use crate::units::{format_duration, format_number, format_percent, format_size};
 
@@ -38,7 +38,7 @@ pub struct Summary {
     /// Start time, since the Unix epoch.
     pub(crate) started: Duration,
     pub(crate) totals: Measurements,
-    pub(crate) timeline: Vec<Period>,
+    pub(crate) timeline: Vec<TimelinePoint>,
     pub(crate) scenarios: Vec<Progress>,
     /// The injected faults, with their actual timing.
     pub(crate) faults: Vec<Fault>,
@@ -92,10 +92,10 @@ impl Summary {
 
     /// The names of the metrics whose thresholds were crossed.
     pub fn failed_thresholds(&self) -> BTreeSet<&str> {
-        self.thresholds().iter().filter(|it| !it.holds).map(|it| it.name).collect()
+        self.threshold_results().iter().filter(|it| !it.holds).map(|it| it.name).collect()
     }
 
-    pub(crate) fn thresholds(&self) -> Vec<ConditionResult<'_>> {
+    pub(crate) fn threshold_results(&self) -> Vec<ConditionResult<'_>> {
         let all = self
             .plan
             .thresholds
@@ -114,7 +114,7 @@ impl Summary {
                     )
                 },
             ),
-            holds: condition.holds(value),
+            holds: condition.is_met_by(value),
         });
         results.collect()
     }
@@ -122,7 +122,7 @@ impl Summary {
     /// Each check that ran, with its pass and fail counts.
     pub(crate) fn checks(&self) -> impl Iterator<Item = (Check, u64, u64)> {
         let values = Check::ALL.map(|check| {
-            (check, self.totals.select(Metric::Checks, |_, tag| tag == Some(check.name())))
+            (check, self.totals.merge_selected(Metric::Checks, |_, tag| tag == Some(check.name())))
         });
         values
             .into_iter()
@@ -135,8 +135,9 @@ impl Summary {
         let mut rows = Vec::new();
         for metric in Metric::ALL.iter().copied() {
             let thresholds = self.plan.thresholds.iter().filter(|it| it.metric == metric);
-            let mut submetrics: BTreeMap<_, _> =
-                thresholds.map(|it| (it.name.clone(), it.values(&self.totals))).collect();
+            let mut submetrics: BTreeMap<_, _> = thresholds
+                .map(|it| (it.name.clone(), it.matching_aggregate(&self.totals)))
+                .collect();
             for code in self
                 .totals
                 .series
@@ -146,7 +147,7 @@ impl Summary {
             {
                 submetrics.insert(
                     format!("{}{{code:{code}}}", metric.name()),
-                    self.totals.select(metric, |_, tag| tag == Some(code)),
+                    self.totals.merge_selected(metric, |_, tag| tag == Some(code)),
                 );
             }
             let total = self.totals.total(metric);
@@ -158,26 +159,26 @@ impl Summary {
         rows
     }
 
-    pub(crate) fn cell(&self, values: &Aggregate, stat: Stat) -> String {
+    pub(crate) fn format_cell(&self, values: &Aggregate, stat: Stat) -> String {
         values
             .stat(stat, self.totals.seconds())
             .map_or_else(|| "-".to_owned(), |it| format_stat(values.kind, stat, it))
     }
 
-    pub(crate) fn cells(&self, values: &Aggregate) -> Vec<String> {
-        let named = |stat: &Stat| format!("{stat}={}", self.cell(values, *stat));
+    pub(crate) fn format_cells(&self, values: &Aggregate) -> Vec<String> {
+        let named = |stat: &Stat| format!("{stat}={}", self.format_cell(values, *stat));
         match values.kind {
-            Kind::Trend => self.plan.trend_stats.iter().map(named).collect(),
-            Kind::Rate => vec![
-                self.cell(values, Stat::Rate),
+            MetricKind::Trend => self.plan.trend_stats.iter().map(named).collect(),
+            MetricKind::Rate => vec![
+                self.format_cell(values, Stat::Rate),
                 format!("{} out of {}", values.sum, values.count),
             ],
-            Kind::Gauge => vec![
-                self.cell(values, Stat::Value),
+            MetricKind::Gauge => vec![
+                self.format_cell(values, Stat::Value),
                 format!("{} {}", named(&Stat::Min), named(&Stat::Max)),
             ],
-            Kind::Counter | Kind::Data => {
-                vec![self.cell(values, Stat::Count), self.cell(values, Stat::Rate)]
+            MetricKind::Counter | MetricKind::Data => {
+                vec![self.format_cell(values, Stat::Count), self.format_cell(values, Stat::Rate)]
             }
         }
     }
@@ -190,7 +191,7 @@ impl Summary {
             (true, true) => "\x1b[32m✓\x1b[0m",
             (false, true) => "\x1b[31m✗\x1b[0m",
         };
-        let thresholds = self.thresholds();
+        let thresholds = self.threshold_results();
         let mut text =
             String::from(if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" });
         for group in thresholds.chunk_by(|one, next| one.name == next.name) {
@@ -232,10 +233,10 @@ impl Summary {
                     .map(|it| format!("         {it}\n")),
             );
         }
-        text + &self.metrics_text()
+        text + &self.format_metrics()
     }
 
-    fn metrics_text(&self) -> String {
+    fn format_metrics(&self) -> String {
         let label = |row: &Row| {
             row.name.split_once('{').map_or_else(
                 || row.name.clone(),
@@ -246,14 +247,14 @@ impl Summary {
         let rows: Vec<_> = rows
             .iter()
             .filter(|row| row.metric != Metric::Checks)
-            .map(|row| (row.metric, label(row), self.cells(&row.values)))
+            .map(|row| (row.metric, label(row), self.format_cells(&row.values)))
             .collect();
         let dots =
             rows.iter().map(|(_, label, _)| label.chars().count() + 3).max().unwrap_or_default();
         let (mut text, mut last) = (String::new(), "");
         for (metric, label, cells) in &rows {
             let section = match metric.kind() {
-                Kind::Data => "NETWORK",
+                MetricKind::Data => "NETWORK",
                 _ if metric.name().starts_with("kafka") => "KAFKA",
                 _ => "EXECUTION",
             };
@@ -262,7 +263,7 @@ impl Summary {
             }
             let aligned_rows = || {
                 rows.iter().filter(|(other, ..)| {
-                    (other.kind() == Kind::Trend) == (metric.kind() == Kind::Trend)
+                    (other.kind() == MetricKind::Trend) == (metric.kind() == MetricKind::Trend)
                 })
             };
             let width = |at: usize| {
@@ -283,11 +284,11 @@ impl Summary {
 
     /// Formats the summary like k6's `--summary-export`. As in k6, a threshold is `true` if it failed.
     pub fn json(&self) -> Value {
-        let thresholds = self.thresholds();
+        let thresholds = self.threshold_results();
         let metric = |Row { name, values, .. }: Row| {
             let stats = Stat::for_kind(values.kind)
                 .iter()
-                .chain(self.plan.trend_stats.iter().filter(|_| values.kind == Kind::Trend));
+                .chain(self.plan.trend_stats.iter().filter(|_| values.kind == MetricKind::Trend));
             let mut fields: Map<_, _> = stats
                 .map(|it| {
                     (
@@ -296,7 +297,8 @@ impl Summary {
                     )
                 })
                 .collect();
-            if let Some(rate) = (values.kind == Kind::Rate).then(|| fields.remove("rate")).flatten()
+            if let Some(rate) =
+                (values.kind == MetricKind::Rate).then(|| fields.remove("rate")).flatten()
             {
                 let all = [
                     ("passes", json_number(values.sum)),
@@ -338,12 +340,12 @@ fn json_number(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as u64) } else { json!(value) }
 }
 
-fn format_stat(kind: Kind, stat: Stat, value: f64) -> String {
+fn format_stat(kind: MetricKind, stat: Stat, value: f64) -> String {
     let per_second = if stat == Stat::Rate { "/s" } else { "" };
     match kind {
-        Kind::Trend => format_duration(value),
-        Kind::Rate => format_percent(value),
-        Kind::Data => format_size(value) + per_second,
-        Kind::Counter | Kind::Gauge => format_number(value, 2) + per_second,
+        MetricKind::Trend => format_duration(value),
+        MetricKind::Rate => format_percent(value),
+        MetricKind::Data => format_size(value) + per_second,
+        MetricKind::Counter | MetricKind::Gauge => format_number(value, 2) + per_second,
     }
 }

@@ -7,7 +7,7 @@ use crate::aggregate::{Aggregate, Stat};
 use crate::check::Check;
 use crate::error::unknown_name_error;
 use crate::measurements::{Measurements, Tags};
-use crate::metric::{Kind, Metric};
+use crate::metric::{Metric, MetricKind};
 use crate::plan::Scenario;
 use crate::units::{millis, parse_duration};
 
@@ -77,7 +77,7 @@ impl Threshold {
                 Some(_) => true,
                 None => scenario.tags.get(tag) == Some(value),
             };
-            scenario.measures(metric) && tags.iter().all(has_tag)
+            scenario.has_metric(metric) && tags.iter().all(has_tag)
         };
         let scenarios: Vec<_> =
             scenarios.iter().enumerate().filter(|(_, it)| is_match(it)).map(|(at, _)| at).collect();
@@ -87,13 +87,13 @@ impl Threshold {
         Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
     }
 
-    pub(crate) fn values(&self, measurements: &Measurements) -> Aggregate {
+    pub(crate) fn matching_aggregate(&self, measurements: &Measurements) -> Aggregate {
         if self.tags.is_empty() {
             return measurements.total(self.metric);
         }
         let tag_value =
             self.metric.specific_tag().and_then(|tag| self.tags.get(tag)).map(String::as_str);
-        measurements.select(self.metric, |scenario, specific| {
+        measurements.merge_selected(self.metric, |scenario, specific| {
             self.scenarios.contains(&scenario) && (tag_value.is_none() || tag_value == specific)
         })
     }
@@ -103,7 +103,7 @@ impl Threshold {
         &self,
         measurements: &Measurements,
     ) -> impl Iterator<Item = (&Condition, Option<f64>)> {
-        let (values, seconds) = (self.values(measurements), measurements.seconds());
+        let (values, seconds) = (self.matching_aggregate(measurements), measurements.seconds());
         self.conditions
             .iter()
             .map(move |condition| (condition, values.stat(condition.stat, seconds)))
@@ -115,12 +115,12 @@ impl Threshold {
         self.conditions.iter().any(is_armed)
             && self
                 .evaluate(measurements)
-                .any(|(it, value)| is_armed(it) && value.is_some() && !it.holds(value))
+                .any(|(it, value)| is_armed(it) && value.is_some() && !it.is_met_by(value))
     }
 }
 
 impl Condition {
-    pub(crate) fn parse(text: &str, kind: Kind) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, kind: MetricKind) -> Result<Self, String> {
         const OPERATORS: [(&str, &[Ordering]); 7] = [
             ("<=", &[Less, Equal]),
             (">=", &[Greater, Equal]),
@@ -147,15 +147,15 @@ impl Condition {
         let stat =
             Stat::parse(stat).filter(|stat| stat.applies_to(kind)).ok_or_else(unknown_stat)?;
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
-        let number =
-            number.or_else(|| parse_duration(limit).filter(|_| kind == Kind::Trend).map(millis));
+        let number = number
+            .or_else(|| parse_duration(limit).filter(|_| kind == MetricKind::Trend).map(millis));
         let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
         Ok(Self { text: text.to_owned(), stat, holds_if, limit, abort_after: None })
     }
 
     /// Unlike in k6, a condition fails if there is no value: a cluster that delivers nothing must not pass a latency
     /// threshold.
-    pub(crate) fn holds(&self, value: Option<f64>) -> bool {
+    pub(crate) fn is_met_by(&self, value: Option<f64>) -> bool {
         value
             .and_then(|value| value.partial_cmp(&self.limit))
             .is_some_and(|order| self.holds_if.contains(&order))

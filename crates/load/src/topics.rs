@@ -45,7 +45,7 @@ pub(crate) async fn end_offsets(
     let mut all = BTreeMap::new();
     for topic in used {
         let found = loop {
-            match offsets(admin, topic, OffsetSpec::Latest).await {
+            match list_offsets(admin, topic, OffsetSpec::Latest).await {
                 Err(error) if error.is_retriable() && setup_topics.contains(topic) => {
                     tokio::time::sleep(POLL_INTERVAL).await
                 }
@@ -57,7 +57,7 @@ pub(crate) async fn end_offsets(
     Ok(all)
 }
 
-pub(crate) async fn offsets(
+pub(crate) async fn list_offsets(
     admin: &Admin,
     topic: &str,
     spec: OffsetSpec,

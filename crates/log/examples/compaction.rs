@@ -41,7 +41,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     // A real program would sleep here to throttle its I/O.
     let mut throttle = |_bytes| ControlFlow::Continue(());
     let mut map = job.offset_map(MapSettings { memory: 1 << 20, load: 0.9, seed: 0 });
-    job.index(&mut map, &mut throttle)?;
+    job.build_offset_map(&mut map, &mut throttle)?;
     while let Some(cleaned) = job.clean_next(&map, &mut throttle)? {
         log.complete_compaction(cleaned)?.remove()?;
     }

@@ -8,7 +8,7 @@ use ottla_types::{BrokerEpoch, DirectoryId, NodeId, Offset, TopicId, TopicPartit
 /// Returns the entry lines of a checkpoint file, which consists of a version (must be 0), a count, and that many lines.
 ///
 /// Kafka creates a checkpoint empty and writes it later, so an empty file has no entries.
-pub(crate) fn checkpoint_entries(text: &str) -> Result<Vec<&str>, String> {
+pub(crate) fn parse_entry_lines(text: &str) -> Result<Vec<&str>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
@@ -34,7 +34,7 @@ pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 pub(crate) fn parse_offsets(text: &str) -> Result<Offsets, String> {
     let mut offsets = Offsets::new();
-    for line in checkpoint_entries(text)? {
+    for line in parse_entry_lines(text)? {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let entry = match fields.as_slice() {
             [topic, partition, offset] => TopicPartition::parse(&format!("{topic}-{partition}"))

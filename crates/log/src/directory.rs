@@ -17,7 +17,7 @@ use crate::format::{
 use crate::journal::{
     DowngradeGuard, Journal, ReplayResult, ReplaySummary, replay, to_kafka_format,
 };
-use crate::partition::capped_dir_name;
+use crate::partition::truncated_dir_name;
 use crate::reserve::{Priority, Reserve};
 use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
 
@@ -63,7 +63,7 @@ pub enum Checkpoint {
 }
 
 impl Checkpoint {
-    fn file(self) -> &'static str {
+    fn file_name(self) -> &'static str {
         match self {
             Self::RecoveryPoints => RECOVERY_POINTS_FILE,
             Self::LogStarts => LOG_STARTS_FILE,
@@ -125,13 +125,13 @@ impl<S: Storage> LogDirectory<S> {
         let mut directory =
             Self { storage, path, meta: None, guard, replayed: None, reserve, _lock };
         let text = directory.read_text(META_PROPERTIES_FILE)?;
-        directory.meta = match text {
-            None => None,
-            Some(text) => Some(
-                MetaProperties::parse(&text)
-                    .map_err(|reason| directory.malformed(META_PROPERTIES_FILE, reason))?,
-            ),
-        };
+        directory.meta =
+            match text {
+                None => None,
+                Some(text) => Some(MetaProperties::parse(&text).map_err(|reason| {
+                    directory.malformed_file_error(META_PROPERTIES_FILE, reason)
+                })?),
+            };
         directory.replayed = match directory.replay_journal() {
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
                 directory.remove_deleted()?;
@@ -218,7 +218,7 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// The disk failed.
     pub fn write_meta(&mut self, meta: MetaProperties) -> Result<(), DirectoryError> {
-        self.replace(META_PROPERTIES_FILE, &meta.render())?;
+        self.replace_file(META_PROPERTIES_FILE, &meta.render())?;
         self.meta = Some(meta);
         Ok(())
     }
@@ -260,7 +260,7 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// The disk failed.
     pub fn write_clean_shutdown_marker(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
-        self.replace(CLEAN_SHUTDOWN_FILE, &mark.render())
+        self.replace_file(CLEAN_SHUTDOWN_FILE, &mark.render())
     }
 
     /// Deprecated alias of [`Self::write_clean_shutdown_marker`].
@@ -274,14 +274,15 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// The file is malformed, or the disk failed.
     pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<Offsets, DirectoryError> {
-        match self.read_text(checkpoint.file())? {
+        match self.read_text(checkpoint.file_name())? {
             None => Ok(Offsets::new()),
             Some(text) => {
                 let text = match checkpoint {
                     Checkpoint::RecoveryPoints => to_kafka_format(&text),
                     _ => text.into(),
                 };
-                parse_offsets(&text).map_err(|reason| self.malformed(checkpoint.file(), reason))
+                parse_offsets(&text)
+                    .map_err(|reason| self.malformed_file_error(checkpoint.file_name(), reason))
             }
         }
     }
@@ -298,11 +299,12 @@ impl<S: Storage> LogDirectory<S> {
         let text = render_offsets(offsets);
         match checkpoint {
             Checkpoint::RecoveryPoints => {
-                let write = || self.guard.write(&*self.storage, &self.path, &text);
+                let write = || self.guard.write_checkpoint(&*self.storage, &self.path, &text);
                 let written = self.reserve.retry(Priority::Housekeeping, write);
-                written.map_err(|source| disk_error(&self.path.join(checkpoint.file()), source))
+                written
+                    .map_err(|source| disk_error(&self.path.join(checkpoint.file_name()), source))
             }
-            _ => self.replace(checkpoint.file(), &text),
+            _ => self.replace_file(checkpoint.file_name(), &text),
         }
     }
 
@@ -345,15 +347,26 @@ impl<S: Storage> LogDirectory<S> {
     ///
     /// # Errors
     /// The disk failed.
+    pub fn rename_to_stray(
+        &self,
+        partition: &TopicPartition,
+        from: &Path,
+        unique: Uuid,
+    ) -> Result<PathBuf, DirectoryError> {
+        let to = self.path.join(truncated_dir_name(partition, unique, STRAY_DIR_SUFFIX));
+        self.rename_partition(from, &to)?;
+        Ok(to)
+    }
+
+    /// Deprecated alias of [`Self::rename_to_stray`].
+    #[deprecated(since = "0.1.2", note = "renamed to `rename_to_stray`")]
     pub fn set_stray(
         &self,
         partition: &TopicPartition,
         from: &Path,
         unique: Uuid,
     ) -> Result<PathBuf, DirectoryError> {
-        let to = self.path.join(capped_dir_name(partition, unique, STRAY_DIR_SUFFIX));
-        self.rename_partition(from, &to)?;
-        Ok(to)
+        self.rename_to_stray(partition, from, unique)
     }
 
     /// Renames a partition's directory to mark it for deletion, as
@@ -368,7 +381,7 @@ impl<S: Storage> LogDirectory<S> {
         from: &Path,
         unique: Uuid,
     ) -> Result<PathBuf, DirectoryError> {
-        let to = self.path.join(capped_dir_name(partition, unique, DELETE_DIR_SUFFIX));
+        let to = self.path.join(truncated_dir_name(partition, unique, DELETE_DIR_SUFFIX));
         self.rename_partition(from, &to)?;
         Ok(to)
     }
@@ -393,16 +406,16 @@ impl<S: Storage> LogDirectory<S> {
         content
             .map(String::from_utf8)
             .transpose()
-            .map_err(|_| self.malformed(name, "not UTF-8".to_owned()))
+            .map_err(|_| self.malformed_file_error(name, "not UTF-8".to_owned()))
     }
 
-    fn replace(&self, name: &str, text: &str) -> Result<(), DirectoryError> {
+    fn replace_file(&self, name: &str, text: &str) -> Result<(), DirectoryError> {
         let path = self.path.join(name);
         let write = || self.storage.replace_small(&path, text.as_bytes());
         self.reserve.retry(Priority::Housekeeping, write).map_err(|e| disk_error(&path, e))
     }
 
-    fn malformed(&self, name: &str, reason: String) -> DirectoryError {
+    fn malformed_file_error(&self, name: &str, reason: String) -> DirectoryError {
         DirectoryError::Malformed { path: self.path.join(name), reason }
     }
 }

@@ -33,7 +33,7 @@ enum CheckpointState {
 impl LeaderEpochs {
     /// Parses a `leader-epoch-checkpoint`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let lines = crate::checkpoint::checkpoint_entries(text)?;
+        let lines = crate::checkpoint::parse_entry_lines(text)?;
         let mut epochs = Self::default();
         for line in lines {
             let entry = line.split_once(' ').and_then(|(epoch, offset)| {
@@ -141,13 +141,13 @@ impl LeaderEpochs {
     }
 
     /// Whether the checkpoint file differs from the entries in memory.
-    pub(crate) fn is_changed(&self) -> bool {
+    pub(crate) fn is_checkpoint_stale(&self) -> bool {
         self.changed != CheckpointState::Current
     }
 
     /// Whether the checkpoint file is out of date for records before `end`. It may lack an epoch that has no records
     /// yet, because after a restart the leader has a later epoch anyway.
-    pub(crate) fn is_changed_before(&self, end: Offset) -> bool {
+    pub(crate) fn is_checkpoint_stale_before(&self, end: Offset) -> bool {
         match self.changed {
             CheckpointState::Current => false,
             CheckpointState::MissingFrom(start) => start < end,
@@ -156,7 +156,7 @@ impl LeaderEpochs {
     }
 
     /// Sets whether the file must be written.
-    pub(crate) fn set_changed(&mut self, changed: bool) {
+    pub(crate) fn set_checkpoint_stale(&mut self, changed: bool) {
         self.changed = if changed { CheckpointState::Stale } else { CheckpointState::Current };
     }
 }
@@ -208,10 +208,10 @@ mod tests {
         // A record with an older epoch than the latest entry, as in Kafka's
         // `shouldEnforceMonotonicallyIncreasingEpochs`.
         let mut log = epochs(&[(1, 5), (2, 6)]);
-        log.set_changed(false);
+        log.set_checkpoint_stale(false);
         log.assign(LeaderEpoch(1), Offset(7));
         assert_eq!(log.render(), "0\n1\n1 7\n");
-        assert!(log.is_changed_before(Offset(0)), "the file contains removed epochs");
+        assert!(log.is_checkpoint_stale_before(Offset(0)), "the file contains removed epochs");
         log.assign(LeaderEpoch(1), Offset(4));
         assert_eq!(log.render(), "0\n1\n1 4\n");
     }
@@ -228,14 +228,14 @@ mod tests {
     #[test]
     fn epoch_without_records_needs_no_checkpoint() {
         let mut log = epochs(&[(1, 0), (2, 10)]);
-        log.set_changed(false);
-        assert!(!log.is_changed());
+        log.set_checkpoint_stale(false);
+        assert!(!log.is_checkpoint_stale());
         log.assign(LeaderEpoch(3), Offset(20));
         log.assign(LeaderEpoch(4), Offset(20));
-        assert!(log.is_changed() && !log.is_changed_before(Offset(20)));
-        assert!(log.is_changed_before(Offset(21)));
+        assert!(log.is_checkpoint_stale() && !log.is_checkpoint_stale_before(Offset(20)));
+        assert!(log.is_checkpoint_stale_before(Offset(21)));
         log.truncate_from_end(Offset(10));
-        assert!(log.is_changed_before(Offset(0)), "the file contains a removed epoch");
+        assert!(log.is_checkpoint_stale_before(Offset(0)), "the file contains a removed epoch");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use ottla_record::{BatchError, RecordsRefused};
-use ottla_types::{Blame, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
+use ottla_types::{ErrorOrigin, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
 
 /// Why records were not appended.
 #[derive(Debug, thiserror::Error)]
@@ -128,7 +128,7 @@ pub enum AppendError {
 
 impl AppendError {
     /// Who is at fault.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
             Self::Batch(_)
             | Self::Records(_)
@@ -139,10 +139,10 @@ impl AppendError {
             | Self::OutsideTransaction(_)
             | Self::ProducerFenced { .. }
             | Self::CoordinatorFenced { .. }
-            | Self::OutOfOrderSequence { .. } => Blame::Client,
-            Self::NoSpace { .. } | Self::WrongEnd { .. } => Blame::Operator,
-            Self::Failed | Self::Disk { .. } => Blame::Disk,
-            Self::Recompress(_) | Self::UnexpectedOffset { .. } => Blame::Bug,
+            | Self::OutOfOrderSequence { .. } => ErrorOrigin::Client,
+            Self::NoSpace { .. } | Self::WrongEnd { .. } => ErrorOrigin::Operator,
+            Self::Failed | Self::Disk { .. } => ErrorOrigin::Disk,
+            Self::Recompress(_) | Self::UnexpectedOffset { .. } => ErrorOrigin::Bug,
         }
     }
 }
@@ -184,10 +184,10 @@ impl ReadError {
     }
 
     /// Who is at fault.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
-            Self::OutOfRange { .. } => Blame::Client,
-            Self::Corrupt { .. } | Self::Disk(_) => Blame::Disk,
+            Self::OutOfRange { .. } => ErrorOrigin::Client,
+            Self::Corrupt { .. } | Self::Disk(_) => ErrorOrigin::Disk,
         }
     }
 }
@@ -253,12 +253,12 @@ impl OpenError {
     }
 
     /// Who is at fault.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
             Self::WrongTopic { .. } | Self::Exists { .. } | Self::Malformed { .. } => {
-                Blame::Operator
+                ErrorOrigin::Operator
             }
-            Self::Disk { .. } | Self::Corrupt { .. } => Blame::Disk,
+            Self::Disk { .. } | Self::Corrupt { .. } => ErrorOrigin::Disk,
         }
     }
 }
@@ -311,11 +311,11 @@ pub enum LogError {
 
 impl LogError {
     /// Who is at fault.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
-            Self::OutOfRange { .. } => Blame::Client,
+            Self::OutOfRange { .. } => ErrorOrigin::Client,
             Self::Read(read) => read.blame(),
-            Self::Failed | Self::Disk(_) => Blame::Disk,
+            Self::Failed | Self::Disk(_) => ErrorOrigin::Disk,
         }
     }
 }

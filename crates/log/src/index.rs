@@ -14,7 +14,7 @@ use ottla_types::{Offset, Timestamp};
 use crate::format::{OFFSET_ENTRY_LEN, TIME_ENTRY_LEN, TXN_ENTRY_LEN};
 use crate::storage::{IndexFile, Storage, StorageFile};
 
-pub(crate) trait Entry: Copy + std::fmt::Debug {
+pub(crate) trait IndexEntry: Copy + std::fmt::Debug {
     /// Bytes on disk.
     const LEN: usize;
     /// Whether the index file must exist: Kafka recovers a segment that lacks it.
@@ -23,7 +23,7 @@ pub(crate) trait Entry: Copy + std::fmt::Debug {
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self>;
     fn encode(&self, base: Offset, out: &mut Vec<u8>);
     /// Whether this entry may follow `previous`.
-    fn follows(&self, previous: &Self) -> bool;
+    fn can_follow(&self, previous: &Self) -> bool;
 }
 
 /// An offset index entry: the batch whose last offset is `offset` begins at `position`.
@@ -33,7 +33,7 @@ pub(crate) struct OffsetEntry {
     pub(crate) position: u32,
 }
 
-impl Entry for OffsetEntry {
+impl IndexEntry for OffsetEntry {
     const LEN: usize = OFFSET_ENTRY_LEN;
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self> {
@@ -48,7 +48,7 @@ impl Entry for OffsetEntry {
         out.extend_from_slice(&self.position.to_be_bytes());
     }
 
-    fn follows(&self, previous: &Self) -> bool {
+    fn can_follow(&self, previous: &Self) -> bool {
         previous.offset < self.offset && previous.position < self.position
     }
 }
@@ -69,7 +69,7 @@ impl TimeEntry {
     }
 }
 
-impl Entry for TimeEntry {
+impl IndexEntry for TimeEntry {
     const LEN: usize = TIME_ENTRY_LEN;
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self> {
@@ -84,7 +84,7 @@ impl Entry for TimeEntry {
         out.extend_from_slice(&relative_offset(base, self.offset).to_be_bytes());
     }
 
-    fn follows(&self, previous: &Self) -> bool {
+    fn can_follow(&self, previous: &Self) -> bool {
         previous.timestamp < self.timestamp && previous.offset <= self.offset
     }
 }
@@ -102,18 +102,18 @@ fn relative_offset(base: Offset, offset: Offset) -> i32 {
 pub(crate) struct SparseIndex<E> {
     base: Offset,
     suffix: &'static str,
-    state: State<E>,
+    state: IndexState<E>,
 }
 
 #[derive(Debug)]
-enum State<E> {
+enum IndexState<E> {
     /// The entries are only in the file. `opened` is weak, so that the storage decides how long the file stays open.
     Disk { count: u64, opened: Weak<IndexFile> },
     /// All entries are in memory; `file` tracks which of them have been written.
     Memory { entries: Vec<E>, file: FileState },
 }
 
-impl<E> State<E> {
+impl<E> IndexState<E> {
     fn on_disk(count: u64) -> Self {
         Self::Disk { count, opened: Weak::new() }
     }
@@ -129,26 +129,26 @@ enum FileState {
     Stale,
 }
 
-impl<E: Entry> SparseIndex<E> {
+impl<E: IndexEntry> SparseIndex<E> {
     /// An index with no entries and no file.
     pub(crate) fn empty(base: Offset, suffix: &'static str) -> Self {
-        let state = State::Memory { entries: Vec::new(), file: FileState::Missing };
+        let state = IndexState::Memory { entries: Vec::new(), file: FileState::Missing };
         Self { base, suffix, state }
     }
 
     /// Removes all entries in memory. An existing file is rewritten by the next [`Self::persist`].
     pub(crate) fn reset(&mut self) {
         let file = match self.state {
-            State::Disk { count: 0, .. } if !E::REQUIRED => FileState::Missing,
-            State::Memory { file: FileState::Missing, .. } => FileState::Missing,
-            State::Disk { .. } | State::Memory { .. } => FileState::Stale,
+            IndexState::Disk { count: 0, .. } if !E::REQUIRED => FileState::Missing,
+            IndexState::Memory { file: FileState::Missing, .. } => FileState::Missing,
+            IndexState::Disk { .. } | IndexState::Memory { .. } => FileState::Stale,
         };
-        self.state = State::Memory { entries: Vec::new(), file };
+        self.state = IndexState::Memory { entries: Vec::new(), file };
     }
 
     /// An index backed by an existing file of `len` bytes, which is not read until it is needed.
     pub(crate) fn on_disk(base: Offset, suffix: &'static str, len: u64) -> Self {
-        Self { base, suffix, state: State::on_disk(len / E::LEN as u64) }
+        Self { base, suffix, state: IndexState::on_disk(len / E::LEN as u64) }
     }
 
     /// Changes the suffix under which the file is opened. Does not rename the file.
@@ -162,30 +162,30 @@ impl<E: Entry> SparseIndex<E> {
 
     pub(crate) fn len(&self) -> u64 {
         match &self.state {
-            State::Disk { count, .. } => *count,
-            State::Memory { entries, .. } => entries.len() as u64,
+            IndexState::Disk { count, .. } => *count,
+            IndexState::Memory { entries, .. } => entries.len() as u64,
         }
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.len() * E::LEN as u64
     }
 
     /// Whether the file lacks entries that are in memory.
     pub(crate) fn is_dirty(&self) -> bool {
         match &self.state {
-            State::Disk { .. } => false,
-            State::Memory { entries, file: FileState::Prefix(persisted) } => {
+            IndexState::Disk { .. } => false,
+            IndexState::Memory { entries, file: FileState::Prefix(persisted) } => {
                 *persisted < entries.len()
             }
-            State::Memory { entries, file: FileState::Missing } => !entries.is_empty(),
-            State::Memory { file: FileState::Stale, .. } => true,
+            IndexState::Memory { entries, file: FileState::Missing } => !entries.is_empty(),
+            IndexState::Memory { file: FileState::Stale, .. } => true,
         }
     }
 
     /// Reads all entries into memory, so that more can be added.
     pub(crate) fn load<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
-        if let State::Disk { count, .. } = self.state {
+        if let IndexState::Disk { count, .. } = self.state {
             if count == 0 && !E::REQUIRED {
                 self.reset();
                 return Ok(());
@@ -194,30 +194,30 @@ impl<E: Entry> SparseIndex<E> {
             let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::LEN);
             for entry in bytes.chunks_exact(E::LEN).map_while(|raw| E::decode(self.base, raw)) {
                 // A preallocated file ends in zeros, which are not valid next entries.
-                if entries.last().is_some_and(|last| !entry.follows(last)) {
+                if entries.last().is_some_and(|last| !entry.can_follow(last)) {
                     break;
                 }
                 entries.push(entry);
             }
             let file = FileState::Prefix(entries.len());
-            self.state = State::Memory { entries, file };
+            self.state = IndexState::Memory { entries, file };
         }
         Ok(())
     }
 
     /// Adds an entry, or ignores it if it does not follow the last one. The index must have been loaded.
     pub(crate) fn push(&mut self, entry: E) {
-        let State::Memory { entries, .. } = &mut self.state else {
+        let IndexState::Memory { entries, .. } = &mut self.state else {
             unreachable!("the index must be loaded before appending");
         };
-        if entries.last().is_none_or(|last| entry.follows(last)) {
+        if entries.last().is_none_or(|last| entry.can_follow(last)) {
             entries.push(entry);
         }
     }
 
     /// Removes the first entry for which `keep` is false, and all later entries.
-    pub(crate) fn keep_while(&mut self, keep: impl Fn(&E) -> bool) {
-        let State::Memory { entries, file } = &mut self.state else {
+    pub(crate) fn retain_prefix(&mut self, keep: impl Fn(&E) -> bool) {
+        let IndexState::Memory { entries, file } = &mut self.state else {
             unreachable!("the index must be loaded before truncating");
         };
         let kept = entries.partition_point(keep);
@@ -230,20 +230,20 @@ impl<E: Entry> SparseIndex<E> {
 
     /// All entries. The index must have been loaded.
     pub(crate) fn entries(&self) -> &[E] {
-        let State::Memory { entries, .. } = &self.state else {
+        let IndexState::Memory { entries, .. } = &self.state else {
             unreachable!("the index must be loaded before reading its entries");
         };
         entries
     }
 
     /// The last entry that satisfies `predicate`, which must also be true for all earlier entries.
-    pub(crate) fn last_where<S: Storage>(
+    pub(crate) fn find_last<S: Storage>(
         &mut self,
         storage: &S,
         dir: &Path,
         predicate: impl Fn(&E) -> bool,
     ) -> io::Result<Option<E>> {
-        if let State::Memory { entries, .. } = &self.state {
+        if let IndexState::Memory { entries, .. } = &self.state {
             let end = entries.partition_point(predicate);
             return Ok(end.checked_sub(1).and_then(|at| entries.get(at).copied()));
         }
@@ -256,16 +256,17 @@ impl<E: Entry> SparseIndex<E> {
         let (mut low, mut remaining) = (0, count);
         while remaining > 1 {
             let half = remaining / 2;
-            let predicate = self.entry_in(&file, low + half).is_some_and(|entry| predicate(&entry));
+            let predicate =
+                self.read_entry(&file, low + half).is_some_and(|entry| predicate(&entry));
             low += if predicate { half } else { 0 };
             remaining -= half;
         }
-        let best = self.entry_in(&file, low).filter(predicate);
+        let best = self.read_entry(&file, low).filter(predicate);
         Ok(best)
     }
 
     fn open_file<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Arc<IndexFile>> {
-        let State::Disk { opened, count } = &self.state else {
+        let IndexState::Disk { opened, count } = &self.state else {
             unreachable!("an in-memory index does not open its file");
         };
         if let Some(file) = opened.upgrade() {
@@ -273,12 +274,12 @@ impl<E: Entry> SparseIndex<E> {
         }
         let count = *count;
         let file = storage.open_index(&self.path(dir))?;
-        self.state = State::Disk { count, opened: Arc::downgrade(&file) };
+        self.state = IndexState::Disk { count, opened: Arc::downgrade(&file) };
         Ok(file)
     }
 
     #[inline]
-    fn entry_in(&self, file: &IndexFile, at: u64) -> Option<E> {
+    fn read_entry(&self, file: &IndexFile, at: u64) -> Option<E> {
         let mut raw = [0; ENTRY_LEN_MAX];
         let raw = raw.get_mut(..E::LEN)?;
         let position = usize::try_from(at).ok()?.checked_mul(E::LEN)?;
@@ -286,13 +287,15 @@ impl<E: Entry> SparseIndex<E> {
     }
 
     pub(crate) fn last<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Option<E>> {
-        self.last_where(storage, dir, |_| true)
+        self.find_last(storage, dir, |_| true)
     }
 
-    /// Writes the entries that the file lacks. Without entries, the file is created only if [`Entry::REQUIRED`].
+    /// Writes the entries that the file lacks. Without entries, the file is created only if [`IndexEntry::REQUIRED`].
     pub(crate) fn persist<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         let path = self.path(dir);
-        let State::Memory { entries, file: persisted } = &mut self.state else { return Ok(()) };
+        let IndexState::Memory { entries, file: persisted } = &mut self.state else {
+            return Ok(());
+        };
         let (file, from) = match *persisted {
             FileState::Prefix(persisted) if persisted == entries.len() => return Ok(()),
             FileState::Missing if entries.is_empty() && !E::REQUIRED => return Ok(()),
@@ -315,7 +318,7 @@ impl<E: Entry> SparseIndex<E> {
     /// Writes the missing entries to the file and removes all entries from memory.
     pub(crate) fn unload<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         self.persist(storage, dir)?;
-        self.state = State::on_disk(self.len());
+        self.state = IndexState::on_disk(self.len());
         Ok(())
     }
 }

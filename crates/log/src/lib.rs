@@ -19,6 +19,7 @@ pub mod format;
 pub mod generated;
 pub mod storage;
 
+mod batch_scanner;
 mod checkpoint;
 mod compact;
 mod config;
@@ -31,14 +32,13 @@ mod lease;
 mod partition;
 mod prepare;
 mod producer;
+mod read_window;
 mod recovery;
 mod reserve;
 mod segment;
 mod txn_index;
 mod verify;
 mod verify_transactions;
-mod walk;
-mod window;
 
 pub use checkpoint::{CleanShutdown, MetaProperties, Offsets};
 pub use compact::{
@@ -53,28 +53,34 @@ pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
 pub use journal::{Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
 pub use partition::{
-    AppendInfo, CopyJob, DeletedFiles, Expired, Expiry, ExpiryReason, FetchSlice, FlushJob,
-    PartitionLog, RelocateError, Relocation, ScrubJob, SyncPlan, TimestampedOffset,
+    AppendInfo, CopyJob, DeletedFiles, Expired, ExpiryReason, FetchSlice, FlushJob, PartitionLog,
+    PendingSegmentDeletion, RelocateError, Relocation, ScrubJob, SyncPlan, TimestampedOffset,
     future_dir_name,
 };
 pub use prepare::{AppendOrigin, PreparedAppend};
 pub use producer::{Admission, ProducerView, TransactionGuard, TransactionalWrite};
+pub use read_window::{ReadBuffer, ReadBuffers};
 pub use recovery::{OpenInfo, RecoveryReport, SegmentCheck, UnrecoveredLog};
 pub use reserve::{Priority, Reserve};
 pub use storage::{FsStorage, IndexFile, Shortage, Storage, StorageFile, delay_syncs};
 pub use txn_index::AbortedTransaction;
 pub use verify::{
-    Finding, Problem, Remedy, Verified, unclean_recovery_points, verify, verify_unflushed,
+    Finding, Problem, Remedy, VerificationReport, unclean_recovery_points, verify, verify_unflushed,
 };
-pub use window::{ReadBuffer, ReadBuffers};
 
 // Old names, kept for compatibility. Unlike type aliases, re-exports keep constructors and variant imports working.
+#[deprecated(since = "0.1.2", note = "renamed to `PendingSegmentDeletion`")]
+#[doc(hidden)]
+pub use PendingSegmentDeletion as Expiry;
 #[deprecated(since = "0.1.2", note = "renamed to `SyncPlan`")]
 #[doc(hidden)]
 pub use SyncPlan as Pending;
 #[deprecated(since = "0.1.2", note = "renamed to `ThrottleFn`")]
 #[doc(hidden)]
 pub use ThrottleFn as Pace;
+#[deprecated(since = "0.1.2", note = "renamed to `VerificationReport`")]
+#[doc(hidden)]
+pub use VerificationReport as Verified;
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/storage.schema");

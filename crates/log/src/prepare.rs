@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use ottla_record::format::HEADER_LEN;
 use ottla_record::{
-    Attributes, Batch, BatchError, BatchHeader, Checked, Compression, CompressionSettings, Patch,
-    RecordsRefused, TimestampType, batch_len, check_records, check_times,
+    Attributes, Batch, BatchError, BatchHeader, CheckedRecords, Compression, CompressionSettings,
+    Patch, RecordsRefused, TimestampType, batch_len, check_records, check_times,
 };
 use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
 
@@ -49,9 +49,16 @@ impl PreparedAppend {
 
     /// Sets whether the batch may begin a transaction; by default it may not.
     #[must_use]
-    pub fn admitted(mut self, admission: Admission) -> Self {
+    pub fn with_admission(mut self, admission: Admission) -> Self {
         self.admission = admission;
         self
+    }
+
+    /// Deprecated alias of [`Self::with_admission`].
+    #[deprecated(since = "0.1.2", note = "renamed to `with_admission`")]
+    #[must_use]
+    pub fn admitted(self, admission: Admission) -> Self {
+        self.with_admission(admission)
     }
 
     /// Number of bytes that will be written.
@@ -78,7 +85,7 @@ impl LogConfig {
         origin: AppendOrigin,
         now: WallTime,
     ) -> Result<PreparedAppend, AppendError> {
-        let bytes = single_batch(records)?;
+        let bytes = extract_single_batch(records)?;
         if origin == AppendOrigin::Client {
             check_base_offset(&bytes)?;
         }
@@ -91,7 +98,7 @@ impl LogConfig {
         let mut max_timestamp = batch.header().max_timestamp;
         if origin == AppendOrigin::Client {
             // The client's header may have a wrong maximum timestamp.
-            max_timestamp = self.check(&mut batch, &mut target, now)?.max_timestamp;
+            max_timestamp = self.validate_client_batch(&mut batch, &mut target, now)?.max_timestamp;
         }
         let batch = match target {
             None => batch,
@@ -133,12 +140,12 @@ impl LogConfig {
     }
 
     /// Validates a client's batch. If its offset deltas are not consecutive, renumbers them and sets `target`.
-    fn check(
+    fn validate_client_batch(
         &self,
         batch: &mut Batch,
         target: &mut Option<CompressionSettings>,
         now: WallTime,
-    ) -> Result<Checked, AppendError> {
+    ) -> Result<CheckedRecords, AppendError> {
         let (rules, limits) = (self.check_rules(), &self.decompress_limits);
         let check_all_records =
             self.validation == Validation::Records || self.compact || target.is_some();
@@ -161,7 +168,7 @@ impl LogConfig {
 
 // Extracts the one batch in `records`, checking only its length and magic byte. The other fields are checked after the
 // checksum, so that corruption in transit is not reported as an invalid field.
-fn single_batch(records: Bytes) -> Result<Bytes, AppendError> {
+fn extract_single_batch(records: Bytes) -> Result<Bytes, AppendError> {
     let complete_batch_len = |bytes: &[u8]| match batch_len(bytes) {
         Ok(len) => Ok(Some(len).filter(|&len| len <= bytes.len())),
         Err(BatchError::Truncated { .. }) => Ok(None),

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use ottla_record::BatchError;
 use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
 
+use crate::batch_scanner::find_batch_after;
 use crate::checkpoint::{parse_topic_id, render_topic_id};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
@@ -33,7 +34,6 @@ use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_S
 use crate::partition::{LogParts, PartitionLog, shows_prior_use};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::find_batch_after;
 
 use check::CheckResult;
 pub use check::SegmentCheck;
@@ -42,7 +42,7 @@ pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
 use plan::{RecoveryPlan, RecoveryStep};
 pub(crate) use plan::{quarantine, quarantine_path};
-pub(crate) use producers::{ProducerRebuild, rebuild_producers};
+pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers};
 
 /// The inputs for opening a log that are stored outside its directory.
 #[derive(Clone, Debug)]
@@ -336,7 +336,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             checks.into_iter().map(SegmentCheck::finish).unzip();
         self.segments.splice(first..first, segments);
         for (index, checked) in (first..).zip(checked) {
-            self.apply_check(index, first_unflushed <= index, checked?)?;
+            self.apply_check_result(index, first_unflushed <= index, checked?)?;
             // Stop if this segment was truncated at a corruption, which also removes all later segments.
             if self.segments.len() < end {
                 return Ok(self.segments.len());
@@ -345,7 +345,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(end)
     }
 
-    fn apply_check(
+    fn apply_check_result(
         &mut self,
         index: usize,
         unsynced: bool,
@@ -410,7 +410,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         (len, written): (u64, u64),
     ) -> Result<(), OpenError> {
         if !self.info.accept_damage
-            && let Some(detail) = self.rule_out_torn_tail(index, position, next, len)?
+            && let Some(detail) = self.reason_not_torn_tail(index, position, next, len)?
         {
             let segment = self.segments[index].base();
             return Err(OpenError::Corrupt { segment, position, detail, source });
@@ -423,7 +423,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
         // `written` excludes trailing zeros, but the torn batch may end in zeros, so quarantine up to 4 KiB more.
         let quarantine_end = len.min(written + 4096);
-        self.quarantine(base, position, quarantine_end);
+        self.plan_quarantine(base, position, quarantine_end);
         self.plan_truncation(index, position);
         Ok(())
     }
@@ -436,7 +436,7 @@ impl<S: Storage> RecoveryPlanner<S> {
     }
 
     // Returns the reason why the corruption at `position` cannot be a torn write, or `None` if it can be one.
-    fn rule_out_torn_tail(
+    fn reason_not_torn_tail(
         &mut self,
         index: usize,
         position: u64,
@@ -461,7 +461,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(None)
     }
 
-    fn quarantine(&mut self, segment: Offset, from: u64, to: u64) {
+    fn plan_quarantine(&mut self, segment: Offset, from: u64, to: u64) {
         if from < to {
             self.steps.push(RecoveryStep::Quarantine { segment, from, to });
         }
@@ -475,7 +475,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let clean_shutdown_end = self.clean_shutdown_end();
         let mut end = match clean_shutdown_end {
             Some(end) => end,
-            None => self.end().map_err(to_open_error)?,
+            None => self.read_end_offset().map_err(to_open_error)?,
         };
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
@@ -504,7 +504,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         );
         snapshots.retain(|&at| at <= end);
         let limits = &info.config.decompress_limits;
-        let replay = ProducerRebuild {
+        let replay = ProducerRebuildArgs {
             rebuild_txn_index_from: self.rebuild_txn_index_from,
             without_producers: &self.without_producers,
             end,
@@ -565,7 +565,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         (self.info.clean && fits && self.snapshots.last() == Some(&end)).then_some(end)
     }
 
-    fn end(&mut self) -> Result<Offset, ReadError> {
+    fn read_end_offset(&mut self) -> Result<Offset, ReadError> {
         let Some(active) = self.segments.last_mut() else { return Ok(self.info.log_start) };
         let (segment, last) = (active.base(), active.last_batch(&self.location)?);
         match last {

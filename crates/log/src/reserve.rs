@@ -32,7 +32,7 @@ pub enum Priority {
 
 impl Priority {
     /// The number of bytes of a reserve of `size` bytes that this priority must leave unused.
-    fn floor(self, size: u64) -> u64 {
+    fn min_remaining_bytes(self, size: u64) -> u64 {
         match self {
             Self::InternalTopic => size / 2,
             Self::Housekeeping => size / 4,
@@ -94,7 +94,7 @@ impl<S: Storage> Reserve<S> {
     }
 
     /// Whether the disk is full, so that ordinary records must be rejected.
-    pub fn is_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.full.load(Ordering::Acquire)
     }
 
@@ -116,7 +116,7 @@ impl<S: Storage> Reserve<S> {
 
     /// Whether free space is so low that optional work, such as compaction, would fill the disk.
     pub fn is_low(&self) -> bool {
-        self.is_full() || self.free_space().is_ok_and(|free| free < self.size)
+        self.is_disk_full() || self.free_space().is_ok_and(|free| free < self.size)
     }
 
     /// Records that a write failed because the disk is full. The first call releases an eighth of the reserve, for
@@ -162,9 +162,9 @@ impl<S: Storage> Reserve<S> {
         let _resizing = self.resizing.lock();
         self.full.store(true, Ordering::Release);
         let step = (self.size / FIRST_STEP_DIVISOR).max(1).saturating_mul(1 << attempt.min(16));
-        let shrunk = self.shrink(step, priority.floor(self.size));
+        let shrunk = self.shrink(step, priority.min_remaining_bytes(self.size));
         if priority != Priority::InternalTopic
-            && self.remaining() < Priority::InternalTopic.floor(self.size)
+            && self.remaining() < Priority::InternalTopic.min_remaining_bytes(self.size)
         {
             self.scarce.store(true, Ordering::Release);
         }
@@ -191,7 +191,7 @@ impl<S: Storage> Reserve<S> {
     /// The disk failed.
     pub fn replenish(&self) -> io::Result<bool> {
         let _resizing = self.resizing.lock();
-        if !self.is_full() {
+        if !self.is_disk_full() {
             return Ok(true);
         }
         if !self.may_replenish() {

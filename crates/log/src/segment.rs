@@ -4,7 +4,7 @@
 //! [`Segment::seal`].
 
 mod find;
-mod times;
+mod timestamps;
 
 use std::io;
 use std::path::PathBuf;
@@ -122,7 +122,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// A segment whose files already exist; does not open them.
-    pub(crate) fn existing(
+    pub(crate) fn from_existing_files(
         base: Offset,
         size: u64,
         [index_len, time_index_len, txn_index_len]: [u64; 3],
@@ -148,7 +148,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// A segment that compaction is writing: not yet part of a log, with `.cleaned` index files.
-    pub(crate) fn cleaned(base: Offset, file: Arc<F>) -> Self {
+    pub(crate) fn for_compaction_output(base: Offset, file: Arc<F>) -> Self {
         Self {
             pinned_file: Some(file),
             index: SparseIndex::empty(base, INDEX_CLEANED_SUFFIX),
@@ -157,7 +157,7 @@ impl<F: StorageFile> Segment<F> {
             first_timestamp: Some(None),
             times_verified: true,
             aborted: SparseIndex::empty(base, TXN_INDEX_CLEANED_SUFFIX),
-            ..Self::existing(base, 0, [0; 3], WallTime::default())
+            ..Self::from_existing_files(base, 0, [0; 3], WallTime::default())
         }
     }
 
@@ -198,7 +198,7 @@ impl<F: StorageFile> Segment<F> {
 
     /// Sizes of the offset index, the time index and the transaction index, in bytes.
     pub(crate) fn index_bytes(&self) -> [u64; 3] {
-        [self.index.bytes(), self.time_index.bytes(), self.aborted.bytes()]
+        [self.index.size_bytes(), self.time_index.size_bytes(), self.aborted.size_bytes()]
     }
 
     /// Time of the last write.
@@ -234,7 +234,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(file)
     }
 
-    /// Like [`Segment::file`], but keeps the file open until [`Segment::release`].
+    /// Like [`Segment::file`], but keeps the file open until [`Segment::close_files`].
     pub(crate) fn keep_open<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -249,7 +249,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Closes the file, and drops the indexes from memory.
-    pub(crate) fn release<S: Storage<File = F>>(
+    pub(crate) fn close_files<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
     ) -> io::Result<()> {
@@ -344,11 +344,11 @@ impl<F: StorageFile> Segment<F> {
         let zeros = ZEROS.0.get(..len).unwrap_or(&ZEROS.0);
         self.preallocated_to = end;
         // If the zeros cannot be written, remove them and carry on: there may still be space for the records.
-        file.write_at(&[zeros], next).or_else(|_| self.trim(location))
+        file.write_at(&[zeros], next).or_else(|_| self.trim_to_last_batch(location))
     }
 
     /// Truncates the file after the last batch.
-    pub(crate) fn trim<S: Storage<File = F>>(
+    pub(crate) fn trim_to_last_batch<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
     ) -> io::Result<()> {
@@ -387,7 +387,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Transactions whose abort markers are in the segment.
-    pub(crate) fn aborted<S: Storage<File = F>>(
+    pub(crate) fn aborted_transactions<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
     ) -> io::Result<&[AbortedTransaction]> {
@@ -396,7 +396,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Clears the transaction index, so that it can be rebuilt.
-    pub(crate) fn reset_aborted(&mut self) {
+    pub(crate) fn clear_txn_index(&mut self) {
         self.aborted.reset();
     }
 
@@ -418,7 +418,7 @@ impl<F: StorageFile> Segment<F> {
     ) -> io::Result<()> {
         self.complete_time_index(location)?;
         if self.preallocated_to > self.size {
-            self.trim(location)?;
+            self.trim_to_last_batch(location)?;
         }
         self.persist_indexes(location)
     }
@@ -445,7 +445,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Whether the index files lack entries.
-    pub(crate) fn indexes_dirty(&self) -> bool {
+    pub(crate) fn has_dirty_indexes(&self) -> bool {
         self.index.is_dirty() || self.time_index.is_dirty() || self.aborted.is_dirty()
     }
 
@@ -473,9 +473,9 @@ impl<F: StorageFile> Segment<F> {
         self.size = position;
         self.preallocated_to = 0;
         self.bytes_since_index_entry = 0;
-        self.index.keep_while(|entry| entry.offset < offset);
-        self.time_index.keep_while(|entry| entry.offset < offset);
-        self.aborted.keep_while(|entry| entry.last_offset < offset);
+        self.index.retain_prefix(|entry| entry.offset < offset);
+        self.time_index.retain_prefix(|entry| entry.offset < offset);
+        self.aborted.retain_prefix(|entry| entry.last_offset < offset);
         // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
         ignore_shortage(self.persist_indexes(location))?;
         self.refresh_max_timestamp(location)?;

@@ -6,7 +6,7 @@
 use ottla_types::{Offset, ProducerId};
 
 use crate::format::TXN_ENTRY_LEN;
-use crate::index::Entry;
+use crate::index::IndexEntry;
 
 /// An aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl AbortedTransaction {
 
 const VERSION: i16 = 0;
 
-impl Entry for AbortedTransaction {
+impl IndexEntry for AbortedTransaction {
     const LEN: usize = TXN_ENTRY_LEN;
     const REQUIRED: bool = false;
 
@@ -62,7 +62,7 @@ impl Entry for AbortedTransaction {
         }
     }
 
-    fn follows(&self, previous: &Self) -> bool {
+    fn can_follow(&self, previous: &Self) -> bool {
         previous.last_offset < self.last_offset
     }
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use ottla_record::{BatchError, BatchHeader};
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
+use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros, find_batch_after};
 use crate::checkpoint::{Offsets, parse_offsets};
 use crate::compact::ThrottleFn;
 use crate::epochs::LeaderEpochs;
@@ -20,18 +21,17 @@ use crate::format::{
     CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, RECOVERY_POINTS_FILE,
     SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
-use crate::index::{Entry, OffsetEntry, TimeEntry};
+use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::journal::to_kafka_format;
 use crate::producer::decode;
 use crate::storage::{DirEntry, Storage};
 use crate::txn_index::AbortedTransaction;
 use crate::verify_transactions::{AbortMarker, TransactionTracker};
-use crate::walk::{VerifyingScanner, find_batch_after, written_end};
 
 /// Result of [`verify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Verified {
+pub struct VerificationReport {
     /// Number of segments that were read.
     pub segments: u64,
     /// Number of intact batches.
@@ -40,7 +40,7 @@ pub struct Verified {
     pub bytes: u64,
     /// Size of the preallocated zeros after the batches, in bytes.
     pub reserved: u64,
-    /// The problems found, in file order; at most [`Verified::MOST_FINDINGS`].
+    /// The problems found, in file order; at most [`VerificationReport::MOST_FINDINGS`].
     pub findings: Vec<Finding>,
     /// Whether the caller stopped the verification early.
     pub stopped: bool,
@@ -48,7 +48,7 @@ pub struct Verified {
     pub first_corrupt_offset: Option<Offset>,
 }
 
-impl Verified {
+impl VerificationReport {
     /// Whether the checkpointed leader epochs differ from the batches' epochs.
     pub fn has_wrong_epochs(&self) -> bool {
         self.findings.iter().any(|finding| finding.path.ends_with(EPOCHS_FILE))
@@ -118,7 +118,7 @@ pub enum Problem {
     Derived(&'static str),
 }
 
-impl Verified {
+impl VerificationReport {
     /// Base offset of the first segment with lost records, which only another replica can restore.
     pub fn lost_from(&self) -> Option<Offset> {
         let lost =
@@ -160,7 +160,11 @@ impl Problem {
 ///
 /// # Errors
 /// The disk failed. Corrupt files are findings, not errors.
-pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: ThrottleFn<'_>) -> io::Result<Verified> {
+pub fn verify<S: Storage>(
+    storage: &S,
+    dir: &Path,
+    pace: ThrottleFn<'_>,
+) -> io::Result<VerificationReport> {
     verify_unflushed(storage, dir, None, pace)
 }
 
@@ -190,7 +194,7 @@ pub fn verify_unflushed<S: Storage>(
     dir: &Path,
     recovery_point: Option<Offset>,
     pace: ThrottleFn<'_>,
-) -> io::Result<Verified> {
+) -> io::Result<VerificationReport> {
     let entries = storage.list(dir)?;
     let files_with_suffix = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
         let files = entries.iter().filter(|entry| !entry.is_dir);
@@ -198,7 +202,7 @@ pub fn verify_unflushed<S: Storage>(
     };
     let logs: Vec<_> =
         files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
-    let mut verified = Verified::default();
+    let mut verified = VerificationReport::default();
     let epochs = read_epochs(storage, dir, &mut verified)?;
     let all =
         SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref(), recovery_point };
@@ -250,7 +254,7 @@ pub(crate) fn verify_segments<S: Storage>(
     storage: &S,
     dir: &Path,
     segments: &SegmentList<'_>,
-    verified: &mut Verified,
+    verified: &mut VerificationReport,
     pace: ThrottleFn<'_>,
 ) -> io::Result<Offset> {
     let mut state = ScanState::default();
@@ -287,7 +291,7 @@ pub(crate) fn verify_segments<S: Storage>(
 fn read_epochs<S: Storage>(
     storage: &S,
     dir: &Path,
-    verified: &mut Verified,
+    verified: &mut VerificationReport,
 ) -> io::Result<Option<LeaderEpochs>> {
     let path = dir.join(EPOCHS_FILE);
     let Some(text) = storage.read_small(&path)? else { return Ok(None) };
@@ -327,7 +331,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
     fn verify(
         &self,
         state: &mut ScanState,
-        verified: &mut Verified,
+        verified: &mut VerificationReport,
         pace: ThrottleFn<'_>,
     ) -> io::Result<ControlFlow<()>> {
         let path = self.path(LOG_SUFFIX);
@@ -368,7 +372,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                     max_timestamp =
                         max_timestamp.max(walk.with_corrected_max_timestamp(header).max_timestamp);
                     self.check_epoch(&header, position, state, verified);
-                    indexes.check(&header, position, max_timestamp);
+                    indexes.check_batch(&header, position, max_timestamp);
                     let abort = state.transactions.observe(&header, walk.batch());
                     indexes.check_abort(&header, abort, self.next, self.has_complete_indexes());
                     verified.batches += 1;
@@ -393,7 +397,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         header: &BatchHeader,
         position: u64,
         before: &mut ScanState,
-        verified: &mut Verified,
+        verified: &mut VerificationReport,
     ) {
         let Some(found) = header.leader_epoch else { return };
         if let Some(before) = before.epoch.filter(|before| found < *before) {
@@ -427,7 +431,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         next: Offset,
     ) -> io::Result<bool> {
         let follows = self.next.is_none_or(|base| base == next);
-        Ok(follows && written_end(file, position, self.len)? == position)
+        Ok(follows && end_without_trailing_zeros(file, position, self.len)? == position)
     }
 
     /// Classifies corruption: it is a torn tail if it was never synced and no intact batch follows it in any segment.
@@ -480,7 +484,7 @@ impl IndexVerifier {
         })
     }
 
-    fn check(&mut self, header: &BatchHeader, position: u64, max_timestamp: Timestamp) {
+    fn check_batch(&mut self, header: &BatchHeader, position: u64, max_timestamp: Timestamp) {
         let (first, last) = (header.base_offset, header.last_offset());
         self.offsets.check_entries(|entry| {
             let at = u64::from(entry.position);
@@ -524,7 +528,7 @@ impl IndexVerifier {
         }
     }
 
-    fn finish(mut self, verified: &mut Verified, is_intact: bool) {
+    fn finish(mut self, verified: &mut VerificationReport, is_intact: bool) {
         if is_intact {
             // The remaining entries are wrong, because there are no more batches.
             self.offsets.check_entries(|_| Some(false));
@@ -539,7 +543,7 @@ impl IndexVerifier {
     }
 }
 
-impl<E: Entry> IndexEntries<E> {
+impl<E: IndexEntry> IndexEntries<E> {
     fn read<S: Storage>(segment: &SegmentVerifier<'_, S>, suffix: &str) -> io::Result<Self> {
         let path = segment.path(suffix);
         let content = segment.storage.read_small(&path)?;
@@ -553,7 +557,7 @@ impl<E: Entry> IndexEntries<E> {
             }
             let entry = E::decode(segment.base, raw);
             let last = entries.last().and_then(Option::as_ref);
-            let follows = |entry: &E| last.is_none_or(|last| entry.follows(last));
+            let follows = |entry: &E| last.is_none_or(|last| entry.can_follow(last));
             entries.push(entry.filter(follows));
         }
         let mut read = Self { path, entries, next: 0, first_error: None };

@@ -15,7 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use ottla_log::{AppendOrigin, FsStorage, LogConfig, OpenInfo, PartitionLog, UnrecoveredLog};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{CountingAllocator, TempDir, cases};
+use ottla_testkit::{CountingAllocator, TempDir, case_count};
 use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 
 #[global_allocator]
@@ -30,17 +30,17 @@ const MAX_OPEN_FILES: usize = 100;
 const MAX_BYTES_PER_PARTITION: usize = 1024;
 
 /// Number of partitions: `OTTLA_CASES`, or by default more than the usual open-file limit.
-fn count() -> u32 {
-    u32::try_from(cases(1_100)).expect("partition count fits in u32")
+fn partition_count() -> u32 {
+    u32::try_from(case_count(1_100)).expect("partition count fits in u32")
 }
 
-fn open_files() -> usize {
+fn open_file_count() -> usize {
     std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
 /// Creates or opens the logs one by one, prints the elapsed time, and checks open files and memory.
 fn open_and_measure(label: &str, mut open_log: impl FnMut(TopicPartition) -> Log) -> Vec<Log> {
-    let (count, started, mut max_open) = (count(), Instant::now(), 0);
+    let (count, started, mut max_open) = (partition_count(), Instant::now(), 0);
     let (logs, memory) = CountingAllocator::measure(|| {
         let mut logs = Vec::with_capacity(count as usize);
         for index in 0..count {
@@ -48,7 +48,7 @@ fn open_and_measure(label: &str, mut open_log: impl FnMut(TopicPartition) -> Log
                 TopicPartition::parse(&format!("t-{index}")).expect("valid partition name"),
             ));
             if index % 256 == 0 {
-                max_open = max_open.max(open_files());
+                max_open = max_open.max(open_file_count());
             }
         }
         logs
@@ -73,9 +73,13 @@ fn read_all(logs: &mut [Log]) {
         let end = log.end_offset();
         assert_eq!(end, Offset(1));
         assert!(log.read(Offset(0), 1000, end, true).expect("reads").len > 0);
-        log.release().expect("releases");
+        log.release_files().expect("releases");
     }
-    assert!(open_files() <= MAX_OPEN_FILES, "{} open files after reading all logs", open_files());
+    assert!(
+        open_file_count() <= MAX_OPEN_FILES,
+        "{} open files after reading all logs",
+        open_file_count()
+    );
 }
 
 #[test]
@@ -90,7 +94,7 @@ fn idle_partitions_hold_no_file_and_little_memory() {
         let log = Log::create(storage, temp_dir.path(), partition, None, start, config, NOW);
         let mut log = log.expect("creates");
         log.append(&prepared, LeaderEpoch(0), NOW).expect("appends");
-        log.release().expect("releases");
+        log.release_files().expect("releases");
         log
     });
     read_all(&mut logs);

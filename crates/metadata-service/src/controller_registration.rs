@@ -84,7 +84,8 @@ impl RegistrationTask {
     /// Whether the metadata version supports controller registration and this incarnation is not registered.
     fn needs_registration(&self) -> bool {
         let image = self.args.node.image.load();
-        let supported = image.metadata_version().is_some_and(|v| v.controller_registration());
+        let supported =
+            image.metadata_version().is_some_and(|v| v.supports_controller_registration());
         let registration = image.controllers().get(&self.args.node.id());
         let incarnation = self.args.node.identity.incarnation;
         supported && registration.is_none_or(|registration| registration.incarnation != incarnation)

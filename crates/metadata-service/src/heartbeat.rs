@@ -16,7 +16,7 @@ use ottla_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, Uui
 
 /// A BrokerHeartbeat request together with the broker's log reports.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ReportingHeartbeat {
+pub struct HeartbeatWithLogReports {
     /// The standard Kafka request.
     pub heartbeat: BrokerHeartbeatRequest,
     /// End offsets and epochs of the broker's logs for leaderless partitions.
@@ -34,7 +34,7 @@ const EPOCH_LEN: usize = 4 + 8;
 const CONDITIONS: [LogCondition; 3] =
     [LogCondition::Intact, LogCondition::Uncertain, LogCondition::Incomplete];
 
-impl Message for ReportingHeartbeat {
+impl Message for HeartbeatWithLogReports {
     const NAME: &'static str = BrokerHeartbeatRequest::NAME;
     const VERSIONS: (i16, i16) = BrokerHeartbeatRequest::VERSIONS;
 
@@ -45,7 +45,7 @@ impl Message for ReportingHeartbeat {
         tags.skip("heartbeat", TAG_COUNT_POSITION)?;
         tags.tags("tags", |tag, field| {
             if tag == LOGS_TAG {
-                logs = wire::array(field, "Logs", true, LOG_LEN, decode_log)?;
+                logs = wire::array(field, "Logs", true, LOG_LEN, decode_log_report)?;
             }
             Ok(tag == LOGS_TAG)
         })?;
@@ -61,18 +61,18 @@ impl Message for ReportingHeartbeat {
         *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += 1;
         sink.put(&encoded);
         let mut size = Counter::default();
-        wire::put_array(&mut size, "Logs", true, &self.logs, encode_log)?;
+        wire::put_array(&mut size, "Logs", true, &self.logs, encode_log_report)?;
         wire::put_tag(sink, "Logs", LOGS_TAG, size)?;
-        wire::put_array(sink, "Logs", true, &self.logs, encode_log)
+        wire::put_array(sink, "Logs", true, &self.logs, encode_log_report)
     }
 }
 
-impl Request for ReportingHeartbeat {
+impl Request for HeartbeatWithLogReports {
     type Response = BrokerHeartbeatResponse;
     const API: ApiKey = ApiKey::BrokerHeartbeat;
 }
 
-impl Downgrade for ReportingHeartbeat {
+impl Downgrade for HeartbeatWithLogReports {
     fn downgrade(&self, version: i16) -> Option<Self> {
         self.heartbeat
             .downgrade(version)
@@ -80,7 +80,7 @@ impl Downgrade for ReportingHeartbeat {
     }
 }
 
-fn encode_log<S: Sink>(sink: &mut S, log: &ReplicaLog) -> Result<(), EncodeError> {
+fn encode_log_report<S: Sink>(sink: &mut S, log: &ReplicaLog) -> Result<(), EncodeError> {
     sink.put(&log.topic.0.bytes());
     sink.put_i32(log.partition.to_wire());
     sink.put_i32(log.leader_epoch.to_wire());
@@ -95,7 +95,7 @@ fn encode_log<S: Sink>(sink: &mut S, log: &ReplicaLog) -> Result<(), EncodeError
     })
 }
 
-fn decode_log(reader: &mut Reader) -> Result<ReplicaLog, DecodeError> {
+fn decode_log_report(reader: &mut Reader) -> Result<ReplicaLog, DecodeError> {
     let topic = TopicId(Uuid(reader.array16("TopicId")?));
     let partition = parse_field("Partition", reader.i32("Partition")?, PartitionIndex::from_wire)?;
     let epoch = parse_field("LeaderEpoch", reader.i32("LeaderEpoch")?, LeaderEpoch::from_wire)?;
@@ -135,8 +135,8 @@ mod tests {
             cordoned_log_dirs: Some(Vec::new()),
             ..Default::default()
         };
-        let newest = ReportingHeartbeat { heartbeat, logs: vec![log] };
-        let (oldest, latest) = ReportingHeartbeat::VERSIONS;
+        let newest = HeartbeatWithLogReports { heartbeat, logs: vec![log] };
+        let (oldest, latest) = HeartbeatWithLogReports::VERSIONS;
         for version in oldest..=latest {
             let sent = newest.downgrade(version).unwrap_or_else(|| newest.clone());
             let bytes = encode_to_bytes(&sent, version).unwrap();
@@ -146,7 +146,10 @@ mod tests {
                 sent.heartbeat
             );
             assert!(reader.is_empty());
-            assert_eq!(ReportingHeartbeat::decode(&mut Reader::new(bytes), version).unwrap(), sent);
+            assert_eq!(
+                HeartbeatWithLogReports::decode(&mut Reader::new(bytes), version).unwrap(),
+                sent
+            );
         }
     }
 }

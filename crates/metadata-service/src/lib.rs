@@ -12,5 +12,5 @@ mod peers;
 pub mod publisher;
 pub mod quorum;
 
-pub use heartbeat::ReportingHeartbeat;
+pub use heartbeat::HeartbeatWithLogReports;
 pub use peers::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};

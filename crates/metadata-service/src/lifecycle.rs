@@ -25,7 +25,7 @@ use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, MonoTime, Offset, Partiti
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::ReportingHeartbeat;
+use crate::HeartbeatWithLogReports;
 
 fn phase_message(phase: BrokerPhase) -> &'static str {
     match phase {
@@ -144,7 +144,7 @@ impl DirectoryFailures {
     }
 
     /// How long a failure has gone unreported, or `None` if all are reported.
-    fn unreported_for(&mut self, offline: usize, now: MonoTime) -> Option<Duration> {
+    fn unreported_duration(&mut self, offline: usize, now: MonoTime) -> Option<Duration> {
         (self.reported < offline).then(|| now.since(*self.since.get_or_insert(now)))
     }
 }
@@ -208,7 +208,7 @@ impl LifecycleTask {
     /// Returns true only if changed listeners were registered.
     async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
         let listeners = self.args.listeners.borrow_and_update().clone();
-        if !self.must_register_directories() && listeners == self.listeners {
+        if !self.needs_directory_registration() && listeners == self.listeners {
             return false;
         }
         let registered = std::mem::replace(&mut self.listeners, listeners);
@@ -242,11 +242,11 @@ impl LifecycleTask {
     /// Whether the metadata records broker log directories, as it does from metadata.version 3.7-IV2 (KIP-858).
     fn supports_directories(&self) -> bool {
         let image = self.node.image.load();
-        image.metadata_version().is_some_and(MetadataVersion::directories)
+        image.metadata_version().is_some_and(MetadataVersion::supports_directory_assignment)
     }
 
     /// Whether this process registered before the metadata supported log directories and must now add them.
-    fn must_register_directories(&self) -> bool {
+    fn needs_directory_registration(&self) -> bool {
         let node = &self.node;
         let image = node.image.load();
         let registration = image.broker(node.id());
@@ -262,7 +262,8 @@ impl LifecycleTask {
         let node = &self.node;
         let limit = node.config.load().lifecycle.directory_failure_timeout;
         let offline = self.args.replicas.directories.offline_directory_count();
-        if failures.unreported_for(offline, node.clock.now()).is_some_and(|time| limit < time) {
+        if failures.unreported_duration(offline, node.clock.now()).is_some_and(|time| limit < time)
+        {
             node.fatal.send_replace(Some(format!(
                 "failed to report a log directory failure to the controller within {} ms \
                  (log.dir.failure.timeout.ms)",
@@ -284,7 +285,7 @@ impl LifecycleTask {
             Ok(()) = self.args.listeners.changed() => Event::Heartbeat,
             _ = self.published.changed(), if catching_up => Event::Heartbeat,
             () = self.args.replicas.directories.heartbeat_soon.notified() => Event::Heartbeat,
-            () = self.args.replicas.directories.assignments_ready(), if can_assign => Event::Assignments,
+            () = self.args.replicas.directories.wait_for_assignments(), if can_assign => Event::Assignments,
         }
     }
 
@@ -350,7 +351,7 @@ impl LifecycleTask {
     }
 
     async fn try_to_register(&self) -> Result<i64, ForwardError> {
-        let response = self.args.forwarder.send(&self.registration()).await?;
+        let response = self.args.forwarder.send(&self.registration_request()).await?;
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 self.node.registration.set_epoch(response.broker_epoch);
@@ -374,7 +375,7 @@ impl LifecycleTask {
         }
     }
 
-    fn registration(&self) -> BrokerRegistrationRequest {
+    fn registration_request(&self) -> BrokerRegistrationRequest {
         let node = &self.node;
         let listeners = self.listeners.iter().map(|listener| Listener {
             name: Str::from(listener.name.as_str()),
@@ -411,7 +412,7 @@ impl LifecycleTask {
         let published = self.published.borrow_and_update().to_wire();
         let (image, replicas) = (self.node.image.load_full(), &self.args.replicas);
         let supports_cordoning =
-            image.metadata_version().is_some_and(MetadataVersion::cordoned_directories);
+            image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_directories);
         let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();
         let registration = &self.node.registration;
         self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
@@ -429,8 +430,10 @@ impl LifecycleTask {
             cordoned_log_dirs: supports_cordoning
                 .then(|| ids(replicas.directories.cordoned_directories())),
         };
-        let request =
-            ReportingHeartbeat { heartbeat, logs: replicas.directories.leaderless_logs(&image) };
+        let request = HeartbeatWithLogReports {
+            heartbeat,
+            logs: replicas.directories.leaderless_logs(&image),
+        };
         let response = self.args.forwarder.send(&request).await?;
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(response),
@@ -558,11 +561,11 @@ mod tests {
     fn unreported_time_starts_at_first_unreported_failure() {
         let at = |seconds: u64| MonoTime::from_millis(seconds * 1000);
         let mut failures = DirectoryFailures::default();
-        assert_eq!(failures.unreported_for(0, at(1)), None);
-        assert_eq!(failures.unreported_for(1, at(2)), Some(Duration::ZERO));
-        assert_eq!(failures.unreported_for(2, at(5)), Some(Duration::from_secs(3)));
+        assert_eq!(failures.unreported_duration(0, at(1)), None);
+        assert_eq!(failures.unreported_duration(1, at(2)), Some(Duration::ZERO));
+        assert_eq!(failures.unreported_duration(2, at(5)), Some(Duration::from_secs(3)));
         failures.mark_reported(2);
-        assert_eq!(failures.unreported_for(2, at(9)), None);
-        assert_eq!(failures.unreported_for(3, at(10)), Some(Duration::ZERO));
+        assert_eq!(failures.unreported_duration(2, at(9)), None);
+        assert_eq!(failures.unreported_duration(3, at(10)), Some(Duration::ZERO));
     }
 }

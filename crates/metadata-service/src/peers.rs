@@ -97,7 +97,7 @@ impl PeerContext {
                     // Poll this branch first, so that a queued message does not mask a closed connection.
                     biased;
                     () = open.closed() => {
-                        connection = self.probe(to).await;
+                        connection = self.reconnect_or_report_exit(to).await;
                         if connection.is_some() {
                             // Back off, so that a peer that keeps closing idle connections causes no busy loop.
                             tokio::time::sleep(backoff).await;
@@ -134,7 +134,7 @@ impl PeerContext {
             };
             let bytes = message.len();
             match open
-                .send_only(|correlation| frame(correlation, RAFT_MESSAGE_VERSION, message))
+                .send_only(|correlation| encode_frame(correlation, RAFT_MESSAGE_VERSION, message))
                 .await
             {
                 Ok(()) => {
@@ -144,7 +144,7 @@ impl PeerContext {
                 }
                 Err(error) => {
                     tracing::debug!(%to, %error, "lost the connection to peer controller");
-                    connection = self.probe(to).await;
+                    connection = self.reconnect_or_report_exit(to).await;
                 }
             }
         }
@@ -156,7 +156,7 @@ impl PeerContext {
     /// A peer that accepts every connection but closes it immediately is also reported: that is how a process behaves
     /// while it is being killed, and how a proxy in front of a dead one behaves. A connection that stays open is
     /// returned, and the caller must keep watching it, because on a busy machine a killed process can be slow to exit.
-    async fn probe(&self, peer: NodeId) -> Option<Outbound> {
+    async fn reconnect_or_report_exit(&self, peer: NodeId) -> Option<Outbound> {
         for _ in 0..PROBE_ATTEMPTS {
             let address = self.controllers.remote_address(&self.node, peer);
             match connect(&self.node, &address?).await {
@@ -210,11 +210,11 @@ pub(crate) async fn send_hello(
     message: Bytes,
 ) -> Result<Outbound, SendHelloError> {
     let open = connect(node, address).await?;
-    open.send_only(|correlation| frame(correlation, HELLO_VERSION, message)).await?;
+    open.send_only(|correlation| encode_frame(correlation, HELLO_VERSION, message)).await?;
     Ok(open)
 }
 
-fn frame(correlation_id: i32, version: i16, message: Bytes) -> Result<Parts, EncodeError> {
+fn encode_frame(correlation_id: i32, version: i16, message: Bytes) -> Result<Parts, EncodeError> {
     let header = RequestHeader {
         request_api_key: PEER_API,
         request_api_version: version,

@@ -18,14 +18,14 @@ struct PendingImage {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct PublisherState {
     pending: Mutex<PendingImage>,
     wakeup: Condvar,
 }
 
 /// Receives images from the quorum thread. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Publisher(Arc<Inner>);
+pub struct Publisher(Arc<PublisherState>);
 
 impl Publisher {
     /// Submits an image, replacing any older one that the thread has not picked up yet.
@@ -61,7 +61,7 @@ impl Publisher {
 /// Handle to the publisher thread.
 #[derive(Debug)]
 pub struct PublisherThread {
-    inner: Arc<Inner>,
+    inner: Arc<PublisherState>,
     thread: std::thread::JoinHandle<()>,
 }
 
@@ -77,7 +77,7 @@ impl PublisherThread {
 }
 
 fn run(
-    inner: &Inner,
+    inner: &PublisherState,
     node: &NodeContext,
     mut apply: impl FnMut(&ClusterImage, &SharedImage) -> bool,
 ) {

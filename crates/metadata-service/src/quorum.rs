@@ -19,9 +19,11 @@ use ottla_metadata::controller::{
     Activation, Controller, Output as Decision, Proposal, Response, Token,
 };
 use ottla_node_context::{Clock, ControllerView, NodeContext};
-use ottla_quorum::{Committed, ControlState, Input, Now, Output, Quorum, ReplicaKey, SnapshotId};
+use ottla_quorum::{
+    CommittedBatch, ControlState, Input, Now, Output, Quorum, ReplicaKey, SnapshotId,
+};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_types::{Blame, ErrorCode, LeaderEpoch, MonoTime, Timestamp};
+use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::peers::Peers;
@@ -30,10 +32,10 @@ use crate::publisher::Publisher;
 mod disk;
 mod fetch_snapshot;
 mod handle;
-mod latencies;
 mod log_fetcher;
 mod membership;
 mod observer;
+mod quorum_metrics;
 mod voters;
 
 pub use disk::{
@@ -43,10 +45,10 @@ pub use disk::{
 pub(crate) use handle::Command;
 use handle::ControllerRequest;
 pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
-use latencies::MetricsRecorder;
-pub use latencies::{ChannelMetrics, QuorumMetrics, RequestTimes};
 pub use membership::{MembershipArgs, spawn_membership_task};
 pub use observer::{ObserverArgs, start_observer};
+use quorum_metrics::MetricsRecorder;
+pub use quorum_metrics::{ChannelMetrics, QuorumMetrics, RequestTimes};
 use voters::VoterChanges;
 pub use voters::VoterRequest;
 
@@ -167,10 +169,10 @@ impl QuorumDriver {
                 Event::Closed => break,
                 Event::Timeout => self.handle_timeouts(),
                 Event::Command(command) => {
-                    self.apply(command);
+                    self.handle_command(command);
                     // Commands that arrived in the meantime share one batch, write and fsync.
                     for command in inbox.try_iter().take(MAX_COMMANDS_PER_BATCH) {
-                        self.apply(command);
+                        self.handle_command(command);
                     }
                 }
             }
@@ -189,7 +191,7 @@ impl QuorumDriver {
         let deadline = [self.quorum.poll_timeout(), controller].into_iter().flatten().min();
         let received = match deadline {
             None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            Some(deadline) => inbox.recv_timeout(self.clock.until(deadline)),
+            Some(deadline) => inbox.recv_timeout(self.clock.time_until(deadline)),
         };
         match received {
             Ok(command) => Event::Command(command),
@@ -214,7 +216,7 @@ impl QuorumDriver {
         {
             controller.set_wall_time(now.wall);
             // On a full disk, no-op records would use up the reserved space within days.
-            controller.pause_idle_records(self.disk.space.reserve().is_full());
+            controller.pause_idle_records(self.disk.space.reserve().is_disk_full());
             controller.handle_timeout(now.mono);
         }
     }
@@ -237,7 +239,7 @@ impl QuorumDriver {
     }
 
     /// Applies a command to the quorum and controller state machines.
-    fn apply(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         let now = self.now();
         match command {
             Command::Request(queued) => self.handle_request(*queued, now),
@@ -254,7 +256,7 @@ impl QuorumDriver {
                     controller.set_rules(rules);
                 }
             }
-            Command::ObserverFetched(key, end) => self.quorum.observer_fetched(now, key, end),
+            Command::ObserverFetched(key, end) => self.quorum.record_observer_fetch(now, key, end),
             Command::PeerMessage(message) => {
                 if self.voter_changes.is_in_progress() {
                     // This message may show that a new voter has caught up, and the quorum then appends control records
@@ -264,8 +266,8 @@ impl QuorumDriver {
                 match self.quorum.handle(now, Input::Message(message)) {
                     Ok(()) => {}
                     Err(error) => match error.blame() {
-                        Blame::Client => tracing::debug!(%error, "rejected a quorum message"),
-                        Blame::Operator | Blame::Disk | Blame::Bug => {
+                        ErrorOrigin::Client => tracing::debug!(%error, "rejected a quorum message"),
+                        ErrorOrigin::Operator | ErrorOrigin::Disk | ErrorOrigin::Bug => {
                             tracing::warn!(%error, "rejected a quorum message from a controller");
                         }
                     },
@@ -274,7 +276,7 @@ impl QuorumDriver {
             }
             Command::PeerExited(node) => {
                 tracing::info!(%node, "peer controller is down");
-                self.quorum.peer_ended(now, node);
+                self.quorum.on_peer_exited(now, node);
             }
             Command::SnapshotFetched(id, Some(control)) => {
                 self.notify_quorum(Input::SnapshotFetched { id, control });
@@ -318,7 +320,7 @@ impl QuorumDriver {
             let mut idle = !self.propose_decisions();
             while let Some(output) = self.quorum.poll_output() {
                 idle = false;
-                self.execute(output);
+                self.execute_quorum_output(output);
             }
             if idle {
                 break;
@@ -376,8 +378,10 @@ impl QuorumDriver {
         for value in &proposal.values {
             batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(value));
         }
-        let proposed =
-            batch.build().map_err(|error| (Blame::Bug, error.to_string())).and_then(|batch| {
+        let proposed = batch
+            .build()
+            .map_err(|error| (ErrorOrigin::Bug, error.to_string()))
+            .and_then(|batch| {
                 let proposed = self.quorum.propose(now, proposal.epoch, &batch);
                 proposed.map_err(|error| (error.blame(), error.to_string()))
             });
@@ -387,7 +391,7 @@ impl QuorumDriver {
                 self.recorder.record_proposal(count, proposal.base_offset.plus(count), now.mono);
             }
             Err((blame, error)) => {
-                if blame == Blame::Bug {
+                if blame == ErrorOrigin::Bug {
                     tracing::error!(error, "invalid proposal; restarting the controller");
                 } else {
                     tracing::warn!(error, "proposal rejected; restarting the controller");
@@ -439,13 +443,13 @@ impl QuorumDriver {
         );
     }
 
-    fn execute(&mut self, output: Output) {
+    fn execute_quorum_output(&mut self, output: Output) {
         match output {
             Output::Persist(persist) => {
                 exit_on_error("persisting the quorum state", self.disk.persist(&persist));
                 self.notify_quorum(Input::Persisted(persist.number));
             }
-            Output::Append(committed) => self.append(&committed),
+            Output::Append(committed) => self.apply_committed_batch(&committed),
             Output::Send { to, message } => self.peers.send(to.node, message),
             Output::LeaderChanged { epoch, leader } => {
                 self.recorder.record_leader_change(leader.is_some(), self.clock.now());
@@ -470,16 +474,16 @@ impl QuorumDriver {
                     controller.set_kraft_version(kraft_version.level());
                 }
             }
-            Output::VoterChangeAppended => self.voter_changes.appended(),
-            Output::VoterChangeDone(outcome) => self.voter_changes.done(outcome),
+            Output::VoterChangeAppended => self.voter_changes.on_appended(),
+            Output::VoterChangeDone(outcome) => self.voter_changes.finish_change(outcome),
             Output::SyncLog(up_to) => {
                 exit_on_error("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
                 self.notify_quorum(Input::LogSynced(up_to));
             }
-            Output::SnapshotNeeded => self.snapshot(),
+            Output::SnapshotNeeded => self.take_snapshot(),
             Output::FetchSnapshot { from, id } => self.fetch_snapshot(from, id),
             Output::InstallSnapshot(id) => {
-                exit_on_error("installing a metadata snapshot", self.disk.install(id));
+                exit_on_error("installing a metadata snapshot", self.disk.install_snapshot(id));
                 self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
             }
         }
@@ -507,7 +511,7 @@ impl QuorumDriver {
         }
     }
 
-    fn append(&mut self, committed: &Committed) {
+    fn apply_committed_batch(&mut self, committed: &CommittedBatch) {
         self.recorder.record_commit(committed.end, self.clock.now());
         if self.quorum.next_offset().is_none() {
             self.recorder.record_fetched(committed.end.since(committed.base));
@@ -525,15 +529,15 @@ impl QuorumDriver {
         if let Some(controller) = &mut self.controller {
             // The controller does not count the quorum's control batches, so cap the offset at its next offset.
             let next = controller.next_offset().unwrap_or(committed.end);
-            controller.committed(committed.end.min(next));
+            controller.mark_committed(committed.end.min(next));
         }
         self.maybe_reactivate();
-        if self.disk.snapshot_due(self.clock.now()) {
-            self.snapshot();
+        if self.disk.is_snapshot_due(self.clock.now()) {
+            self.take_snapshot();
         }
     }
 
-    fn snapshot(&mut self) {
+    fn take_snapshot(&mut self) {
         let now = self.now();
         if let Some(id) = write_snapshot(&mut self.disk, now, self.quorum.control()) {
             self.notify_quorum(Input::SnapshotWritten(id));

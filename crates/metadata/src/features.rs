@@ -17,7 +17,7 @@ struct VersionInfo {
     changes_metadata: bool,
 }
 
-const fn row(
+const fn version_info(
     level: i16,
     release: &'static str,
     name: &'static str,
@@ -29,33 +29,33 @@ const fn row(
 /// Kafka's `MetadataVersion`, level 7 and up.
 #[rustfmt::skip] // one level per line
 const VERSIONS: &[VersionInfo] = &[
-    row(7, "3.3", "3.3-IV3", true),
-    row(8, "3.4", "3.4-IV0", true),
-    row(9, "3.5", "3.5-IV0", false),
-    row(10, "3.5", "3.5-IV1", false),
-    row(11, "3.5", "3.5-IV2", true),
-    row(12, "3.6", "3.6-IV0", false),
-    row(13, "3.6", "3.6-IV1", true),
-    row(14, "3.6", "3.6-IV2", true),
-    row(15, "3.7", "3.7-IV0", true),
-    row(16, "3.7", "3.7-IV1", false),
-    row(17, "3.7", "3.7-IV2", true),
-    row(18, "3.7", "3.7-IV3", false),
-    row(19, "3.7", "3.7-IV4", false),
-    row(20, "3.8", "3.8-IV0", false),
-    row(21, "3.9", "3.9-IV0", false),
-    row(22, "4.0", "4.0-IV0", false),
-    row(23, "4.0", "4.0-IV1", true),
-    row(24, "4.0", "4.0-IV2", false),
-    row(25, "4.0", "4.0-IV3", false),
-    row(26, "4.1", "4.1-IV0", false),
-    row(27, "4.1", "4.1-IV1", false),
-    row(28, "4.2", "4.2-IV0", false),
-    row(29, "4.2", "4.2-IV1", false),
-    row(30, "4.3", "4.3-IV0", true),
-    row(31, "4.4", "4.4-IV0", false),
-    row(32, "4.4", "4.4-IV1", true),
-    row(33, "4.4", "4.4-IV2", true),
+    version_info(7, "3.3", "3.3-IV3", true),
+    version_info(8, "3.4", "3.4-IV0", true),
+    version_info(9, "3.5", "3.5-IV0", false),
+    version_info(10, "3.5", "3.5-IV1", false),
+    version_info(11, "3.5", "3.5-IV2", true),
+    version_info(12, "3.6", "3.6-IV0", false),
+    version_info(13, "3.6", "3.6-IV1", true),
+    version_info(14, "3.6", "3.6-IV2", true),
+    version_info(15, "3.7", "3.7-IV0", true),
+    version_info(16, "3.7", "3.7-IV1", false),
+    version_info(17, "3.7", "3.7-IV2", true),
+    version_info(18, "3.7", "3.7-IV3", false),
+    version_info(19, "3.7", "3.7-IV4", false),
+    version_info(20, "3.8", "3.8-IV0", false),
+    version_info(21, "3.9", "3.9-IV0", false),
+    version_info(22, "4.0", "4.0-IV0", false),
+    version_info(23, "4.0", "4.0-IV1", true),
+    version_info(24, "4.0", "4.0-IV2", false),
+    version_info(25, "4.0", "4.0-IV3", false),
+    version_info(26, "4.1", "4.1-IV0", false),
+    version_info(27, "4.1", "4.1-IV1", false),
+    version_info(28, "4.2", "4.2-IV0", false),
+    version_info(29, "4.2", "4.2-IV1", false),
+    version_info(30, "4.3", "4.3-IV0", true),
+    version_info(31, "4.4", "4.4-IV0", false),
+    version_info(32, "4.4", "4.4-IV1", true),
+    version_info(33, "4.4", "4.4-IV2", true),
 ];
 
 /// A level of `metadata.version`.
@@ -96,19 +96,19 @@ impl MetadataVersion {
         self.0
     }
 
-    fn row(self) -> &'static VersionInfo {
+    fn table_row(self) -> &'static VersionInfo {
         let found = VERSIONS.iter().find(|row| row.level == self.0);
         found.expect("a metadata version is only built from the table")
     }
 
     /// Name such as `4.3-IV0`.
     pub fn name(self) -> &'static str {
-        self.row().name
+        self.table_row().name
     }
 
     /// Release such as `4.3`.
     pub fn release(self) -> &'static str {
-        self.row().release
+        self.table_row().release
     }
 
     /// Whether the two versions differ in record formats; the order does not matter.
@@ -118,8 +118,14 @@ impl MetadataVersion {
     }
 
     /// Whether SCRAM credentials can be stored.
-    pub fn scram(self) -> bool {
+    pub fn supports_scram(self) -> bool {
         self >= Self(11)
+    }
+
+    /// Deprecated alias of [`Self::supports_scram`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_scram`")]
+    pub fn scram(self) -> bool {
+        self.supports_scram()
     }
 
     /// Whether the leader epoch stays unchanged when the ISR shrinks.
@@ -128,37 +134,73 @@ impl MetadataVersion {
     }
 
     /// Whether metadata transactions can be written (KIP-868).
-    pub fn transactions(self) -> bool {
+    pub fn supports_transactions(self) -> bool {
         self >= Self(13)
     }
 
+    /// Deprecated alias of [`Self::supports_transactions`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_transactions`")]
+    pub fn transactions(self) -> bool {
+        self.supports_transactions()
+    }
+
     /// Whether delegation tokens can be stored.
-    pub fn delegation_tokens(self) -> bool {
+    pub fn supports_delegation_tokens(self) -> bool {
         self >= Self(14)
     }
 
+    /// Deprecated alias of [`Self::supports_delegation_tokens`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_delegation_tokens`")]
+    pub fn delegation_tokens(self) -> bool {
+        self.supports_delegation_tokens()
+    }
+
     /// Whether controllers register (KIP-919).
-    pub fn controller_registration(self) -> bool {
+    pub fn supports_controller_registration(self) -> bool {
         self >= Self(15)
     }
 
+    /// Deprecated alias of [`Self::supports_controller_registration`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_controller_registration`")]
+    pub fn controller_registration(self) -> bool {
+        self.supports_controller_registration()
+    }
+
     /// Whether replicas are assigned to log directories (KIP-858).
-    pub fn directories(self) -> bool {
+    pub fn supports_directory_assignment(self) -> bool {
         self >= Self(17)
     }
 
+    /// Deprecated alias of [`Self::supports_directory_assignment`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_directory_assignment`")]
+    pub fn directories(self) -> bool {
+        self.supports_directory_assignment()
+    }
+
     /// Whether partition records have eligible leader replicas (KIP-966).
-    pub fn eligible_leader_replicas(self) -> bool {
+    pub fn supports_elr(self) -> bool {
         self >= Self(23)
     }
 
+    /// Deprecated alias of [`Self::supports_elr`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_elr`")]
+    pub fn eligible_leader_replicas(self) -> bool {
+        self.supports_elr()
+    }
+
     /// Whether log directories can be cordoned (KIP-1066).
-    pub fn cordoned_directories(self) -> bool {
+    pub fn supports_cordoned_directories(self) -> bool {
         self >= Self(30)
     }
 
+    /// Deprecated alias of [`Self::supports_cordoned_directories`].
+    #[deprecated(since = "0.1.2", note = "renamed to `supports_cordoned_directories`")]
+    pub fn cordoned_directories(self) -> bool {
+        self.supports_cordoned_directories()
+    }
+
     /// The RegisterBrokerRecord version to write.
-    pub fn register_broker_record(self) -> i16 {
+    pub fn register_broker_record_version(self) -> i16 {
         match self.0 {
             30.. => 4,
             17.. => 3,
@@ -167,13 +209,25 @@ impl MetadataVersion {
         }
     }
 
+    /// Deprecated alias of [`Self::register_broker_record_version`].
+    #[deprecated(since = "0.1.2", note = "renamed to `register_broker_record_version`")]
+    pub fn register_broker_record(self) -> i16 {
+        self.register_broker_record_version()
+    }
+
     /// The PartitionRecord and PartitionChangeRecord version to write.
-    pub fn partition_record(self) -> i16 {
+    pub fn partition_record_version(self) -> i16 {
         match self.0 {
             23.. => 2,
             17.. => 1,
             _ => 0,
         }
+    }
+
+    /// Deprecated alias of [`Self::partition_record_version`].
+    #[deprecated(since = "0.1.2", note = "renamed to `partition_record_version`")]
+    pub fn partition_record(self) -> i16 {
+        self.partition_record_version()
     }
 }
 
@@ -229,7 +283,7 @@ pub struct FeatureLevel {
     pub needs: &'static [(&'static str, i16)],
 }
 
-const fn level(level: i16, since: i16) -> FeatureLevel {
+const fn level_since(level: i16, since: i16) -> FeatureLevel {
     FeatureLevel { level, since: MetadataVersion(since), needs: &[] }
 }
 
@@ -284,12 +338,14 @@ impl Feature {
         const ELR_1: FeatureLevel =
             FeatureLevel { level: 1, since: MetadataVersion(26), needs: &[(METADATA_VERSION, 23)] };
         match self {
-            Self::Kraft => const { &[level(0, 7), level(1, 21)] },
-            Self::Transaction => const { &[level(0, 7), level(1, 24), level(2, 24)] },
-            Self::Group => const { &[level(0, 7), level(1, 22)] },
-            Self::EligibleLeaderReplicas => const { &[level(0, 7), ELR_1] },
-            Self::Share => const { &[level(0, 7), level(1, 28), level(2, 31)] },
-            Self::Streams => const { &[level(0, 7), level(1, 29)] },
+            Self::Kraft => const { &[level_since(0, 7), level_since(1, 21)] },
+            Self::Transaction => {
+                const { &[level_since(0, 7), level_since(1, 24), level_since(2, 24)] }
+            }
+            Self::Group => const { &[level_since(0, 7), level_since(1, 22)] },
+            Self::EligibleLeaderReplicas => const { &[level_since(0, 7), ELR_1] },
+            Self::Share => const { &[level_since(0, 7), level_since(1, 28), level_since(2, 31)] },
+            Self::Streams => const { &[level_since(0, 7), level_since(1, 29)] },
         }
     }
 

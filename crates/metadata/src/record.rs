@@ -71,7 +71,7 @@ impl Record {
         let mut reader = Reader::new(value);
         let frame = read_i16_varint(&mut reader, "frame version")?;
         if frame != FRAME_VERSION {
-            return Err(unsupported("frame version", frame));
+            return Err(unsupported_version_error("frame version", frame));
         }
         let key = read_i16_varint(&mut reader, "record id")?;
         let version = read_i16_varint(&mut reader, "record version")?;
@@ -87,9 +87,9 @@ impl Record {
 
 fn read_i16_varint(reader: &mut Reader, field: &'static str) -> Result<i16, DecodeError> {
     let raw = reader.uvarint(field)?;
-    i16::try_from(raw).map_err(|_| unsupported(field, i16::MAX))
+    i16::try_from(raw).map_err(|_| unsupported_version_error(field, i16::MAX))
 }
 
-fn unsupported(field: &'static str, version: i16) -> DecodeError {
+fn unsupported_version_error(field: &'static str, version: i16) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::UnsupportedVersion(version) }
 }

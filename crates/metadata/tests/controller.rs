@@ -52,7 +52,7 @@ fn elections_with_elr_match_golden_file() {
 fn elections_without_elr_match_golden_file() {
     let levels = BTreeMap::from([("eligible.leader.replicas.version".to_owned(), 0)]);
     let script = include_str!("testdata/elections_without_elr.script");
-    check_golden("elections_without_elr", &run_with(script, &levels));
+    check_golden("elections_without_elr", &run_with_features(script, &levels));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn old_clusters_have_no_credentials_and_no_tokens() {
         "tokens\nactivate 1\nscram +ada/1/4096 -bob/9\ntoken+ User:ada\ntoken- User:ada token=0";
     for level in [10, 13] {
         let levels = BTreeMap::from([("metadata.version".to_owned(), level)]);
-        check_golden(&format!("security_at_{level}"), &run_with(script, &levels));
+        check_golden(&format!("security_at_{level}"), &run_with_features(script, &levels));
     }
 }
 
@@ -134,7 +134,7 @@ fn upgrade_from_old_metadata_version_matches_golden_file() {
     let script = include_str!("testdata/upgrade.script");
     check_golden(
         "upgrade",
-        &run_with(script, &BTreeMap::from([("metadata.version".to_owned(), 14)])),
+        &run_with_features(script, &BTreeMap::from([("metadata.version".to_owned(), 14)])),
     );
 }
 
@@ -145,11 +145,11 @@ fn leadership_and_commits_match_golden_file() {
 
 /// Runs a script; returns a transcript in which each script line is followed by its records and response.
 fn run(script: &str) -> String {
-    run_with(script, &BTreeMap::new())
+    run_with_features(script, &BTreeMap::new())
 }
 
 /// Like `run`, with non-default feature levels.
-fn run_with(script: &str, levels: &BTreeMap<String, i16>) -> String {
+fn run_with_features(script: &str, levels: &BTreeMap<String, i16>) -> String {
     let mut runner = ScriptRunner::new(levels);
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         runner.run_line(line);

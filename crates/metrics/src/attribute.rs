@@ -8,7 +8,7 @@ use crate::snapshot::{Reading, Series};
 
 /// The value of an MBean attribute.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Scalar {
+pub(crate) enum AttributeValue {
     Integer(i64),
     Float(f64),
     Text(Cow<'static, str>),
@@ -16,12 +16,12 @@ pub(crate) enum Scalar {
 
 impl Series {
     /// The MBean attributes of this series. A gauge has one, named `Value` unless its definition sets `is_attribute`.
-    pub(crate) fn attributes(&self) -> Vec<(&'static str, Scalar)> {
+    pub(crate) fn attributes(&self) -> Vec<(&'static str, AttributeValue)> {
         let definition = self.definition;
         let attribute_name = if definition.is_attribute { definition.name } else { "Value" };
         match &self.reading {
             Reading::Meter { count, rates } => {
-                let mut all = vec![("Count", Scalar::Integer(count.cast_signed()))];
+                let mut all = vec![("Count", AttributeValue::Integer(count.cast_signed()))];
                 all.extend(meter_attributes(rates, event_type(definition), "SECONDS"));
                 all
             }
@@ -29,7 +29,7 @@ impl Series {
                 let mut all = histogram_attributes(snapshot, definition.scale);
                 if let Some(rates) = &self.rates {
                     all.extend(meter_attributes(rates, "calls", "SECONDS"));
-                    all.push(("LatencyUnit", Scalar::Text("MILLISECONDS".into())));
+                    all.push(("LatencyUnit", AttributeValue::Text("MILLISECONDS".into())));
                 }
                 all
             }
@@ -45,12 +45,17 @@ impl Series {
             Reading::Counter(value)
                 if let (Some(name), Some(rates)) = (definition.rate, &self.rates) =>
             {
-                vec![(attribute_name, number(*value)), (name, Scalar::Float(rates.one_minute))]
+                vec![
+                    (attribute_name, to_numeric_scalar(*value)),
+                    (name, AttributeValue::Float(rates.one_minute)),
+                ]
             }
             Reading::Counter(value) | Reading::Gauge(value) => {
-                vec![(attribute_name, number(*value))]
+                vec![(attribute_name, to_numeric_scalar(*value))]
             }
-            Reading::State(state) => vec![(attribute_name, Scalar::Text(state.clone().into()))],
+            Reading::State(state) => {
+                vec![(attribute_name, AttributeValue::Text(state.clone().into()))]
+            }
         }
     }
 }
@@ -59,11 +64,11 @@ fn meter_attributes(
     rates: &Rates,
     event: &'static str,
     unit: &'static str,
-) -> Vec<(&'static str, Scalar)> {
+) -> Vec<(&'static str, AttributeValue)> {
     let numbers = [rates.mean, rates.one_minute, rates.five_minutes, rates.fifteen_minutes];
-    let mut all: Vec<_> = RATES.into_iter().zip(numbers.map(Scalar::Float)).collect();
-    all.push(("EventType", Scalar::Text(event.into())));
-    all.push(("RateUnit", Scalar::Text(unit.into())));
+    let mut all: Vec<_> = RATES.into_iter().zip(numbers.map(AttributeValue::Float)).collect();
+    all.push(("EventType", AttributeValue::Text(event.into())));
+    all.push(("RateUnit", AttributeValue::Text(unit.into())));
     all
 }
 
@@ -77,12 +82,15 @@ const PERCENTILES: [&str; 6] = [
     "999thPercentile",
 ];
 
-fn histogram_attributes(snapshot: &Distribution, scale: f64) -> Vec<(&'static str, Scalar)> {
+fn histogram_attributes(
+    snapshot: &Distribution,
+    scale: f64,
+) -> Vec<(&'static str, AttributeValue)> {
     // Round, because scale factors such as 0.001 introduce floating-point noise.
-    let scaled = |value: f64| Scalar::Float((value * scale * 1e6).round() / 1e6);
+    let scaled = |value: f64| AttributeValue::Float((value * scale * 1e6).round() / 1e6);
     let mean = if snapshot.count == 0 { 0.0 } else { snapshot.sum as f64 / snapshot.count as f64 };
     let mut all = vec![
-        ("Count", Scalar::Integer(snapshot.count.cast_signed())),
+        ("Count", AttributeValue::Integer(snapshot.count.cast_signed())),
         ("Min", scaled(snapshot.min as f64)),
         ("Max", scaled(snapshot.max as f64)),
         ("Mean", scaled(mean)),
@@ -93,11 +101,11 @@ fn histogram_attributes(snapshot: &Distribution, scale: f64) -> Vec<(&'static st
 }
 
 /// Converts a whole number to an integer, so that it is printed without a decimal point, like a Java `long`.
-fn number(value: f64) -> Scalar {
+fn to_numeric_scalar(value: f64) -> AttributeValue {
     if value.fract() == 0.0 && value.abs() < 2_f64.powi(53) {
-        return Scalar::Integer(value as i64);
+        return AttributeValue::Integer(value as i64);
     }
-    Scalar::Float(value)
+    AttributeValue::Float(value)
 }
 
 /// The `EventType` attribute of Kafka's meters.

@@ -144,7 +144,7 @@ impl Definition {
         labels: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> impl Iterator<Item = (&'a str, Cow<'a, str>)> {
         let name = (!self.is_attribute).then_some(("name", self.name.into()));
-        let labels = labels.map(|(tag, value)| (tag, quoted(value)));
+        let labels = labels.map(|(tag, value)| (tag, quote_if_needed(value)));
         iter::once(("type", self.kind.into())).chain(name).chain(labels)
     }
 
@@ -207,7 +207,7 @@ const fn is_valid_name(name: &str) -> bool {
 }
 
 /// Formats a value for an object name, quoting it if it contains special characters.
-fn quoted(value: &str) -> Cow<'_, str> {
+fn quote_if_needed(value: &str) -> Cow<'_, str> {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_.% \t".contains(char);
     if value.chars().all(is_plain) {
         return value.into();

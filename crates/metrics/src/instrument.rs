@@ -18,36 +18,36 @@ use parking_lot::Mutex;
 /// A monotonically increasing value.
 #[derive(Debug)]
 pub struct Counter {
-    cells: Cells,
+    cells: CounterCells,
 }
 
 #[derive(Debug)]
-enum Cells {
+enum CounterCells {
     Single(AtomicU64),
-    Sharded(Box<[Padded; SHARDS]>),
+    Sharded(Box<[PaddedCell; SHARDS]>),
 }
 
 /// A cell on its own cache line, to avoid false sharing between cores.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Padded(AtomicU64);
+struct PaddedCell(AtomicU64);
 
 impl Counter {
     /// Creates a counter backed by a single atomic, for rarely updated series.
     pub fn small() -> Self {
-        Self { cells: Cells::Single(AtomicU64::new(0)) }
+        Self { cells: CounterCells::Single(AtomicU64::new(0)) }
     }
 
     /// Creates a counter sharded across threads, for series that every request updates.
     pub fn hot() -> Self {
-        Self { cells: Cells::Sharded(Box::default()) }
+        Self { cells: CounterCells::Sharded(Box::default()) }
     }
 
     /// Adds `amount` to the counter.
     pub fn add(&self, amount: u64) {
         match &self.cells {
-            Cells::Single(cell) => cell,
-            Cells::Sharded(cells) => &cells[shard()].0,
+            CounterCells::Single(cell) => cell,
+            CounterCells::Sharded(cells) => &cells[shard()].0,
         }
         .fetch_add(amount, Relaxed);
     }
@@ -55,8 +55,8 @@ impl Counter {
     /// The current value.
     pub fn get(&self) -> u64 {
         match &self.cells {
-            Cells::Single(cell) => cell.load(Relaxed),
-            Cells::Sharded(cells) => {
+            CounterCells::Single(cell) => cell.load(Relaxed),
+            CounterCells::Sharded(cells) => {
                 cells.iter().fold(0, |sum: u64, cell| sum.wrapping_add(cell.0.load(Relaxed)))
             }
         }
@@ -125,13 +125,13 @@ impl Meter {
     /// The rates at `now`, measured from any fixed origin. As in Kafka, the averages are updated every five seconds.
     /// Events are assumed to be spread evenly between two reads.
     pub fn rates(&self, now: Duration) -> Rates {
-        self.rates.at(now, self.count())
+        self.rates.rates_at(now, self.count())
     }
 }
 
 impl MovingRates {
     /// The rates at `now`, given the total number of events.
-    pub(crate) fn at(&self, now: Duration, count: u64) -> Rates {
+    pub(crate) fn rates_at(&self, now: Duration, count: u64) -> Rates {
         let mut moving = self.0.lock();
         let start = *moving.start.get_or_insert(now);
         if start == now {
@@ -226,7 +226,7 @@ impl Histogram {
     pub fn record(&self, value: u64) {
         let active = self.active.load(Relaxed) % 2;
         let window = self.windows[active].get_or_init(new_window);
-        window[bucket(value)].fetch_add(1, Relaxed);
+        window[bucket_index(value)].fetch_add(1, Relaxed);
         self.count.fetch_add(1, Relaxed);
         // Skip atomic writes that would change nothing; most values are neither a new minimum nor a new maximum.
         if 0 < value {
@@ -265,8 +265,8 @@ impl Histogram {
             sum: self.sum.load(Relaxed),
             min: self.min.get().map_or(0, |min| min.load(Relaxed)),
             max: self.max.load(Relaxed),
-            quantiles: QUANTILES.map(|quantile| value_at(&counts, quantile)),
-            deviation: deviation(&counts),
+            quantiles: QUANTILES.map(|quantile| value_at_quantile(&counts, quantile)),
+            deviation: standard_deviation(&counts),
         }
     }
 
@@ -346,7 +346,7 @@ fn new_window() -> Box<[AtomicU32]> {
 }
 
 /// The bucket index for a value: exact below 16, then 16 buckets per power of two.
-fn bucket(value: u64) -> usize {
+fn bucket_index(value: u64) -> usize {
     let value = value.min(MAX_VALUE);
     if value < SUB_BUCKETS {
         return value as usize;
@@ -357,7 +357,7 @@ fn bucket(value: u64) -> usize {
     ((u64::from(shift) + 1) * SUB_BUCKETS + sub) as usize
 }
 
-fn midpoint(bucket: usize) -> u64 {
+fn bucket_midpoint(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     if bucket < SUB_BUCKETS {
         return bucket;
@@ -367,24 +367,24 @@ fn midpoint(bucket: usize) -> u64 {
     low + ((1 << shift) >> 1)
 }
 
-fn value_at(counts: &[u64], quantile: f64) -> u64 {
+fn value_at_quantile(counts: &[u64], quantile: f64) -> u64 {
     let total: u64 = counts.iter().sum();
     let rank = ((total as f64 * quantile).ceil() as u64).max(1);
     let mut cumulative = 0;
     for (at, count) in counts.iter().enumerate() {
         cumulative += count;
         if rank <= cumulative {
-            return midpoint(at);
+            return bucket_midpoint(at);
         }
     }
     0
 }
 
-fn deviation(counts: &[u64]) -> f64 {
+fn standard_deviation(counts: &[u64]) -> f64 {
     let total = counts.iter().sum::<u64>() as f64;
     let sum_of = |value: &dyn Fn(f64) -> f64| -> f64 {
         let non_empty = counts.iter().enumerate().filter(|(_, count)| **count > 0);
-        non_empty.map(|(at, count)| value(midpoint(at) as f64) * *count as f64).sum()
+        non_empty.map(|(at, count)| value(bucket_midpoint(at) as f64) * *count as f64).sum()
     };
     if total < 2.0 {
         return 0.0;
@@ -480,15 +480,15 @@ mod tests {
     proptest! {
         #[test]
         fn bucket_midpoint_is_close_to_value(value in 0_u64..1 << 40) {
-            let near = midpoint(bucket(value));
+            let near = bucket_midpoint(bucket_index(value));
             prop_assert!(near.abs_diff(value) <= value / 32 + 1);
-            prop_assert!(bucket(value) < BUCKETS);
-            prop_assert!(bucket(value) <= bucket(value + 1));
+            prop_assert!(bucket_index(value) < BUCKETS);
+            prop_assert!(bucket_index(value) <= bucket_index(value + 1));
         }
 
         #[test]
         fn every_value_has_a_bucket(value: u64) {
-            prop_assert!(bucket(value) < BUCKETS);
+            prop_assert!(bucket_index(value) < BUCKETS);
         }
     }
 }

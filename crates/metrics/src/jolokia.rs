@@ -160,7 +160,7 @@ impl Jolokia {
         let mut fields = Map::new();
         let options = request.options;
         if options.includes_request() {
-            fields.insert("request".into(), request.echo());
+            fields.insert("request".into(), request.to_json());
         }
         match self.execute(request, beans) {
             Ok(value) => {
@@ -172,7 +172,7 @@ impl Jolokia {
                 fields.insert("timestamp".into(), since_epoch.as_secs().into());
             }
             Err(failure) => {
-                fields.extend(options.error(&failure));
+                fields.extend(options.error_fields(&failure));
                 fields.insert("status".into(), failure.status.into());
             }
         }
@@ -195,17 +195,21 @@ impl Jolokia {
                     }
                     _ => value,
                 };
-                Ok(descend(value, path))
+                Ok(value_at_path(value, path))
             }
-            Action::List(path) => Ok(list(beans, path, options)),
+            Action::List(path) => Ok(list_mbeans(beans, path, options)),
             Action::Write { name, attribute } => {
-                beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
+                beans
+                    .get(name)
+                    .ok_or_else(|| JavaException::instance_not_found(name.display_name()))?;
                 Err(JavaException::attribute_not_found(format!(
                     "Can't write attribute: {attribute}"
                 )))
             }
             Action::Exec { name, operation } => {
-                beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
+                beans
+                    .get(name)
+                    .ok_or_else(|| JavaException::instance_not_found(name.display_name()))?;
                 let kind = "java.lang.NoSuchMethodException";
                 Err(JavaException { kind, message: operation.clone(), status: 500 })
             }
@@ -239,7 +243,9 @@ fn read(
     options: Options,
 ) -> Result<Value, JavaException> {
     if !name.is_pattern() {
-        let bean = beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
+        let bean = beans
+            .get(name)
+            .ok_or_else(|| JavaException::instance_not_found(name.display_name()))?;
         return select_attributes(bean, attributes, options.ignores_errors);
     }
     let mut found = Map::new();
@@ -255,7 +261,7 @@ fn read(
     if has_match {
         return Ok(Value::Object(found));
     }
-    let text = name.text();
+    let text = name.display_name();
     Err(JavaException::instance_not_found(format!(
         "No MBean with pattern {text} found for READ request"
     )))
@@ -284,7 +290,7 @@ fn select_attributes(
 }
 
 /// The nested value at `path`; null if there is none.
-fn descend(mut value: Value, path: &[String]) -> Value {
+fn value_at_path(mut value: Value, path: &[String]) -> Value {
     for step in path {
         value = match value {
             Value::Object(mut fields) => fields.remove(step).unwrap_or_default(),
@@ -295,7 +301,7 @@ fn descend(mut value: Value, path: &[String]) -> Value {
 }
 
 /// Builds the value of a `list` response: the tree of domains and MBeans under `path`, down to `maxDepth`.
-fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
+fn list_mbeans(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     let depth = if options.max_depth == 0 { usize::MAX } else { options.max_depth };
     if depth <= path.len().min(2) {
         return json!(1);
@@ -303,7 +309,7 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     if let [domain, properties, rest @ ..] = path {
         let name = ObjectName::parse(&format!("{domain}:{properties}")).ok();
         let bean = name.and_then(|name| beans.get(&name));
-        return bean.map_or_else(|| json!({}), |bean| descend(bean.description(), rest));
+        return bean.map_or_else(|| json!({}), |bean| value_at_path(bean.description(), rest));
     }
     let mut tree = Map::new();
     for bean in beans.all() {

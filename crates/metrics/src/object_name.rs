@@ -18,7 +18,7 @@ impl ObjectName {
         let (domain, rest) = text.split_once(':').ok_or("Domain part must be specified")?;
         let mut name =
             Self { domain: domain.to_owned(), properties: Vec::new(), is_property_pattern: false };
-        for part in split(rest) {
+        for part in split_properties(rest) {
             if part == "*" {
                 name.is_property_pattern = true;
                 continue;
@@ -70,13 +70,13 @@ impl ObjectName {
     }
 
     /// The name as Jolokia prints it: a pattern's properties are sorted, and other names keep their original order.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn display_name(&self) -> String {
         format!("{}:{}", self.domain, self.properties(self.is_pattern()))
     }
 }
 
 /// Splits a string at commas outside quotes.
-fn split(text: &str) -> impl Iterator<Item = &str> {
+fn split_properties(text: &str) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
     let parts = text.split(move |char| {
         let is_separator = char == ',' && !quoted;
@@ -169,7 +169,10 @@ mod tests {
     fn patterns_are_detected_and_printed_in_canonical_order() {
         let check = |text: &str, is_pattern: bool, expected_text: &str| {
             let name = ObjectName::parse(text).unwrap();
-            assert_eq!((name.is_pattern(), name.text().as_str()), (is_pattern, expected_text));
+            assert_eq!(
+                (name.is_pattern(), name.display_name().as_str()),
+                (is_pattern, expected_text)
+            );
         };
         check("a:type=b,name=c", false, "a:type=b,name=c");
         check("a:type=b,name=*", true, "a:name=*,type=b");

@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use crate::text::{Format, Kind, TextWriter, labels};
+use crate::text::{FamilyKind, Format, TextWriter, format_labels};
 use messages::{
-    Data, Gauge, Histogram, HistogramPoint, KeyValue, MetricsData, Number, NumberPoint, Plain, Sum,
+    Data, Gauge, Histogram, HistogramPoint, KeyValue, MetricsData, Number, NumberPoint,
+    PrimitiveValue, Sum,
 };
 
 pub use response::collector_error;
@@ -123,14 +124,14 @@ pub fn render_points<'a>(
                 .filter(|(name, _)| client.iter().all(|(client_label, _)| client_label != name));
             let new_family = || Family { is_counter: point.is_counter, series: Vec::new() };
             let family = families.entry(&point.name).or_insert_with(new_family);
-            family.series.push((labels(client_labels.chain(point_labels)), point.value));
+            family.series.push((format_labels(client_labels.chain(point_labels)), point.value));
         }
     }
     let mut text = TextWriter::new(format);
     for (name, Family { is_counter, series }) in families {
-        let kind = if is_counter { Kind::Counter } else { Kind::Gauge };
-        text.family(name, kind, "Sent by clients.");
-        series.iter().for_each(|(labels, value)| text.series(name, labels, *value));
+        let kind = if is_counter { FamilyKind::Counter } else { FamilyKind::Gauge };
+        text.write_family_header(name, kind, "Sent by clients.");
+        series.iter().for_each(|(labels, value)| text.write_series(name, labels, *value));
     }
     text.take()
 }
@@ -167,10 +168,10 @@ impl KeyValue {
     /// The attribute as a label; `None` for lists and maps.
     fn label(&self) -> Option<(String, String)> {
         let text = match self.value.as_ref()?.value.as_ref()? {
-            Plain::Text(text) => text.clone(),
-            Plain::Bool(value) => value.to_string(),
-            Plain::Int(value) => value.to_string(),
-            Plain::Double(value) => value.to_string(),
+            PrimitiveValue::Text(text) => text.clone(),
+            PrimitiveValue::Bool(value) => value.to_string(),
+            PrimitiveValue::Int(value) => value.to_string(),
+            PrimitiveValue::Double(value) => value.to_string(),
         };
         Some((sanitize_name(&self.key), text))
     }
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     fn attribute(key: &str, text: &str) -> KeyValue {
-        let value = Some(AnyValue { value: Some(Plain::Text(text.to_owned())) });
+        let value = Some(AnyValue { value: Some(PrimitiveValue::Text(text.to_owned())) });
         KeyValue { key: key.to_owned(), value }
     }
 

@@ -10,7 +10,7 @@ use crate::{
     instrument::QUANTILES,
     registry::Registry,
     snapshot::{Family, Reading, Series},
-    text::{Format, Kind, TextWriter, labels},
+    text::{FamilyKind, Format, TextWriter, format_labels},
 };
 
 /// The Content-Type header value for the output of [`render`].
@@ -32,7 +32,7 @@ impl Format {
         SnapshotChunks {
             families: registry.families(now),
             current: None,
-            writer: Some(Writer::new(TextWriter::new(self))),
+            writer: Some(SeriesWriter::new(TextWriter::new(self))),
         }
     }
 
@@ -49,7 +49,7 @@ pub struct SnapshotChunks {
     families: vec::IntoIter<Family>,
     current: Option<Family>,
     /// `None` once everything has been rendered.
-    writer: Option<Writer>,
+    writer: Option<SeriesWriter>,
 }
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -69,27 +69,30 @@ impl Iterator for SnapshotChunks {
             }
         }
         let mut text = self.writer.take()?.text;
-        text.end();
+        text.write_eof();
         Some(text.take())
     }
 }
 
 /// Writes series. Series of the same family must be adjacent.
-pub(crate) fn write<'a>(text: TextWriter, all: impl IntoIterator<Item = &'a Series>) -> TextWriter {
-    let mut writer = Writer::new(text);
+pub(crate) fn write_all_series<'a>(
+    text: TextWriter,
+    all: impl IntoIterator<Item = &'a Series>,
+) -> TextWriter {
+    let mut writer = SeriesWriter::new(text);
     all.into_iter().for_each(|series| writer.add(series));
     writer.text
 }
 
 /// Writes series, with a header before each family.
 #[derive(Debug)]
-struct Writer {
+struct SeriesWriter {
     text: TextWriter,
     /// The current family and its Prometheus name.
     family: Option<(&'static Definition, String)>,
 }
 
-impl Writer {
+impl SeriesWriter {
     fn new(text: TextWriter) -> Self {
         Self { text, family: None }
     }
@@ -107,8 +110,8 @@ impl Writer {
             }
             Family::Column(column) => {
                 let (text, name) = self.begin_family(column.definition);
-                while let Some((labels, value)) = column.next_text() {
-                    text.series(name, labels, value);
+                while let Some((labels, value)) = column.next_labels_and_value() {
+                    text.write_series(name, labels, value);
                     if CHUNK_BYTES <= text.len() {
                         return Some(family);
                     }
@@ -128,44 +131,47 @@ impl Writer {
         let current = self.family.take().filter(|(last, _)| ptr::eq(*last, definition));
         let (_, name) = self.family.insert(current.unwrap_or_else(|| {
             let name = definition.prometheus_name();
-            self.text.family(&name, kind(definition), definition.doc);
+            self.text.write_family_header(&name, family_kind(definition), definition.doc);
             (definition, name)
         }));
         (&mut self.text, name)
     }
 }
 
-fn kind(definition: &Definition) -> Kind {
+fn family_kind(definition: &Definition) -> FamilyKind {
     match definition.shape {
-        MetricType::Meter | MetricType::Counter => Kind::Counter,
-        MetricType::Gauge | MetricType::Share | MetricType::State => Kind::Gauge,
-        MetricType::Histogram | MetricType::Timer => Kind::Summary,
+        MetricType::Meter | MetricType::Counter => FamilyKind::Counter,
+        MetricType::Gauge | MetricType::Share | MetricType::State => FamilyKind::Gauge,
+        MetricType::Histogram | MetricType::Timer => FamilyKind::Summary,
     }
 }
 
 fn write_series(text: &mut TextWriter, name: &str, series: &Series) {
     let scale = series.definition.scale;
     match &series.reading {
-        Reading::Meter { count, .. } => text.series(name, &labels(series.labels()), *count as f64),
+        Reading::Meter { count, .. } => {
+            text.write_series(name, &format_labels(series.labels()), *count as f64)
+        }
         Reading::Counter(value) | Reading::Gauge(value) => {
-            text.series(name, &labels(series.labels()), *value);
+            text.write_series(name, &format_labels(series.labels()), *value);
         }
         Reading::State(state) => {
-            text.series(
+            text.write_series(
                 name,
-                &labels(series.labels().chain([(series.definition.name, state.as_str())])),
+                &format_labels(series.labels().chain([(series.definition.name, state.as_str())])),
                 1.0,
             );
         }
         Reading::Histogram(snapshot) => {
             for (quantile, value) in QUANTILES.iter().zip(snapshot.quantiles) {
                 let quantile = quantile.to_string();
-                let labels = labels(series.labels().chain([("quantile", quantile.as_str())]));
-                text.series(name, &labels, value as f64 * scale);
+                let labels =
+                    format_labels(series.labels().chain([("quantile", quantile.as_str())]));
+                text.write_series(name, &labels, value as f64 * scale);
             }
-            let labels = labels(series.labels());
-            text.series(&format!("{name}_sum"), &labels, snapshot.sum as f64 * scale);
-            text.series(&format!("{name}_count"), &labels, snapshot.count as f64);
+            let labels = format_labels(series.labels());
+            text.write_series(&format!("{name}_sum"), &labels, snapshot.sum as f64 * scale);
+            text.write_series(&format!("{name}_count"), &labels, snapshot.count as f64);
         }
     }
 }
@@ -187,8 +193,8 @@ mod tests {
         registry.meter(&table::MESSAGES_IN, &[("topic", "a\"\\\nb")]).mark(1);
         registry.meter(&table::MESSAGES_IN, &[("topic", "third")]).mark(1);
         registry.gauge(&table::LEADER_COUNT, &[]).set(-2);
-        registry.computed(&table::PROCESS_CPU, &[], || 1.5);
-        registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
+        registry.register_computed(&table::PROCESS_CPU, &[], || 1.5);
+        registry.register_state(&table::RAFT_STATE, &[], || "leader".to_owned());
         let time = registry.histogram(&table::TOTAL_TIME, &[("request", "Fetch")]);
         (0..10).for_each(|_| time.record_time(Duration::from_micros(16)));
         assert_eq!(
@@ -227,8 +233,8 @@ process_cpu_seconds_total 1.5
     fn series_have_the_same_names_in_openmetrics() {
         let registry = Registry::default();
         registry.meter(&table::MESSAGES_IN, &[("topic", "a\"b")]).mark(3);
-        registry.computed(&table::CONTROLLER_REQUESTS, &[], || 4.0);
-        registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
+        registry.register_computed(&table::CONTROLLER_REQUESTS, &[], || 4.0);
+        registry.register_state(&table::RAFT_STATE, &[], || "leader".to_owned());
         registry.histogram(&table::REQUEST_BYTES, &[("request", "Fetch")]).record(9);
         let text = Format::OpenMetrics.render(&registry, Duration::ZERO);
         let expected = r##"# HELP kafka_controller_kafkacontroller_eventqueueoperationsstartedcount Number of requests received by this controller.
@@ -267,7 +273,7 @@ ottla_metrics_dropped_series_total 0
         let registry = Registry::default();
         registry.meter(&table::BYTES_IN, &[("topic", "gone")]).mark(1);
         registry.meter(&table::BYTES_IN, &[("topic", "kept")]).mark(1);
-        registry.remove("topic", "gone");
+        registry.remove_by_label("topic", "gone");
         let text = render(&registry, Duration::ZERO);
         assert!(!text.contains("gone") && text.contains("kept"), "{text}");
         assert_eq!(registry.meter(&table::BYTES_IN, &[("topic", "gone")]).count(), 0);
@@ -315,7 +321,7 @@ ottla_metrics_dropped_series_total 0
         let registry = Registry::default();
         for (topic, value) in [("a", f64::NAN), ("b", f64::INFINITY), ("c", f64::NEG_INFINITY)] {
             let labels = [("topic", topic), ("partition", "0")];
-            registry.computed(&table::LOG_SIZE, &labels, move || value);
+            registry.register_computed(&table::LOG_SIZE, &labels, move || value);
         }
         let text = render(&registry, Duration::ZERO);
         for end in ["topic=\"a\",partition=\"0\"} NaN", "} +Inf", "} -Inf"] {

@@ -30,11 +30,11 @@ struct RegistryInner {
 
 struct Family {
     definition: &'static Definition,
-    series: BTreeMap<Labels, Slot>,
+    series: BTreeMap<Labels, SeriesEntry>,
 }
 
 #[derive(Clone)]
-struct Slot {
+struct SeriesEntry {
     instrument: Instrument,
     /// Set for definitions that report a rate in addition to the instrument's value.
     moving_rates: Option<Arc<MovingRates>>,
@@ -47,7 +47,7 @@ struct SeriesList {
 }
 
 /// A family's name, definition and series.
-type FamilyCopy = (String, &'static Definition, Vec<(Labels, Slot)>);
+type FamilyCopy = (String, &'static Definition, Vec<(Labels, SeriesEntry)>);
 
 #[derive(Clone)]
 enum Instrument {
@@ -86,7 +86,7 @@ impl Registry {
             dropped: dropped.clone(),
         };
         let registry = Self { shared: Arc::new(shared) };
-        registry.put(&table::DROPPED_SERIES, &[], Instrument::Counter(dropped));
+        registry.insert_or_replace(&table::DROPPED_SERIES, &[], Instrument::Counter(dropped));
         registry
     }
 
@@ -155,7 +155,7 @@ impl Registry {
 
     /// Registers a gauge or counter that is computed when metrics are read, replacing any series with the same labels.
     /// `compute` must not modify the registry.
-    pub fn computed(
+    pub fn register_computed(
         &self,
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
@@ -164,19 +164,41 @@ impl Registry {
         let has_valid_shape =
             matches!(definition.shape, MetricType::Gauge | MetricType::Share | MetricType::Counter);
         assert!(has_valid_shape, "{} is not a gauge or a counter", definition.name);
-        self.put(definition, labels, Instrument::Computed(Arc::new(compute)));
+        self.insert_or_replace(definition, labels, Instrument::Computed(Arc::new(compute)));
+    }
+
+    /// Deprecated alias of [`Self::register_computed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `register_computed`")]
+    pub fn computed(
+        &self,
+        definition: &'static Definition,
+        labels: &[(&'static str, &str)],
+        compute: impl Fn() -> f64 + Send + Sync + 'static,
+    ) {
+        self.register_computed(definition, labels, compute)
     }
 
     /// Registers a state that is computed when metrics are read, replacing any series with the same labels. `compute`
     /// must not modify the registry.
-    pub fn state(
+    pub fn register_state(
         &self,
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
         compute: impl Fn() -> String + Send + Sync + 'static,
     ) {
         assert_eq!(definition.shape, MetricType::State, "{} is not a state", definition.name);
-        self.put(definition, labels, Instrument::State(Arc::new(compute)));
+        self.insert_or_replace(definition, labels, Instrument::State(Arc::new(compute)));
+    }
+
+    /// Deprecated alias of [`Self::register_state`].
+    #[deprecated(since = "0.1.2", note = "renamed to `register_state`")]
+    pub fn state(
+        &self,
+        definition: &'static Definition,
+        labels: &[(&'static str, &str)],
+        compute: impl Fn() -> String + Send + Sync + 'static,
+    ) {
+        self.register_state(definition, labels, compute)
     }
 
     /// Registers gauges for a changing set of objects, such as partitions. Whenever metrics are read, `read` is called
@@ -206,7 +228,7 @@ impl Registry {
     }
 
     /// Removes all series with this label, such as those of a deleted topic.
-    pub fn remove(&self, tag: &str, value: &str) {
+    pub fn remove_by_label(&self, tag: &str, value: &str) {
         let has_label = |labels: &Labels| {
             labels.iter().any(|(other, text)| *other == tag && text.as_ref() == value)
         };
@@ -215,6 +237,12 @@ impl Registry {
             family.series.retain(|labels, _| !has_label(labels));
         }
         families.retain(|_, family| !family.series.is_empty());
+    }
+
+    /// Deprecated alias of [`Self::remove_by_label`].
+    #[deprecated(since = "0.1.2", note = "renamed to `remove_by_label`")]
+    pub fn remove(&self, tag: &str, value: &str) {
+        self.remove_by_label(tag, value)
     }
 
     /// Reads all series, with families sorted by Prometheus name. `now` is measured from any fixed origin.
@@ -234,16 +262,18 @@ impl Registry {
         };
         let mut snapshot = Snapshot::default();
         for (name, definition, series) in copied {
-            let read = |(labels, Slot { instrument, moving_rates }): (Labels, Slot)| {
-                let reading = reading(definition, &instrument, now);
-                let count = match &reading {
-                    Reading::Counter(value) => *value as u64,
-                    Reading::Histogram(distribution) => distribution.count,
-                    _ => 0,
+            let read =
+                |(labels, SeriesEntry { instrument, moving_rates }): (Labels, SeriesEntry)| {
+                    let reading = read_instrument(definition, &instrument, now);
+                    let count = match &reading {
+                        Reading::Counter(value) => *value as u64,
+                        Reading::Histogram(distribution) => distribution.count,
+                        _ => 0,
+                    };
+                    let rates = moving_rates
+                        .map(|moving_rates| Box::new(moving_rates.rates_at(now, count)));
+                    Series::new(definition, labels, reading, rates)
                 };
-                let rates = moving_rates.map(|moving_rates| Box::new(moving_rates.at(now, count)));
-                Series::new(definition, labels, reading, rates)
-            };
             snapshot.add(name, series.into_iter().map(read).collect());
         }
         let lists = self.shared.lists.read().clone();
@@ -273,11 +303,11 @@ impl Registry {
             return instrument;
         }
         let instrument = make();
-        self.insert(&mut families, definition, name, labels, instrument.clone());
+        self.insert_locked(&mut families, definition, name, labels, instrument.clone());
         instrument
     }
 
-    fn put(
+    fn insert_or_replace(
         &self,
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
@@ -285,10 +315,10 @@ impl Registry {
     ) {
         let (name, labels) = (definition.prometheus_name(), sorted_labels(definition, labels));
         let mut families = self.shared.families.write();
-        self.insert(&mut families, definition, name, labels, instrument);
+        self.insert_locked(&mut families, definition, name, labels, instrument);
     }
 
-    fn insert(
+    fn insert_locked(
         &self,
         families: &mut BTreeMap<String, Family>,
         definition: &'static Definition,
@@ -305,7 +335,7 @@ impl Registry {
         let has_rates = definition.shape == MetricType::Timer || definition.rate.is_some();
         family
             .series
-            .insert(labels, Slot { instrument, moving_rates: has_rates.then(Arc::default) });
+            .insert(labels, SeriesEntry { instrument, moving_rates: has_rates.then(Arc::default) });
     }
 }
 
@@ -321,7 +351,7 @@ fn sorted_labels(definition: &Definition, labels: &[(&'static str, &str)]) -> La
     sorted_labels
 }
 
-fn reading(definition: &Definition, instrument: &Instrument, now: Duration) -> Reading {
+fn read_instrument(definition: &Definition, instrument: &Instrument, now: Duration) -> Reading {
     match instrument {
         Instrument::Meter(meter) => {
             let rates = Box::new(meter.rates(now));

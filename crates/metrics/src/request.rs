@@ -73,7 +73,7 @@ impl RequestMetrics {
 
     /// The metrics for a request type, such as `Produce`, `FetchConsumer` or `FetchFollower`. Handlers should keep the
     /// returned handle.
-    pub fn of(&self, name: &'static str) -> Arc<RequestTypeMetrics> {
+    pub fn for_request_type(&self, name: &'static str) -> Arc<RequestTypeMetrics> {
         if let Some(found) = self.by_name.read().get(name) {
             return found.clone();
         }
@@ -81,6 +81,12 @@ impl RequestMetrics {
         all.entry(name)
             .or_insert_with(|| Arc::new(RequestTypeMetrics::new(&self.registry, name)))
             .clone()
+    }
+
+    /// Deprecated alias of [`Self::for_request_type`].
+    #[deprecated(since = "0.1.2", note = "renamed to `for_request_type`")]
+    pub fn of(&self, name: &'static str) -> Arc<RequestTypeMetrics> {
+        self.for_request_type(name)
     }
 }
 
@@ -126,7 +132,7 @@ impl RequestTypeMetrics {
     }
 
     /// Records `count` occurrences of an error in a response. `error` is Kafka's error name, or `NONE` for success.
-    pub fn errors(&self, error: &'static str, count: u64) {
+    pub fn record_errors(&self, error: &'static str, count: u64) {
         let create_meter = || {
             let labels = label::RequestError { request: self.name, error };
             self.registry.meter(&table::ERRORS_TOTAL, &labels.pairs())
@@ -141,6 +147,12 @@ impl RequestTypeMetrics {
         meter.mark(count);
         self.errors.write().insert(error, meter);
     }
+
+    /// Deprecated alias of [`Self::record_errors`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_errors`")]
+    pub fn errors(&self, error: &'static str, count: u64) {
+        self.record_errors(error, count)
+    }
 }
 
 #[cfg(test)]
@@ -153,9 +165,9 @@ mod tests {
         let metrics = RequestMetrics::new(&registry);
         let ms = Duration::from_millis;
         let phases = Phases { local: ms(1), remote: ms(2), ..Phases::default() };
-        metrics.of("Produce").record_request(13, 100, &phases);
-        metrics.of("Produce").errors("NONE", 2);
-        metrics.of("Produce").errors("NONE", 1);
+        metrics.for_request_type("Produce").record_request(13, 100, &phases);
+        metrics.for_request_type("Produce").record_errors("NONE", 2);
+        metrics.for_request_type("Produce").record_errors("NONE", 1);
         let text = crate::render(&registry, Duration::ZERO);
         for line in [
             "kafka_network_requestmetrics_requests_total{request=\"Produce\",version=\"13\"} 1",

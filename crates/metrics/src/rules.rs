@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::attribute::Scalar;
+use crate::attribute::AttributeValue;
 use crate::object_name::ObjectName;
 use crate::prometheus;
 use crate::registry::Registry;
 use crate::snapshot::Series;
-use crate::text::{Format, Kind, TextWriter, labels};
+use crate::text::{FamilyKind, Format, TextWriter, format_labels};
 use config::{Config, RuleConfig};
 use customizer::{Customizer, ExtraLabels, ParsedExtraMetric};
 use rule::{Rule, RuleMatch, Sample};
@@ -97,7 +97,7 @@ struct Bean<'a> {
     labels: &'a [(String, String)],
 }
 
-struct Line<'a> {
+struct SampleLine<'a> {
     bean: Bean<'a>,
     attribute: &'a str,
     /// The attribute's description.
@@ -152,8 +152,9 @@ impl MetricsRules {
         let all: Vec<Series> = registry.read(now).collect();
         let (mbean_series, other_series): (Vec<_>, Vec<_>) =
             all.iter().partition(|series| !series.definition.domain.is_empty());
-        let extra_labels = customizer::labels(&self.customizers, &mbean_series, &self.filter);
-        let extras = self.extras(&mbean_series, &extra_labels);
+        let extra_labels =
+            customizer::collect_extra_labels(&self.customizers, &mbean_series, &self.filter);
+        let extras = self.extra_metric_samples(&mbean_series, &extra_labels);
         let mut cache = self.cache.lock();
         let mut beans = Vec::with_capacity(mbean_series.len());
         for series in mbean_series {
@@ -168,18 +169,19 @@ impl MetricsRules {
             self.refresh_results(&bean, &attributes, &mut outcomes);
             beans.push((series, length, attributes, key, outcomes));
         }
-        let mut families: BTreeMap<&str, Vec<Line<'_>>> = BTreeMap::new();
+        let mut families: BTreeMap<&str, Vec<SampleLine<'_>>> = BTreeMap::new();
         for (series, length, attributes, key, outcomes) in &beans {
             for ((attribute, value), outcome) in attributes.iter().zip(outcomes) {
                 let Some(sample) = &outcome.sample else { continue };
                 let value = match (sample.value, value) {
                     (Some(value), _) => value * sample.factor,
-                    (None, Scalar::Float(value)) => *value * sample.factor,
-                    (None, Scalar::Integer(value)) => *value as f64 * sample.factor,
-                    (None, Scalar::Text(_)) => continue,
+                    (None, AttributeValue::Float(value)) => *value * sample.factor,
+                    (None, AttributeValue::Integer(value)) => *value as f64 * sample.factor,
+                    (None, AttributeValue::Text(_)) => continue,
                 };
                 let bean = Bean::new(series, &key[..*length], &extra_labels);
-                let line = Line { bean, attribute, doc: series.definition.doc, sample, value };
+                let line =
+                    SampleLine { bean, attribute, doc: series.definition.doc, sample, value };
                 families.entry(&sample.name).or_default().push(line);
             }
         }
@@ -188,20 +190,20 @@ impl MetricsRules {
             let bean = Bean::new(series, text, &extra_labels);
             let (attribute, doc, value) =
                 (extra.name.as_str(), extra.description.as_str(), value * sample.factor);
-            let line = Line { bean, attribute, doc, sample, value };
+            let line = SampleLine { bean, attribute, doc, sample, value };
             families.entry(&sample.name).or_default().push(line);
         }
         let mut text = TextWriter::new(format);
         families.into_iter().for_each(|(name, lines)| write_family(&mut text, name, &lines));
-        let mut text = prometheus::write(text, other_series);
+        let mut text = prometheus::write_all_series(text, other_series);
         // Evict the cached results of series that no longer exist.
         *cache = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
-        text.end();
+        text.write_eof();
         text.take()
     }
 
     /// Applies the rules to the customizers' extra metrics, once per MBean.
-    fn extras<'a>(
+    fn extra_metric_samples<'a>(
         &'a self,
         all: &[&'a Series],
         extra_labels: &ExtraLabels,
@@ -209,7 +211,7 @@ impl MetricsRules {
         let mut seen = HashSet::new();
         let mut extras = Vec::new();
         for series in all {
-            let Some(customizer) = customizer::find_for(&self.customizers, series) else {
+            let Some(customizer) = customizer::find_customizer(&self.customizers, series) else {
                 continue;
             };
             let (mut text, length) = cache_key(series);
@@ -241,7 +243,7 @@ impl MetricsRules {
     fn refresh_results(
         &self,
         bean: &Bean<'_>,
-        attributes: &[(&'static str, Scalar)],
+        attributes: &[(&'static str, AttributeValue)],
         outcomes: &mut Vec<CachedResult>,
     ) {
         for (at, (attribute, value)) in attributes.iter().enumerate() {
@@ -257,12 +259,12 @@ impl MetricsRules {
         }
     }
 
-    fn evaluate(&self, bean: &Bean<'_>, attribute: &str, value: &Scalar) -> CachedResult {
+    fn evaluate(&self, bean: &Bean<'_>, attribute: &str, value: &AttributeValue) -> CachedResult {
         if !self.filter.includes(bean.series, attribute) {
             return CachedResult { value: None, sample: None };
         }
         let text = format_value(value);
-        let mut reads_value = matches!(value, Scalar::Text(_));
+        let mut reads_value = matches!(value, AttributeValue::Text(_));
         for rule in &self.rules {
             reads_value = reads_value || rule.may_read_value(bean.text);
             if let RuleMatch::Matched(sample) = rule.apply(bean, attribute, &text) {
@@ -328,30 +330,34 @@ impl Filter {
 }
 
 /// Writes a family; `name` excludes the `_total` suffix of counters.
-fn write_family(text: &mut TextWriter, name: &str, lines: &[Line<'_>]) {
+fn write_family(text: &mut TextWriter, name: &str, lines: &[SampleLine<'_>]) {
     let [first, others @ ..] = lines else { return };
     let kind = first.sample.kind;
     let kind =
-        if others.iter().all(|line| line.sample.kind == kind) { kind } else { Kind::Unknown };
-    let name = if kind == Kind::Counter { format!("{name}_total") } else { name.to_owned() };
+        if others.iter().all(|line| line.sample.kind == kind) { kind } else { FamilyKind::Unknown };
+    let name = if kind == FamilyKind::Counter { format!("{name}_total") } else { name.to_owned() };
     let help = first.sample.help.as_deref().map(str::to_owned);
-    text.family(&name, kind, &help.unwrap_or_else(|| first.bean.help(first.attribute, first.doc)));
+    text.write_family_header(
+        &name,
+        kind,
+        &help.unwrap_or_else(|| first.bean.help(first.attribute, first.doc)),
+    );
     let mut seen = HashSet::with_capacity(lines.len());
     let labels_are_unique = lines.iter().all(|line| seen.insert(&line.sample.labels));
     for line in lines {
         if labels_are_unique {
-            text.series(&name, &line.sample.labels, line.value);
+            text.write_series(&name, &line.sample.labels, line.value);
             continue;
         }
         // The rules gave several series the same labels, so add an `_objectname` label to every series of the family to
         // tell them apart.
         let origin = format!("{}{}", line.bean.text, line.attribute);
-        let mut all = labels([("_objectname", origin.as_str())]);
+        let mut all = format_labels([("_objectname", origin.as_str())]);
         if let Some(labels) = line.sample.labels.strip_prefix('{') {
             all.pop();
             all.extend([",", labels]);
         }
-        text.series(&name, &all, line.value);
+        text.write_series(&name, &all, line.value);
     }
 }
 
@@ -374,12 +380,12 @@ fn cache_key(series: &Series) -> (String, usize) {
 }
 
 /// Formats an attribute value as the text that rule patterns match against.
-fn format_value(value: &Scalar) -> String {
+fn format_value(value: &AttributeValue) -> String {
     match value {
-        Scalar::Integer(value) => value.to_string(),
+        AttributeValue::Integer(value) => value.to_string(),
         // Always with a decimal point, as in Java.
-        Scalar::Float(value) => format!("{value:?}"),
-        Scalar::Text(text) => text.to_string(),
+        AttributeValue::Float(value) => format!("{value:?}"),
+        AttributeValue::Text(text) => text.to_string(),
     }
 }
 

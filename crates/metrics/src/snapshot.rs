@@ -156,13 +156,13 @@ impl LabelTable {
         (tag, &self.values[start..end])
     }
 
-    fn text(&self, row: usize) -> &str {
-        let (text, ends) = self.texts.get_or_init(|| self.texts());
+    fn row_text(&self, row: usize) -> &str {
+        let (text, ends) = self.texts.get_or_init(|| self.render_rows());
         let start = row.checked_sub(1).map_or(0, |last| ends[last]);
         &text[start..ends[row]]
     }
 
-    fn texts(&self) -> (String, Vec<usize>) {
+    fn render_rows(&self) -> (String, Vec<usize>) {
         let mut all = String::with_capacity(self.values.len() * 4);
         let render_row = |row| {
             text::write_labels(&mut all, self.cell_range(row).map(|at| self.cell(at)));
@@ -190,7 +190,7 @@ impl FromIterator<Row> for Columns {
     /// Sorts the rows by their labels.
     fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Self {
         let mut rows: Vec<Row> = rows.into_iter().collect();
-        rows.sort_by(|(one, _), (other, _)| compare_labels(pairs(one), pairs(other)));
+        rows.sort_by(|(one, _), (other, _)| compare_labels(label_pairs(one), label_pairs(other)));
         let columns = rows.first().map_or(0, |(_, values)| values.len());
         let mut values = Vec::with_capacity(columns * rows.len());
         for at in 0..columns {
@@ -208,7 +208,7 @@ impl FromIterator<Row> for Columns {
 impl Snapshot {
     pub(crate) fn add(&mut self, name: String, mut series: Vec<Series>) {
         sort(&mut series);
-        self.put(name, Family::Series(series.into_iter()));
+        self.merge_family(name, Family::Series(series.into_iter()));
     }
 
     pub(crate) fn add_columns(&mut self, definitions: &[&'static Definition], columns: Columns) {
@@ -217,12 +217,12 @@ impl Snapshot {
             let column = Column { definition, columns: columns.clone(), at, next: 0 };
             // Families without series are left out.
             if column.peek().is_some() {
-                self.put(definition.prometheus_name(), Family::Column(column));
+                self.merge_family(definition.prometheus_name(), Family::Column(column));
             }
         }
     }
 
-    fn put(&mut self, name: String, added: Family) {
+    fn merge_family(&mut self, name: String, added: Family) {
         let family = match self.families.remove(&name) {
             None => added,
             Some(existing) => {
@@ -242,9 +242,9 @@ impl Snapshot {
 
 impl Column {
     /// The next value, with its labels in Prometheus syntax.
-    pub(crate) fn next_text(&mut self) -> Option<(&str, f64)> {
+    pub(crate) fn next_labels_and_value(&mut self) -> Option<(&str, f64)> {
         let (at, value) = self.advance()?;
-        Some((self.columns.labels.text(at), value))
+        Some((self.columns.labels.row_text(at), value))
     }
 
     fn advance(&mut self) -> Option<(usize, f64)> {
@@ -283,7 +283,7 @@ fn sort(family: &mut [Series]) {
     family.sort_by(|one, other| compare_labels(one.labels(), other.labels()));
 }
 
-fn pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
+fn label_pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(tag, value)| (*tag, value.as_ref()))
 }
 

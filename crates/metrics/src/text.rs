@@ -53,7 +53,7 @@ impl Format {
 
 /// The type of a family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FamilyKind {
     Counter,
     Gauge,
     Summary,
@@ -73,20 +73,20 @@ impl TextWriter {
     }
 
     /// Writes a family's HELP and TYPE lines. `name` is the series name, including any `_total` suffix.
-    pub(crate) fn family(&mut self, name: &str, kind: Kind, help: &str) {
+    pub(crate) fn write_family_header(&mut self, name: &str, kind: FamilyKind, help: &str) {
         let mut help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let (name, kind) = match (self.format, kind) {
-            (Format::Prometheus, Kind::Counter) => (name, "counter"),
-            (Format::OpenMetrics, Kind::Counter) => match name.strip_suffix("_total") {
+            (Format::Prometheus, FamilyKind::Counter) => (name, "counter"),
+            (Format::OpenMetrics, FamilyKind::Counter) => match name.strip_suffix("_total") {
                 Some(family) => (family, "counter"),
                 // OpenMetrics requires counter series to end in `_total`. Use the type `unknown`, so that this series
                 // keeps its name.
                 None => (name, "unknown"),
             },
-            (_, Kind::Gauge) => (name, "gauge"),
-            (_, Kind::Summary) => (name, "summary"),
-            (Format::Prometheus, Kind::Unknown) => (name, "untyped"),
-            (Format::OpenMetrics, Kind::Unknown) => (name, "unknown"),
+            (_, FamilyKind::Gauge) => (name, "gauge"),
+            (_, FamilyKind::Summary) => (name, "summary"),
+            (Format::Prometheus, FamilyKind::Unknown) => (name, "untyped"),
+            (Format::OpenMetrics, FamilyKind::Unknown) => (name, "unknown"),
         };
         if self.format == Format::OpenMetrics {
             help = help.replace('"', "\\\"");
@@ -95,7 +95,7 @@ impl TextWriter {
     }
 
     /// Writes one series. `labels` is already formatted as `{name="value",...}`, or is empty.
-    pub(crate) fn series(&mut self, name: &str, labels: &str, value: f64) {
+    pub(crate) fn write_series(&mut self, name: &str, labels: &str, value: f64) {
         self.out.push_str(name);
         self.out.push_str(labels);
         let _ = match value {
@@ -129,7 +129,7 @@ impl TextWriter {
     }
 
     /// Writes the `# EOF` line that OpenMetrics requires; the Prometheus format has none.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn write_eof(&mut self) {
         if self.format == Format::OpenMetrics {
             self.out.push_str("# EOF\n");
         }
@@ -137,13 +137,13 @@ impl TextWriter {
 }
 
 /// Formats labels in braces; returns an empty string if there are none.
-pub(crate) fn labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+pub(crate) fn format_labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::new();
     write_labels(&mut out, pairs);
     out
 }
 
-/// Like [`labels`], but appends to `out`.
+/// Like [`format_labels`], but appends to `out`.
 pub(crate) fn write_labels<'a>(
     out: &mut String,
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,

@@ -34,9 +34,9 @@ const ROUNDS: usize = 5;
 
 type Client = StreamOwned<ClientConnection, TcpStream>;
 
-struct Echo;
+struct EchoService;
 
-impl Service for Echo {
+impl Service for EchoService {
     type Session = ();
 
     fn open(&self, _: &Arc<ConnectionContext>) {}
@@ -70,7 +70,7 @@ fn measure(key: &str, settings: TlsSettings) {
     options.tls = Some(Arc::new(ServerTls::server(settings).unwrap()));
     let listener = BoundListener::bind(options).unwrap();
     let address = listener.address();
-    let server = Server::start(vec![listener], Arc::new(Echo), ServerOptions::default());
+    let server = Server::start(vec![listener], Arc::new(EchoService), ServerOptions::default());
     let session =
         || ClientConnection::new(Arc::clone(&config), "localhost".try_into().unwrap()).unwrap();
     let mut client = connect(address, session());
@@ -80,7 +80,7 @@ fn measure(key: &str, settings: TlsSettings) {
         baseline.extend(measure_latencies(&mut client, |sent| sent < 500));
         let sessions = (0..HANDSHAKES).map(|_| session()).collect();
         let start = Instant::now();
-        let others = std::thread::spawn(move || storm(address, sessions));
+        let others = std::thread::spawn(move || run_handshake_storm(address, sessions));
         during_storm.extend(measure_latencies(&mut client, |_| !others.is_finished()));
         elapsed += start.elapsed();
         // Complete every 50th handshake and send a request, to check that the listener's responses were valid.
@@ -130,7 +130,7 @@ fn measure_latencies(
     latencies
 }
 
-fn storm(address: SocketAddr, sessions: Vec<ClientConnection>) -> Vec<Client> {
+fn run_handshake_storm(address: SocketAddr, sessions: Vec<ClientConnection>) -> Vec<Client> {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     assert!(
         Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status().unwrap().success()

@@ -42,10 +42,10 @@ impl ListenersHandle {
     /// Adds a listener, unless the server has stopped. Must be called inside a tokio runtime.
     pub fn add(&self, listener: BoundListener) {
         let index = self.limits.register_listener(&listener);
-        self.add_at(listener, index);
+        self.add_with_index(listener, index);
     }
 
-    pub(crate) fn add_at(&self, listener: BoundListener, index: usize) {
+    pub(crate) fn add_with_index(&self, listener: BoundListener, index: usize) {
         let mut state = self.state.lock();
         let (name, address) = (Arc::clone(&listener.name), listener.address);
         let task = state.start.as_ref().map(|start| start(listener, index));

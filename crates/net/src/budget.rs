@@ -14,12 +14,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// on a busy broker.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
-    common: Reserve,
-    small: Reserve,
+    common: MemoryPool,
+    small: MemoryPool,
 }
 
 #[derive(Clone, Debug)]
-struct Reserve {
+struct MemoryPool {
     permits: Arc<Semaphore>,
     total: usize,
 }
@@ -29,7 +29,7 @@ impl MemoryBudget {
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, u32::MAX as usize);
         let small = total / 8;
-        Self { common: Reserve::new(total - small), small: Reserve::new(small) }
+        Self { common: MemoryPool::new(total - small), small: MemoryPool::new(small) }
     }
 
     /// The total budget, in bytes.
@@ -56,21 +56,21 @@ impl MemoryBudget {
     }
 
     /// Acquires `bytes` for an optional buffer, but only if at least half of the common reserve stays free.
-    pub(crate) fn try_acquire_spare(&self, bytes: usize) -> Option<MemoryPermit> {
+    pub(crate) fn try_acquire_if_half_free(&self, bytes: usize) -> Option<MemoryPermit> {
         let free = self.common.permits.available_permits();
         (self.common.total / 2 + bytes <= free).then(|| self.common.try_acquire(bytes))?
     }
 
     /// Waits until `bytes` are available; callers are served in order.
     pub async fn acquire(self, bytes: usize) -> MemoryPermit {
-        let charge = self.common.charge(bytes);
+        let charge = self.common.capped_charge(bytes);
         // The semaphore is never closed; if it were, the request would proceed uncharged.
         let held = self.common.permits.acquire_many_owned(charge).await.ok();
         MemoryPermit { held, bytes }
     }
 }
 
-impl Reserve {
+impl MemoryPool {
     fn new(total: usize) -> Self {
         Self { permits: Arc::new(Semaphore::new(total)), total }
     }
@@ -80,11 +80,11 @@ impl Reserve {
     }
 
     fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
-        let held = self.permits.clone().try_acquire_many_owned(self.charge(bytes)).ok()?;
+        let held = self.permits.clone().try_acquire_many_owned(self.capped_charge(bytes)).ok()?;
         Some(MemoryPermit { held: Some(held), bytes })
     }
 
-    fn charge(&self, bytes: usize) -> u32 {
+    fn capped_charge(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.min(self.total)).unwrap_or(u32::MAX)
     }
 }

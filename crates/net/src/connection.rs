@@ -21,13 +21,13 @@ use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::BufferPool;
 use crate::frame::{FrameReader, ReadStep};
 use crate::linger;
-use crate::output::Output;
+use crate::output::OutputQueue;
 use crate::service::{ConnectionContext, Handled, ResponseFuture, Service, ServiceResponse};
 use crate::stats::NetStats;
 use crate::transport::Transport;
 
 /// State that all connections of a server share.
-pub(crate) struct Shared<S> {
+pub(crate) struct SharedServerState<S> {
     pub(crate) service: Arc<S>,
     pub(crate) budget: MemoryBudget,
     pub(crate) pool: Arc<BufferPool>,
@@ -61,12 +61,12 @@ pub(crate) enum CloseReason {
 
 /// The time of the last traffic on a connection; the server uses it to choose idle connections to close.
 #[derive(Debug)]
-pub(crate) struct Activity {
+pub(crate) struct LastActivity {
     origin: std::time::Instant,
     last_us: AtomicU64,
 }
 
-impl Activity {
+impl LastActivity {
     pub(crate) fn new(origin: std::time::Instant) -> Self {
         let activity = Self { origin, last_us: AtomicU64::new(0) };
         activity.record(Instant::now());
@@ -74,7 +74,7 @@ impl Activity {
     }
 
     /// Microseconds since a reference instant that all connections share.
-    pub(crate) fn last(&self) -> u64 {
+    pub(crate) fn last_traffic_micros(&self) -> u64 {
         self.last_us.load(Relaxed)
     }
 
@@ -88,20 +88,20 @@ impl Activity {
 pub(crate) type DrainSignal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) struct Connection<S: Service> {
-    shared: Arc<Shared<S>>,
+    shared: Arc<SharedServerState<S>>,
     context: Arc<ConnectionContext>,
     /// `None` once the service has been notified that the connection closed.
     session: Option<S::Session>,
     stream: Transport,
     reader: FrameReader,
-    slots: VecDeque<Slot>,
-    output: Output,
+    slots: VecDeque<RequestSlot>,
+    output: OutputQueue,
     /// Set when the connection must be closed once the output is written.
     closing: Option<String>,
     waiting_for_budget: Option<Pin<Box<dyn Future<Output = MemoryPermit> + Send>>>,
     drain: Option<DrainSignal>,
     last_progress: Instant,
-    activity: Arc<Activity>,
+    activity: Arc<LastActivity>,
     /// For an incomplete frame that holds budget: when it began to hold it, and how many bytes have arrived since.
     partial_frame: Option<(Instant, usize)>,
     timer: Pin<Box<Sleep>>,
@@ -110,7 +110,7 @@ pub(crate) struct Connection<S: Service> {
 }
 
 /// One in-flight request. Responses are written in slot order.
-struct Slot {
+struct RequestSlot {
     state: SlotState,
     /// Released when the response is queued for writing.
     _memory: MemoryPermit,
@@ -130,10 +130,10 @@ enum ReadOutcome {
 
 impl<S: Service> Connection<S> {
     pub(crate) fn new(
-        shared: Arc<Shared<S>>,
+        shared: Arc<SharedServerState<S>>,
         context: Arc<ConnectionContext>,
         stream: Transport,
-        activity: Arc<Activity>,
+        activity: Arc<LastActivity>,
         drain: DrainSignal,
     ) -> Self {
         let now = Instant::now();
@@ -141,7 +141,7 @@ impl<S: Service> Connection<S> {
             session: Some(shared.service.open(&context)),
             reader: FrameReader::new(Arc::clone(&shared.pool)),
             slots: VecDeque::new(),
-            output: Output::default(),
+            output: OutputQueue::default(),
             closing: None,
             waiting_for_budget: None,
             drain: Some(drain),
@@ -287,10 +287,11 @@ impl<S: Service> Connection<S> {
     /// Moves completed responses to the output, stopping at the first pending request to preserve request order.
     fn collect_responses(&mut self) -> io::Result<()> {
         while self.closing.is_none() {
-            let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front() else {
+            let Some(RequestSlot { state: SlotState::Done(_), .. }) = self.slots.front() else {
                 return Ok(());
             };
-            let Some(Slot { state: SlotState::Done(response), .. }) = self.slots.pop_front() else {
+            let Some(RequestSlot { state: SlotState::Done(response), .. }) = self.slots.pop_front()
+            else {
                 return Ok(());
             };
             match response {
@@ -358,7 +359,7 @@ impl<S: Service> Connection<S> {
             let configured = self.shared.limits.frame_size_max;
             let Some(session) = &self.session else { return Err(CloseReason::Drained) };
             let limit = self.shared.service.frame_size_max(session, configured);
-            match self.reader.next(limit, &self.shared.budget) {
+            match self.reader.next_frame(limit, &self.shared.budget) {
                 Err(error) => {
                     // Requests before the malformed frame still get their responses.
                     self.close_after_pending(error.to_string());
@@ -376,13 +377,13 @@ impl<S: Service> Connection<S> {
                     return Ok(ReadOutcome::Progress);
                 }
                 Ok(ReadStep::NeedBytes) if dispatched > 0 => return Ok(ReadOutcome::Progress),
-                Ok(ReadStep::NeedBytes) => return self.fill(cx),
+                Ok(ReadStep::NeedBytes) => return self.read_from_socket(cx),
             }
         }
         Ok(ReadOutcome::Progress)
     }
 
-    fn fill(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
+    fn read_from_socket(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         match self.reader.poll_fill(cx, &mut self.stream, &self.shared.budget) {
             Poll::Pending => Ok(ReadOutcome::Blocked),
             Poll::Ready(Ok(0)) => Err(CloseReason::Peer),
@@ -409,7 +410,7 @@ impl<S: Service> Connection<S> {
         let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
         let mut next = || {
             free_slots = free_slots.checked_sub(1).filter(|_| accepts_many)?;
-            match self.reader.next(limit, &shared.budget) {
+            match self.reader.next_frame(limit, &shared.budget) {
                 Ok(ReadStep::Frame(frame, memory)) => Some((frame, memory)),
                 _ => None,
             }
@@ -436,14 +437,14 @@ impl<S: Service> Connection<S> {
             Handled::Now(response) => SlotState::Done(response),
             Handled::Later(response) => SlotState::Pending { response, needs_poll: true },
         };
-        self.slots.push_back(Slot { state, _memory: memory });
+        self.slots.push_back(RequestSlot { state, _memory: memory });
         is_last
     }
 
     fn close_after_pending(&mut self, reason: String) {
         let state = SlotState::Done(ServiceResponse::Close(reason.into()));
         let _memory = MemoryPermit::none();
-        self.slots.push_back(Slot { state, _memory });
+        self.slots.push_back(RequestSlot { state, _memory });
     }
 
     /// After the peer has closed its side, makes one last attempt to write the completed responses.

@@ -48,7 +48,7 @@ struct Entry {
 
 impl Entry {
     /// If a fetch is due and none is running, marks one as started and returns true; the caller must then run it.
-    fn begin_if_due(&mut self, now: Instant) -> bool {
+    fn claim_fetch_if_due(&mut self, now: Instant) -> bool {
         let interval = if self.error.is_some() { RETRY_AFTER } else { FRESH_FOR };
         let is_due =
             self.started.is_none() && self.ended.is_none_or(|ended| ended + interval <= now);
@@ -88,7 +88,7 @@ fn get_or_fetch(url: &str) -> FetchResult {
         cache.remove(&oldest);
     }
     let entry = cache.entry(url.to_owned()).or_default();
-    if entry.begin_if_due(Instant::now()) {
+    if entry.claim_fetch_if_due(Instant::now()) {
         let (owned_url, cached, timeout) =
             (url.to_owned(), entry.crls.clone(), entry.download_timeout());
         let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
@@ -156,8 +156,10 @@ fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
     endpoint.connect_timeout = WAIT_MAX;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let bytes = runtime.map_err(|error| error.to_string())?.block_on(endpoint.get());
-    let crls =
-        Crl::parse_all(&bytes.map_err(|error| ottla_types::with_causes(&error))?, "the response");
+    let crls = Crl::parse_all(
+        &bytes.map_err(|error| ottla_types::format_with_causes(&error))?,
+        "the response",
+    );
     crls.map_err(|error| error.to_string())
 }
 
@@ -168,18 +170,18 @@ mod tests {
     #[test]
     fn handshakes_wait_for_a_fetch_unless_the_last_one_failed() {
         let (mut entry, start) = (Entry::default(), Instant::now());
-        assert!(entry.begin_if_due(start) && !entry.begin_if_due(start));
+        assert!(entry.claim_fetch_if_due(start) && !entry.claim_fetch_if_due(start));
         assert_eq!(entry.deadline(start), Some(start + WAIT_MAX));
         assert_eq!(entry.deadline(start + WAIT_MAX), None);
         assert_eq!(entry.result().unwrap_err(), "no response within 5 s");
         entry.finish(Ok(Arc::default()), start);
-        assert!(!entry.begin_if_due(start + FRESH_FOR / 2));
+        assert!(!entry.claim_fetch_if_due(start + FRESH_FOR / 2));
 
         let stale = start + FRESH_FOR;
-        assert!(entry.begin_if_due(stale) && entry.deadline(stale).is_some());
+        assert!(entry.claim_fetch_if_due(stale) && entry.deadline(stale).is_some());
         entry.finish(Err("down".to_owned()), stale);
         assert!(entry.result().is_ok(), "the cached CRL survives an outage");
-        assert!(!entry.begin_if_due(stale) && entry.begin_if_due(stale + RETRY_AFTER));
+        assert!(!entry.claim_fetch_if_due(stale) && entry.claim_fetch_if_due(stale + RETRY_AFTER));
         assert_eq!(entry.deadline(stale + RETRY_AFTER), None);
         assert_eq!(entry.download_timeout(), WAIT_MAX);
         entry.finish(Err("timed out".to_owned()), stale + RETRY_AFTER + WAIT_MAX);

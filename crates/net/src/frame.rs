@@ -116,28 +116,29 @@ impl FrameReader {
     }
 
     /// The next frame, or what is needed to continue.
-    pub(crate) fn next(
+    pub(crate) fn next_frame(
         &mut self,
         limit: usize,
         budget: &MemoryBudget,
     ) -> Result<ReadStep, FrameError> {
         if self.large.is_some() {
-            return Ok(self.next_large(budget));
+            return Ok(self.continue_large_frame(budget));
         }
         let Some(size) = self.declared_size(limit)? else {
             return Ok(ReadStep::NeedBytes);
         };
         let total_len = SIZE_LEN + size;
         if total_len <= self.chunk.len() {
-            let Some(permit) = self.granted(size).or_else(|| budget.try_acquire(size)) else {
+            let Some(permit) = self.take_granted_permit(size).or_else(|| budget.try_acquire(size))
+            else {
                 return Ok(ReadStep::NeedBudget(size));
             };
-            return Ok(ReadStep::Frame(self.take_small(size), permit));
+            return Ok(ReadStep::Frame(self.take_small_frame(size), permit));
         }
-        if total_len <= self.chunk_limit() {
+        if total_len <= self.max_buffered_frame_size() {
             return Ok(ReadStep::NeedBytes);
         }
-        Ok(self.begin_large(size, budget))
+        Ok(self.begin_large_frame(size, budget))
     }
 
     fn declared_size(&self, limit: usize) -> Result<Option<usize>, FrameError> {
@@ -152,9 +153,9 @@ impl FrameReader {
         }
     }
 
-    fn begin_large(&mut self, size: usize, budget: &MemoryBudget) -> ReadStep {
+    fn begin_large_frame(&mut self, size: usize, budget: &MemoryBudget) -> ReadStep {
         let capacity = size.min(self.largest_seen.max(LARGE_INITIAL_LEN).max(self.chunk.len()));
-        let Some(permit) = self.charge(capacity, budget) else {
+        let Some(permit) = self.acquire_permit(capacity, budget) else {
             return ReadStep::NeedBudget(capacity);
         };
         let mut data = self.pool.take(capacity);
@@ -166,7 +167,7 @@ impl FrameReader {
         ReadStep::NeedBytes
     }
 
-    fn next_large(&mut self, budget: &MemoryBudget) -> ReadStep {
+    fn continue_large_frame(&mut self, budget: &MemoryBudget) -> ReadStep {
         let Some(mut large) = self.large.take() else {
             return ReadStep::NeedBytes;
         };
@@ -176,7 +177,7 @@ impl FrameReader {
         }
         if large.data.len() == large.capacity {
             let capacity = large.size.min(large.capacity.saturating_mul(GROWTH_FACTOR));
-            let Some(more) = self.charge(capacity - large.capacity, budget) else {
+            let Some(more) = self.acquire_permit(capacity - large.capacity, budget) else {
                 let missing = capacity - large.capacity;
                 self.large = Some(large);
                 return ReadStep::NeedBudget(missing);
@@ -192,17 +193,17 @@ impl FrameReader {
     }
 
     /// Uses the granted permit, or acquires one if the budget allows it now.
-    fn charge(&mut self, bytes: usize, budget: &MemoryBudget) -> Option<MemoryPermit> {
-        self.granted(bytes).or_else(|| budget.try_acquire_common(bytes))
+    fn acquire_permit(&mut self, bytes: usize, budget: &MemoryBudget) -> Option<MemoryPermit> {
+        self.take_granted_permit(bytes).or_else(|| budget.try_acquire_common(bytes))
     }
 
-    fn granted(&mut self, bytes: usize) -> Option<MemoryPermit> {
+    fn take_granted_permit(&mut self, bytes: usize) -> Option<MemoryPermit> {
         self.granted.take().filter(|permit| permit.bytes() == bytes)
     }
 
     /// Takes a frame out of the read buffer. A small frame is copied, because a long-running request (a long poll)
     /// would otherwise pin the whole buffer.
-    fn take_small(&mut self, size: usize) -> Bytes {
+    fn take_small_frame(&mut self, size: usize) -> Bytes {
         self.chunk.advance(SIZE_LEN);
         if size <= COPIED_FRAME_LEN_MAX {
             self.copies.extend_from_slice(self.chunk.get(..size).unwrap_or_default());
@@ -241,9 +242,9 @@ impl FrameReader {
     /// requests cannot keep several wide buffers alive.
     fn make_room(&mut self, budget: &MemoryBudget) {
         if self.wants_wide && self.wide_permit.is_none() {
-            self.wide_permit = budget.try_acquire_spare(WIDE_CHUNK_LEN);
+            self.wide_permit = budget.try_acquire_if_half_free(WIDE_CHUNK_LEN);
         }
-        let len = self.chunk_limit();
+        let len = self.max_buffered_frame_size();
         let needed = len - self.chunk.len().min(len);
         let free = self.chunk.capacity() - self.chunk.len();
         if needed <= free || self.chunk.try_reclaim(needed) {
@@ -262,7 +263,7 @@ impl FrameReader {
     }
 
     /// The largest frame, including its size field, that is received in the read buffer.
-    fn chunk_limit(&self) -> usize {
+    fn max_buffered_frame_size(&self) -> usize {
         if self.wide_permit.is_some() { WIDE_CHUNK_LEN } else { CHUNK_LEN }
     }
 }
@@ -292,7 +293,7 @@ mod tests {
     }
 
     /// Feeds `input` in pieces of `piece` bytes, and returns a description of each result.
-    fn run(input: &[u8], piece: usize) -> Vec<String> {
+    fn read_in_pieces(input: &[u8], piece: usize) -> Vec<String> {
         let budget = MemoryBudget::new(4 << 20);
         let mut reader = reader();
         let mut out = Vec::new();
@@ -300,7 +301,7 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &[];
         loop {
-            match reader.next(LIMIT, &budget) {
+            match reader.next_frame(LIMIT, &budget) {
                 Ok(ReadStep::Frame(frame, permit)) => {
                     assert_eq!(permit.bytes(), frame.len());
                     out.push(format!("{} {:?}", frame.len(), frame.first()));
@@ -338,7 +339,7 @@ mod tests {
     #[test]
     fn frames_are_independent_of_read_boundaries() {
         let input = frames(&[1, 40_000, 300_000, 7, 32_764, 32_765, 900_000, 2]);
-        let expected = run(&input, usize::MAX);
+        let expected = read_in_pieces(&input, usize::MAX);
         assert_eq!(
             expected,
             [
@@ -354,13 +355,13 @@ mod tests {
             ]
         );
         for piece in [1, 3, 4, 5, 1_000, 32_767, 65_536, 65_537] {
-            assert_eq!(run(&input, piece), expected, "pieces of {piece}");
+            assert_eq!(read_in_pieces(&input, piece), expected, "pieces of {piece}");
         }
     }
 
     #[test]
     fn size_is_validated_before_allocation() {
-        let bad = |size: i32| run(&size.to_be_bytes(), 4).remove(0);
+        let bad = |size: i32| read_in_pieces(&size.to_be_bytes(), 4).remove(0);
         assert_eq!(bad(0), "frame size 0 is not positive");
         assert_eq!(bad(-1), "frame size -1 is not positive");
         assert_eq!(bad(i32::MIN), "frame size -2147483648 is not positive");
@@ -372,7 +373,7 @@ mod tests {
                 "{message}"
             );
         }
-        assert_eq!(run(&frames(&[LIMIT]), 50_000).remove(0), "1048576 Some(0)");
+        assert_eq!(read_in_pieces(&frames(&[LIMIT]), 50_000).remove(0), "1048576 Some(0)");
     }
 
     #[test]
@@ -382,7 +383,7 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &LIMIT_SIZE.to_be_bytes();
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
+        assert!(matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
         assert_eq!(budget.used(), LARGE_INITIAL_LEN);
         assert!(reader.holds_budget());
         drop(reader);
@@ -397,10 +398,12 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &frames(&[6]);
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBudget(6))));
+        assert!(matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::NeedBudget(6))));
         drop(other);
         reader.grant(budget.try_acquire(6).unwrap());
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::Frame(f, _)) if f.len() == 6));
+        assert!(
+            matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::Frame(f, _)) if f.len() == 6)
+        );
         assert!(!reader.holds_budget());
     }
 
@@ -412,7 +415,7 @@ mod tests {
             let input = frames(sizes);
             let (mut source, mut fills, mut received) = (&input[..], 0, 0);
             while received < sizes.len() {
-                match reader.next(LIMIT, budget).unwrap() {
+                match reader.next_frame(LIMIT, budget).unwrap() {
                     ReadStep::Frame(..) => received += 1,
                     ReadStep::NeedBytes => {
                         let _ = reader.poll_fill(&mut cx, &mut source, budget);
@@ -437,8 +440,10 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &frames(&[6]);
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        let Ok(ReadStep::Frame(frame, _)) = reader.next(LIMIT, &budget) else { panic!("no frame") };
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
+        let Ok(ReadStep::Frame(frame, _)) = reader.next_frame(LIMIT, &budget) else {
+            panic!("no frame")
+        };
+        assert!(matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
         let (mut near, _far) = tokio::io::duplex(8);
         assert!(reader.poll_fill(&mut cx, &mut near, &budget).is_pending());
         assert_eq!((reader.chunk.capacity(), &frame[..]), (0, &[0u8; 6][..]));

@@ -83,7 +83,7 @@ pub(crate) async fn complete_handshake(
     session: &mut rustls::Connection,
     timeout: Duration,
 ) -> Result<(), HandshakeError> {
-    with_timeout(timeout, exchange(stream, session)).await
+    with_timeout(timeout, exchange_handshake_messages(stream, session)).await
 }
 
 /// The server side of a handshake. The session is created only once the client sends data, so a silent client uses
@@ -104,7 +104,7 @@ pub(crate) async fn accept(
             .map(|session| Box::new(rustls::Connection::from(session)));
         let mut session =
             session.map_err(|error| HandshakeError::Rejected(describe_error(&error)))?;
-        exchange(stream, &mut session).await?;
+        exchange_handshake_messages(stream, &mut session).await?;
         Ok(session)
     };
     with_timeout(timeout, handshake).await
@@ -120,7 +120,7 @@ async fn with_timeout<T>(
     tokio::time::timeout(timeout, handshake).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
-async fn exchange(
+async fn exchange_handshake_messages(
     stream: &TcpStream,
     session: &mut rustls::Connection,
 ) -> Result<(), HandshakeError> {

@@ -192,7 +192,7 @@ impl Endpoint {
             let read = tokio::task::spawn_blocking(move || read_file(&path, max)).await;
             return read.unwrap_or_else(|error| Err(FetchError::File(error.into())));
         }
-        let response = self.exchange(Request::get(self.path()), Bytes::new()).await?;
+        let response = self.send_and_read_response(Request::get(self.path()), Bytes::new()).await?;
         if response.status == 200 {
             Ok(response.body)
         } else {
@@ -209,14 +209,14 @@ impl Endpoint {
         authorization: &str,
         form: String,
     ) -> Result<HttpResponse, FetchError> {
-        self.submit(Some(authorization), form).await
+        self.post_form(Some(authorization), form).await
     }
 
     /// Like [`Self::post`], but the `Authorization` header is optional, because the form may contain the credentials.
     ///
     /// # Errors
     /// See [`Self::post`].
-    pub async fn submit(
+    pub async fn post_form(
         &self,
         authorization: Option<&str>,
         form: String,
@@ -230,7 +230,17 @@ impl Endpoint {
             authorization.set_sensitive(true);
             request = request.header(AUTHORIZATION, authorization);
         }
-        self.exchange(request, form.into()).await
+        self.send_and_read_response(request, form.into()).await
+    }
+
+    /// Deprecated alias of [`Self::post_form`].
+    #[deprecated(since = "0.1.2", note = "renamed to `post_form`")]
+    pub async fn submit(
+        &self,
+        authorization: Option<&str>,
+        form: String,
+    ) -> Result<HttpResponse, FetchError> {
+        self.post_form(authorization, form).await
     }
 
     /// Posts a body of any type with these headers, and returns the response regardless of its status.
@@ -242,7 +252,7 @@ impl Endpoint {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<HttpResponse, FetchError> {
-        self.exchange(with_headers(Request::post(self.path()), headers), body).await
+        self.send_and_read_response(with_headers(Request::post(self.path()), headers), body).await
     }
 
     /// The path and query of an HTTP endpoint.
@@ -253,7 +263,7 @@ impl Endpoint {
         }
     }
 
-    async fn exchange(
+    async fn send_and_read_response(
         &self,
         request: http::request::Builder,
         body: Bytes,
@@ -280,7 +290,7 @@ impl Endpoint {
         let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
         response.map_err(|error| match error.kind() {
             io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
-            _ => FetchError::Http(ottla_types::with_causes(&error)),
+            _ => FetchError::Http(ottla_types::format_with_causes(&error)),
         })
     }
 
@@ -296,7 +306,7 @@ impl Endpoint {
         if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
             let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
             if let Ok(Err(error)) = reloaded {
-                let error = ottla_types::with_causes(&error);
+                let error = ottla_types::format_with_causes(&error);
                 tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
             }
         }
@@ -316,7 +326,7 @@ impl Endpoint {
         };
         let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
         let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
-        connection.map_err(|error| FetchError::Http(ottla_types::with_causes(&error)))
+        connection.map_err(|error| FetchError::Http(ottla_types::format_with_causes(&error)))
     }
 }
 
@@ -487,7 +497,7 @@ mod tests {
     }
 
     /// Serves one request with the given response; returns the request and the client's result.
-    async fn exchange(response: &str) -> (String, Result<HttpResponse, FetchError>) {
+    async fn post_to_mock_server(response: &str) -> (String, Result<HttpResponse, FetchError>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/token?a=b", listener.local_addr().unwrap());
         let mut endpoint = Endpoint::parse(&url).unwrap();
@@ -508,7 +518,7 @@ mod tests {
     #[tokio::test]
     async fn post_sends_the_form_and_returns_the_response() {
         let (request, response) =
-            exchange("HTTP/1.1 400 Bad\r\ncontent-length: 4\r\n\r\nhush").await;
+            post_to_mock_server("HTTP/1.1 400 Bad\r\ncontent-length: 4\r\n\r\nhush").await;
         assert!(request.starts_with("POST /token?a=b HTTP/1.1\r\n"), "{request}");
         assert!(request.contains("host: 127.0.0.1:"), "{request}");
         assert!(request.contains("authorization: Basic hush\r\n"), "{request}");
@@ -519,18 +529,19 @@ mod tests {
 
     #[tokio::test]
     async fn missing_or_invalid_response_is_an_error() {
-        let (_, silent) = exchange("").await;
+        let (_, silent) = post_to_mock_server("").await;
         assert!(matches!(silent, Err(FetchError::Http(_) | FetchError::TimedOut(_))), "{silent:?}");
-        let (_, other) = exchange("SSH-2.0-OpenSSH\r\n\r\n").await;
+        let (_, other) = post_to_mock_server("SSH-2.0-OpenSSH\r\n\r\n").await;
         assert!(matches!(other, Err(FetchError::Http(_))), "{other:?}");
-        let (_, long) = exchange("HTTP/1.1 200 OK\r\ncontent-length: 9999999\r\n\r\n").await;
+        let (_, long) =
+            post_to_mock_server("HTTP/1.1 200 OK\r\ncontent-length: 9999999\r\n\r\n").await;
         assert!(long.is_err(), "{long:?}");
         let missing = Endpoint::parse("file:///no/such/file").unwrap().get().await;
         assert!(matches!(missing, Err(FetchError::File(_))), "{missing:?}");
     }
 
     /// The path of a test store in the `tls` crate; every password is `secret`.
-    fn store(name: &str) -> Option<PathBuf> {
+    fn test_store_path(name: &str) -> Option<PathBuf> {
         Some(format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR")).into())
     }
 
@@ -538,7 +549,7 @@ mod tests {
     async fn https_fetch_requires_a_trusted_certificate() {
         let mut server_tls = TlsSettings::default();
         (server_tls.key_store, server_tls.key_store_type) =
-            (store("server.p12"), StoreType::Pkcs12);
+            (test_store_path("server.p12"), StoreType::Pkcs12);
         server_tls.key_store_password = Some("secret".into());
         let server_tls = server_tls.server_config().unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -560,16 +571,16 @@ mod tests {
         let mut endpoint = Endpoint::parse(&url).unwrap();
         let mut trust = TlsSettings::default();
         (trust.trust_store, trust.trust_store_password) =
-            (store("trust.jks"), Some("secret".into()));
+            (test_store_path("trust.jks"), Some("secret".into()));
         endpoint.tls = Some(Arc::new(ClientTls::client(trust).unwrap()));
         assert_eq!(endpoint.get().await.unwrap().len(), 100_000);
         // Replace the loaded trust store with one that lacks the server's CA; the next fetch must reload it and fail.
         let path = std::env::temp_dir().join(format!("ottla-https-{}.pem", std::process::id()));
-        std::fs::copy(store("ca.pem").unwrap(), &path).unwrap();
+        std::fs::copy(test_store_path("ca.pem").unwrap(), &path).unwrap();
         let mut other = TlsSettings::default();
         (other.trust_store, other.trust_store_type) = (Some(path.clone()), StoreType::Pem);
         endpoint.tls = Some(Arc::new(ClientTls::client(other).unwrap()));
-        std::fs::copy(store("self-signed.pem").unwrap(), &path).unwrap();
+        std::fs::copy(test_store_path("self-signed.pem").unwrap(), &path).unwrap();
         let error = endpoint.get().await.unwrap_err();
         assert!(matches!(error, FetchError::Connect(ConnectError::Insecure { .. })), "{error}");
         std::fs::remove_file(path).unwrap();

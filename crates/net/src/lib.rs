@@ -42,7 +42,7 @@ pub use frame::FrameError;
 pub use handshake::TlsPeer;
 pub use http::{Endpoint, FetchError, HttpConnection, HttpResponse, InvalidUrl, StreamingResponse};
 pub use listener::{
-    BindError, BoundListener, ListenerOptions, canonical, is_near_open_files_max, java_text,
+    BindError, BoundListener, ListenerOptions, canonical, format_like_java, is_near_open_files_max,
 };
 pub use outbound::{CallError, ConnectError, Outbound, OutboundOptions};
 pub use quota::{ConnectionLimits, ListenerLimits};
@@ -58,6 +58,9 @@ pub use ResponseFuture as AnswerFuture;
 #[deprecated(since = "0.1.2", note = "renamed to `ServiceResponse`")]
 #[doc(hidden)]
 pub use ServiceResponse as Answer;
+#[deprecated(since = "0.1.2", note = "renamed to `format_like_java`")]
+#[doc(hidden)]
+pub use format_like_java as java_text;
 
 /// Deprecated alias of [`HttpResponse`].
 #[deprecated(since = "0.1.2", note = "renamed to `HttpResponse`")]

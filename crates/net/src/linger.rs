@@ -27,7 +27,7 @@ pub(crate) async fn wait_for_peer_close(
     if stream.shutdown().await.is_err() {
         return;
     }
-    let mut closed = pin!(tokio::time::timeout(LINGER_TIMEOUT, discard(stream)));
+    let mut closed = pin!(tokio::time::timeout(LINGER_TIMEOUT, discard_input(stream)));
     let mut stopping = pin!(stopping);
     std::future::poll_fn(|cx| {
         let is_done = closed.as_mut().poll(cx).is_ready() || stopping.as_mut().poll(cx).is_ready();
@@ -42,10 +42,10 @@ pub(crate) async fn linger_on_shutdown(stream: &mut Transport) {
     if !matches!(stream.tcp().try_read(&mut byte), Ok(1)) || stream.shutdown().await.is_err() {
         return;
     }
-    let _ = tokio::time::timeout(SHUTDOWN_LINGER_TIMEOUT, discard(stream)).await;
+    let _ = tokio::time::timeout(SHUTDOWN_LINGER_TIMEOUT, discard_input(stream)).await;
 }
 
-async fn discard(stream: &Transport) {
+async fn discard_input(stream: &Transport) {
     let mut buffer = vec![0; 16 << 10];
     let mut remaining = DISCARD_BYTES_MAX;
     while stream.tcp().readable().await.is_ok() {

@@ -122,7 +122,7 @@ impl BoundListener {
     /// Fails if the host does not resolve or the address cannot be bound.
     pub fn bind(options: ListenerOptions) -> Result<Self, BindError> {
         let address = resolve(&options)?;
-        let opened = open(&options, address).and_then(|socket| {
+        let opened = open_listener(&options, address).and_then(|socket| {
             let mut bound = socket.local_addr()?;
             // Report the address as configured, even if a dual-stack socket serves it.
             if !options.host.is_empty() && address.ip().is_unspecified() {
@@ -213,7 +213,7 @@ fn bind_ipv6_localhost(
     }
 }
 
-fn open(options: &ListenerOptions, address: SocketAddr) -> io::Result<TcpListener> {
+fn open_listener(options: &ListenerOptions, address: SocketAddr) -> io::Result<TcpListener> {
     let is_dual_stack = address.ip().is_unspecified() && !options.one_family;
     let socket = if is_dual_stack {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
@@ -278,7 +278,7 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
 
 /// An address as Java prints it: IPv6 with all eight groups and the scope. Kafka uses this form in its protocol and
 /// metrics.
-pub fn java_text(address: SocketAddr) -> String {
+pub fn format_like_java(address: SocketAddr) -> String {
     let SocketAddr::V6(v6) = canonical(address) else {
         return address.ip().to_canonical().to_string();
     };
@@ -348,13 +348,14 @@ mod tests {
 
     #[test]
     fn addresses_are_formatted_as_in_java() {
-        let text = |address: &str| java_text(SocketAddr::new(address.parse().unwrap(), 9092));
+        let text =
+            |address: &str| format_like_java(SocketAddr::new(address.parse().unwrap(), 9092));
         assert_eq!(text("127.0.0.1"), "127.0.0.1");
         assert_eq!(text("::ffff:10.1.2.3"), "10.1.2.3");
         assert_eq!(text("::1"), "0:0:0:0:0:0:0:1");
         assert_eq!(text("2001:db8::A:0:1"), "2001:db8:0:0:0:a:0:1");
         let link = SocketAddrV6::new("fe80::1".parse().unwrap(), 9092, 0, 2);
-        assert_eq!(java_text(link.into()), "fe80:0:0:0:0:0:0:1%2");
+        assert_eq!(format_like_java(link.into()), "fe80:0:0:0:0:0:0:1%2");
     }
 
     #[tokio::test]

@@ -27,7 +27,7 @@ use crate::buffer::BufferPool;
 use crate::frame::{FrameReader, ReadStep};
 use crate::handshake::{HandshakeError, complete_handshake};
 use crate::listener::canonical;
-use crate::output::Output;
+use crate::output::OutputQueue;
 use crate::transport::{TlsWriter, split};
 
 /// Limits of an outbound connection.
@@ -387,7 +387,7 @@ enum Writer {
 }
 
 impl Writer {
-    async fn flush(&self, output: &mut Output) -> io::Result<()> {
+    async fn flush(&self, output: &mut OutputQueue) -> io::Result<()> {
         let mut written = 0;
         std::future::poll_fn(|cx| match self {
             Self::Plain(stream) => output.poll_flush(cx, stream.as_ref(), &mut written),
@@ -455,7 +455,7 @@ pub(crate) async fn connect_any(
 }
 
 async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, state: Arc<State>) {
-    let mut output = Output::default();
+    let mut output = OutputQueue::default();
     while let Some(request) = requests.recv().await {
         let mut next = Some(request);
         // Requests that were queued in the meantime are sent with the same write.
@@ -483,10 +483,10 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
     // `FrameReader` requires a budget, but responses need none: the caller already limits its requests.
     let budget = MemoryBudget::new(usize::MAX);
     loop {
-        match reader.next(size_max, &budget) {
+        match reader.next_frame(size_max, &budget) {
             Err(error) => return state.fail(Failure::Protocol(error.to_string())),
             Ok(ReadStep::Frame(frame, _)) => {
-                if let Err(reason) = deliver(&state, frame) {
+                if let Err(reason) = deliver_response(&state, frame) {
                     return state.fail(Failure::Protocol(reason));
                 }
             }
@@ -505,7 +505,7 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
 }
 
 /// Passes a response to the oldest pending request, since Kafka responds in order. Fails if the correlation ids differ.
-fn deliver(state: &State, frame: Bytes) -> Result<(), String> {
+fn deliver_response(state: &State, frame: Bytes) -> Result<(), String> {
     let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
     let Some(correlation_id) = correlation_id else {
         return Err("response without a correlation id".to_owned());

@@ -19,20 +19,20 @@ use crate::buffer::SCRATCH_LEN;
 use crate::transport::TlsWriter;
 
 #[derive(Debug, Default)]
-pub(crate) struct Output {
-    queue: VecDeque<Item>,
+pub(crate) struct OutputQueue {
+    queue: VecDeque<OutputPart>,
     /// Bytes at the front of the queue that are encrypted but not yet sent.
     encrypted_len: usize,
 }
 
 #[derive(Debug)]
-enum Item {
+enum OutputPart {
     Size { prefix: [u8; 4], sent: usize },
     Bytes(Bytes),
     File(FileRange),
 }
 
-impl Output {
+impl OutputQueue {
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -42,11 +42,11 @@ impl Output {
         let len: usize = parts.iter().map(Part::len).sum();
         let size = i32::try_from(len)
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "frame exceeds 2 GiB"))?;
-        self.queue.push_back(Item::Size { prefix: size.to_be_bytes(), sent: 0 });
+        self.queue.push_back(OutputPart::Size { prefix: size.to_be_bytes(), sent: 0 });
         self.queue.extend(parts.into_iter().filter(|part| !part.is_empty()).map(
             |part| match part {
-                Part::Bytes(bytes) => Item::Bytes(bytes),
-                Part::File(range) => Item::File(range),
+                Part::Bytes(bytes) => OutputPart::Bytes(bytes),
+                Part::File(range) => OutputPart::File(range),
             },
         ));
         Ok(())
@@ -103,9 +103,9 @@ impl Output {
         let mut range = None;
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             let bytes: &[u8] = match item {
-                Item::Size { prefix, sent } => prefix.get(*sent..).unwrap_or(&[]),
-                Item::Bytes(bytes) => bytes,
-                Item::File(file) => {
+                OutputPart::Size { prefix, sent } => prefix.get(*sent..).unwrap_or(&[]),
+                OutputPart::Bytes(bytes) => bytes,
+                OutputPart::File(file) => {
                     range = Some(file);
                     break;
                 }
@@ -135,7 +135,7 @@ impl Output {
     }
 
     fn write_once(&self, stream: &TcpStream) -> io::Result<usize> {
-        if let Some(Item::File(range)) = self.queue.front() {
+        if let Some(OutputPart::File(range)) = self.queue.front() {
             return send_file(stream, range);
         }
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -143,9 +143,11 @@ impl Output {
         let mut has_more = false;
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             *slot = match item {
-                Item::Size { prefix, sent } => IoSlice::new(prefix.get(*sent..).unwrap_or(&[])),
-                Item::Bytes(bytes) => IoSlice::new(bytes),
-                Item::File(_) => {
+                OutputPart::Size { prefix, sent } => {
+                    IoSlice::new(prefix.get(*sent..).unwrap_or(&[]))
+                }
+                OutputPart::Bytes(bytes) => IoSlice::new(bytes),
+                OutputPart::File(_) => {
                     has_more = true;
                     break;
                 }
@@ -159,9 +161,9 @@ impl Output {
     fn advance(&mut self, mut sent: usize) {
         while let Some(item) = self.queue.front_mut() {
             let remaining = match item {
-                Item::Size { prefix, sent } => prefix.len() - *sent,
-                Item::Bytes(bytes) => bytes.len(),
-                Item::File(range) => range.len,
+                OutputPart::Size { prefix, sent } => prefix.len() - *sent,
+                OutputPart::Bytes(bytes) => bytes.len(),
+                OutputPart::File(range) => range.len,
             };
             if remaining <= sent {
                 sent -= remaining;
@@ -169,9 +171,9 @@ impl Output {
                 continue;
             }
             match item {
-                Item::Size { sent: done, .. } => *done += sent,
-                Item::Bytes(bytes) => bytes.advance(sent),
-                Item::File(range) => {
+                OutputPart::Size { sent: done, .. } => *done += sent,
+                OutputPart::Bytes(bytes) => bytes.advance(sent),
+                OutputPart::File(range) => {
                     range.position += sent as u64;
                     range.len -= sent;
                 }

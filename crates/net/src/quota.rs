@@ -256,7 +256,7 @@ impl ConnectionQuotas {
     }
 
     /// Number of connections above the limit, by group.
-    pub(crate) fn excess(&self) -> Vec<(u8, usize)> {
+    pub(crate) fn excess_by_group(&self) -> Vec<(u8, usize)> {
         let mut groups: Vec<u8> = self.listeners.iter().map(|listener| listener.group).collect();
         groups.sort_unstable();
         groups.dedup();
@@ -324,7 +324,7 @@ mod tests {
     }
 
     /// A client listener, an inter-broker listener, and a controller listener in a separate group.
-    fn quota(change: impl FnOnce(&mut ConnectionLimits)) -> ConnectionQuotas {
+    fn quotas_with_limits(change: impl FnOnce(&mut ConnectionLimits)) -> ConnectionQuotas {
         let mut limits = ConnectionLimits::default();
         change(&mut limits);
         ConnectionQuotas::new(
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn protected_listener_is_exempt_from_max_connections() {
-        let mut quota = quota(|limits| limits.total_max = 2);
+        let mut quota = quotas_with_limits(|limits| limits.total_max = 2);
         assert_eq!(
             (quota.try_admit(1, 0, ip(1)), quota.try_admit(2, 0, ip(1))),
             (ADMITTED, ADMITTED)
@@ -345,7 +345,7 @@ mod tests {
         assert_eq!(quota.try_admit(3, 0, ip(1)), CountDecision::Full);
         assert_eq!(quota.try_admit(4, 1, ip(1)), CountDecision::Admitted { excess: 1 });
         assert_eq!([1, 2, 4].map(|id| quota.is_evictable(id, 0)), [true, true, false]);
-        assert_eq!(quota.excess(), [(0, 1)]);
+        assert_eq!(quota.excess_by_group(), [(0, 1)]);
         assert_eq!(
             quota.try_admit(5, 2, ip(1)),
             ADMITTED,
@@ -353,7 +353,7 @@ mod tests {
         );
         quota.release(1);
         quota.release(1);
-        assert_eq!((quota.count(), quota.excess()), (3, vec![]));
+        assert_eq!((quota.count(), quota.excess_by_group()), (3, vec![]));
         assert_eq!(quota.try_admit(6, 0, ip(1)), CountDecision::Full);
         quota.set_limits(ConnectionLimits::default());
         assert_eq!(quota.try_admit(6, 0, ip(1)), ADMITTED);
@@ -362,8 +362,9 @@ mod tests {
     #[test]
     fn listener_connection_limit_applies_only_to_that_listener() {
         let listener_limits = ListenerLimits { connections_max: 1, ..ListenerLimits::default() };
-        let mut quota =
-            quota(|limits| limits.listeners = [("B".to_owned(), listener_limits)].into());
+        let mut quota = quotas_with_limits(|limits| {
+            limits.listeners = [("B".to_owned(), listener_limits)].into()
+        });
         assert_eq!(
             (quota.try_admit(1, 1, ip(1)), quota.try_admit(2, 1, ip(2))),
             (ADMITTED, CountDecision::Full)
@@ -375,7 +376,7 @@ mod tests {
 
     #[test]
     fn per_ip_limit_applies_across_listeners() {
-        let mut quota = quota(|limits| {
+        let mut quota = quotas_with_limits(|limits| {
             limits.per_ip_max = 1;
             limits.per_ip_overrides = [(ip(9), 0), (ip(2), 2)].into();
         });
@@ -394,7 +395,7 @@ mod tests {
 
     #[test]
     fn rejected_ip_leaves_no_entry() {
-        let mut quota = quota(|limits| limits.per_ip_max = 0);
+        let mut quota = quotas_with_limits(|limits| limits.per_ip_max = 0);
         for last in 1..100 {
             assert_eq!(quota.try_admit(last.into(), 0, ip(last)), CountDecision::Rejected);
         }
@@ -403,7 +404,7 @@ mod tests {
 
     #[test]
     fn creation_rate_allows_a_burst_then_throttles() {
-        let mut quota = quota(|limits| limits.rate_max = 5);
+        let mut quota = quotas_with_limits(|limits| limits.rate_max = 5);
         let at = Duration::from_millis;
         let burst: Vec<_> = (0..50).map(|_| quota.throttle_time(0, at(1000))).collect();
         assert_eq!(burst, [Duration::ZERO; 50]);
@@ -424,7 +425,7 @@ mod tests {
     #[test]
     fn listener_creation_rate_applies_only_to_that_listener() {
         let listener_limits = ListenerLimits { rate_max: 0, ..ListenerLimits::default() };
-        let mut quota = quota(|limits| {
+        let mut quota = quotas_with_limits(|limits| {
             limits.listeners = [("B".to_owned(), listener_limits)].into();
             limits.rate_window = Duration::from_secs(1);
         });
@@ -436,7 +437,7 @@ mod tests {
 
     #[test]
     fn ip_above_its_creation_rate_is_rejected() {
-        let mut quota = quota(|limits| {
+        let mut quota = quotas_with_limits(|limits| {
             limits.ip_rates = [(ip(1), 1)].into();
             limits.ip_rate_default = Some(1000);
             limits.rate_window = Duration::from_secs(2);

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use crate::acceptors::ListenersHandle;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
-use crate::connection::{Activity, Connection, DrainSignal, Limits, Shared};
+use crate::connection::{Connection, DrainSignal, LastActivity, Limits, SharedServerState};
 use crate::handshake::{HandshakeError, TlsPeer};
 use crate::handshake_pool::HandshakePool;
 use crate::listener::{BoundListener, canonical, configure_socket};
@@ -102,7 +102,7 @@ impl Server {
         let open = Arc::clone(&limits.0);
         let budget = options.budget.clone();
         let addresses = listeners.iter().map(|l| (Arc::clone(&l.name), l.address)).collect();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedServerState {
             service,
             budget: options.budget.clone(),
             pool: Arc::new(BufferPool::default()),
@@ -135,7 +135,7 @@ impl Server {
         listeners
             .into_iter()
             .enumerate()
-            .for_each(|(index, listener)| handle.add_at(listener, index));
+            .for_each(|(index, listener)| handle.add_with_index(listener, index));
         Self { addresses, stats, budget, draining, listeners: handle, open }
     }
 
@@ -221,7 +221,7 @@ impl LimitsHandle {
     pub fn set(&self, limits: ConnectionLimits) {
         let mut table = self.0.table.lock();
         table.quota.set_limits(limits);
-        for (group, excess) in table.quota.excess() {
+        for (group, excess) in table.quota.excess_by_group() {
             table.close_least_recently_used(group, excess);
         }
         drop(table);
@@ -257,7 +257,7 @@ struct ConnectionTable {
 #[derive(Debug)]
 struct OpenConnection {
     task: Option<JoinHandle<()>>,
-    activity: Arc<Activity>,
+    activity: Arc<LastActivity>,
 }
 
 impl ConnectionTable {
@@ -268,7 +268,7 @@ impl ConnectionTable {
         }
         let started = self.open.iter().filter(|(_, open)| open.task.is_some());
         let mut candidates: Vec<_> =
-            started.map(|(id, open)| (open.activity.last(), *id)).collect();
+            started.map(|(id, open)| (open.activity.last_traffic_micros(), *id)).collect();
         candidates.retain(|(_, id)| self.quota.is_evictable(*id, group));
         candidates.sort_unstable();
         for (_, id) in candidates.into_iter().take(count) {
@@ -326,7 +326,7 @@ impl OpenConnections {
                     CountDecision::Full => {}
                     CountDecision::Admitted { excess } => {
                         table.close_least_recently_used(group, excess);
-                        let activity = Arc::new(Activity::new(self.origin));
+                        let activity = Arc::new(LastActivity::new(self.origin));
                         let open = OpenConnection { task: None, activity: Arc::clone(&activity) };
                         table.open.insert(id, open);
                         return Ok(Admission { open: Arc::clone(self), id, activity });
@@ -337,7 +337,7 @@ impl OpenConnections {
         }
     }
 
-    fn attach(&self, id: u64, task: JoinHandle<()>) {
+    fn attach_task(&self, id: u64, task: JoinHandle<()>) {
         // The entry is missing if the task has already exited.
         if let Some(open) = self.table.lock().open.get_mut(&id) {
             open.task = Some(task);
@@ -369,7 +369,7 @@ impl OpenConnections {
 struct Admission {
     open: Arc<OpenConnections>,
     id: u64,
-    activity: Arc<Activity>,
+    activity: Arc<LastActivity>,
 }
 
 impl Drop for Admission {
@@ -386,7 +386,7 @@ impl Drop for Admission {
 struct Acceptor<S: Service> {
     listener: BoundListener,
     index: usize,
-    shared: Arc<Shared<S>>,
+    shared: Arc<SharedServerState<S>>,
     open: Arc<OpenConnections>,
     ids: Arc<AtomicU64>,
     drained: watch::Receiver<bool>,
@@ -474,7 +474,7 @@ impl<S: Service> Acceptor<S> {
         let task = tokio::spawn(async move {
             // The guard releases the connection's quota when the task ends, even if it is aborted or panics.
             let _admission = admission;
-            let _closed = CloseCounter(Arc::clone(&shared.stats));
+            let _closed = CountOnCloseGuard(Arc::clone(&shared.stats));
             let stream = match handshakes {
                 None => Transport::Plain(stream),
                 Some(pool) => {
@@ -487,13 +487,13 @@ impl<S: Service> Acceptor<S> {
             };
             Connection::new(shared, Arc::new(context), stream, activity, drain).run().await;
         });
-        self.open.attach(id, task);
+        self.open.attach_task(id, task);
     }
 }
 
 /// The server side of a TLS handshake; `None` if it fails or the server stops.
 async fn accept_tls<S: Service>(
-    shared: &Shared<S>,
+    shared: &SharedServerState<S>,
     context: &mut ConnectionContext,
     stream: TcpStream,
     pool: &HandshakePool,
@@ -523,9 +523,9 @@ async fn accept_tls<S: Service>(
     }
 }
 
-struct CloseCounter(Arc<NetStats>);
+struct CountOnCloseGuard(Arc<NetStats>);
 
-impl Drop for CloseCounter {
+impl Drop for CountOnCloseGuard {
     fn drop(&mut self) {
         NetStats::add(&self.0.closed, 1);
     }

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::buffer::{BufferPool, CHUNK_LEN};
-use crate::output::Output;
+use crate::output::OutputQueue;
 
 /// The stream of an accepted connection.
 pub(crate) enum Transport {
@@ -33,10 +33,10 @@ impl Transport {
         }
     }
 
-    /// Writes the queued output; see [`Output::poll_flush`].
+    /// Writes the queued output; see [`OutputQueue::poll_flush`].
     pub(crate) fn poll_flush(
         &self,
-        output: &mut Output,
+        output: &mut OutputQueue,
         cx: &mut Context<'_>,
         written: &mut usize,
     ) -> Poll<io::Result<()>> {

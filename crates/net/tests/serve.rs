@@ -128,15 +128,15 @@ impl TestServer {
         tokio::time::timeout(TIMEOUT, self.events.recv()).await.unwrap().unwrap()
     }
 
-    fn release(&mut self, gate: &str) {
+    fn open_gate(&mut self, gate: &str) {
         self.gates.remove(gate).unwrap().send(()).unwrap();
     }
 
-    async fn peer(&self) -> Peer {
+    async fn connect_peer(&self) -> Peer {
         Peer(TcpStream::connect(("127.0.0.1", self.port)).await.unwrap())
     }
 
-    async fn outbound(&self) -> Outbound {
+    async fn connect_outbound(&self) -> Outbound {
         Outbound::connect("127.0.0.1", self.port, &OutboundOptions::default()).await.unwrap()
     }
 }
@@ -156,7 +156,7 @@ impl Peer {
         self.0.write_all(&bytes).await.unwrap();
     }
 
-    async fn frame(&mut self) -> Option<Vec<u8>> {
+    async fn read_frame(&mut self) -> Option<Vec<u8>> {
         let read = async {
             let size = self.0.read_i32().await.ok()?;
             let mut frame = vec![0; usize::try_from(size).unwrap()];
@@ -167,20 +167,22 @@ impl Peer {
     }
 
     async fn read_response(&mut self) -> Option<String> {
-        self.frame().await.map(|frame| String::from_utf8_lossy(&frame[4..]).trim_end().to_owned())
+        self.read_frame()
+            .await
+            .map(|frame| String::from_utf8_lossy(&frame[4..]).trim_end().to_owned())
     }
 }
 
 #[tokio::test]
 async fn responses_are_sent_in_request_order_while_requests_overlap() {
     let mut fixture = start_server(&["a", "b"], ServerOptions::default());
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["wait a", "wait b", "nothing", "now c"]).await;
     for started in ["wait a", "wait b", "nothing", "now c"] {
         assert_eq!(fixture.next_event().await, started);
     }
-    fixture.release("b");
-    fixture.release("a");
+    fixture.open_gate("b");
+    fixture.open_gate("a");
     for expected in ["wait a", "wait b", "now c"] {
         assert_eq!(peer.read_response().await.unwrap(), expected);
     }
@@ -190,19 +192,19 @@ async fn responses_are_sent_in_request_order_while_requests_overlap() {
 async fn reading_stops_at_the_in_flight_limit() {
     let options = options(|o| o.in_flight_max = 2);
     let mut fixture = start_server(&["a", "b"], options);
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["wait a", "wait b", "now c"]).await;
     assert_eq!(fixture.next_event().await, "wait a");
     assert_eq!(fixture.next_event().await, "wait b");
     // A second connection is served, while the third request of the first one is not read yet.
-    let mut other = fixture.peer().await;
+    let mut other = fixture.connect_peer().await;
     other.send(&["now d"]).await;
     assert_eq!(other.read_response().await.unwrap(), "now d");
     assert_eq!(fixture.next_event().await, "now d");
-    fixture.release("a");
+    fixture.open_gate("a");
     assert_eq!(peer.read_response().await.unwrap(), "wait a");
     assert_eq!(fixture.next_event().await, "now c");
-    fixture.release("b");
+    fixture.open_gate("b");
     assert_eq!(peer.read_response().await.unwrap(), "wait b");
     assert_eq!(peer.read_response().await.unwrap(), "now c");
 }
@@ -212,17 +214,17 @@ async fn exhausted_budget_stops_reading_until_a_response_is_sent() {
     let options = options(|o| o.budget = MemoryBudget::new(100_000));
     let mut fixture = start_server(&["a"], options);
     let large = |command: &str| format!("{command:60000}");
-    let mut first = fixture.peer().await;
+    let mut first = fixture.connect_peer().await;
     first.send(&[&large("wait a")]).await;
     assert_eq!(fixture.next_event().await, "wait a");
     assert_eq!(fixture.server.budget().used(), 60_004);
-    let mut second = fixture.peer().await;
+    let mut second = fixture.connect_peer().await;
     second.send(&[&large("now b")]).await;
     // A request that fits the remaining budget proceeds.
-    let mut third = fixture.peer().await;
+    let mut third = fixture.connect_peer().await;
     third.send(&["now c"]).await;
     assert_eq!(fixture.next_event().await, "now c");
-    fixture.release("a");
+    fixture.open_gate("a");
     assert_eq!(fixture.next_event().await, "now b");
     assert_eq!(second.read_response().await.unwrap(), "now b");
     assert_eq!(first.read_response().await.unwrap(), "wait a");
@@ -231,7 +233,7 @@ async fn exhausted_budget_stops_reading_until_a_response_is_sent() {
 #[tokio::test]
 async fn malformed_frame_closes_the_connection_after_earlier_responses() {
     let mut fixture = start_server(&["a"], options(|o| o.frame_size_max = 1_000));
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["now", "wait a"]).await;
     peer.0.write_all(&1_001_i32.to_be_bytes()).await.unwrap();
     assert_eq!(peer.read_response().await.unwrap(), "now");
@@ -239,7 +241,7 @@ async fn malformed_frame_closes_the_connection_after_earlier_responses() {
         (fixture.next_event().await, fixture.next_event().await),
         ("now".into(), "wait a".into())
     );
-    fixture.release("a");
+    fixture.open_gate("a");
     assert_eq!(peer.read_response().await.unwrap(), "wait a");
     assert_eq!(peer.read_response().await, None);
     assert_eq!(fixture.next_event().await, "closed");
@@ -249,11 +251,11 @@ async fn malformed_frame_closes_the_connection_after_earlier_responses() {
 #[tokio::test]
 async fn service_can_close_a_connection_with_or_without_a_response() {
     let mut fixture = start_server(&[], ServerOptions::default());
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["now a", "bad", "now b"]).await;
     assert_eq!(peer.read_response().await.unwrap(), "now a");
     assert_eq!(peer.read_response().await, None);
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["last", "now b"]).await;
     assert_eq!(peer.read_response().await.unwrap(), "last");
     assert_eq!(peer.read_response().await, None);
@@ -283,7 +285,7 @@ async fn last_response_arrives_despite_unread_input() {
 #[tokio::test]
 async fn peer_that_keeps_sending_after_close_is_reset() {
     let mut fixture = start_server(&[], ServerOptions::default());
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["bad"]).await;
     assert_eq!(
         (fixture.next_event().await, fixture.next_event().await),
@@ -297,7 +299,7 @@ async fn peer_that_keeps_sending_after_close_is_reset() {
 #[tokio::test]
 async fn shutdown_does_not_wait_for_rejected_peers() {
     let mut fixture = start_server(&[], ServerOptions::default());
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.send(&["bad"]).await;
     assert_eq!(
         (fixture.next_event().await, fixture.next_event().await),
@@ -310,10 +312,10 @@ async fn shutdown_does_not_wait_for_rejected_peers() {
 #[tokio::test]
 async fn response_can_mix_file_ranges_and_bytes() {
     let fixture = start_server(&[], ServerOptions::default());
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     for len in [0, 1, 5_000, FILE_LEN - 10] {
         peer.send(&[&format!("file {len}")]).await;
-        let frame = peer.frame().await.unwrap();
+        let frame = peer.read_frame().await.unwrap();
         let range = (10..10 + len).map(|at| u8::try_from(at % 251).unwrap());
         let expected: Vec<u8> = b"0001".iter().copied().chain(range).collect();
         assert!(frame[..4 + len] == expected[..], "range of {len}");
@@ -321,18 +323,18 @@ async fn response_can_mix_file_ranges_and_bytes() {
     }
     // A file that is shorter than the range closes the connection.
     peer.send(&[&format!("file {FILE_LEN}")]).await;
-    assert_eq!(peer.frame().await, None);
+    assert_eq!(peer.read_frame().await, None);
 }
 
 #[tokio::test]
 async fn client_that_does_not_read_holds_at_most_one_response() {
     let mut fixture = start_server(&[], options(|o| o.idle_max = Duration::from_millis(200)));
-    let mut slow = fixture.peer().await;
+    let mut slow = fixture.connect_peer().await;
     let big = format!("big {}", 32 << 20);
     slow.send(&[&big]).await;
     assert_eq!(fixture.next_event().await, big);
     slow.send(&["now never"]).await;
-    let mut quick = fixture.peer().await;
+    let mut quick = fixture.connect_peer().await;
     quick.send(&["now"]).await;
     assert_eq!(quick.read_response().await.unwrap(), "now");
     assert_eq!(fixture.next_event().await, "now");
@@ -345,20 +347,20 @@ async fn client_that_does_not_read_holds_at_most_one_response() {
 #[tokio::test]
 async fn idle_timeout_spares_connections_with_pending_requests() {
     let mut fixture = start_server(&["a"], options(|o| o.idle_max = Duration::from_millis(50)));
-    let mut waiting = fixture.peer().await;
+    let mut waiting = fixture.connect_peer().await;
     waiting.send(&["wait a"]).await;
     assert_eq!(fixture.next_event().await, "wait a");
-    let mut silent = fixture.peer().await;
+    let mut silent = fixture.connect_peer().await;
     assert_eq!(silent.read_response().await, None);
     assert_eq!(fixture.next_event().await, "closed");
-    fixture.release("a");
+    fixture.open_gate("a");
     assert_eq!(waiting.read_response().await.unwrap(), "wait a");
 }
 
 #[tokio::test]
 async fn stalled_frame_releases_its_memory() {
     let mut fixture = start_server(&[], options(|o| o.stall_max = Duration::from_millis(50)));
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     let mut bytes = 1_000_000_i32.to_be_bytes().to_vec();
     bytes.resize(1_000, 0);
     peer.0.write_all(&bytes).await.unwrap();
@@ -370,7 +372,7 @@ async fn stalled_frame_releases_its_memory() {
 #[tokio::test]
 async fn trickling_frame_releases_its_memory() {
     let fixture = start_server(&[], options(|o| o.stall_max = Duration::from_millis(100)));
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     peer.0.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
     let mut tick = tokio::time::interval(Duration::from_millis(5));
     let trickle = async {
@@ -385,10 +387,10 @@ async fn trickling_frame_releases_its_memory() {
 #[tokio::test]
 async fn connections_per_ip_are_limited() {
     let mut fixture = start_server(&[], options(|o| o.connections.per_ip_max = 1));
-    let mut first = fixture.peer().await;
+    let mut first = fixture.connect_peer().await;
     first.send(&["now"]).await;
     assert_eq!(first.read_response().await.unwrap(), "now");
-    let mut second = fixture.peer().await;
+    let mut second = fixture.connect_peer().await;
     assert_eq!(second.read_response().await, None);
     assert_eq!(fixture.server.stats().snapshot().refused, 1);
     drop(first);
@@ -401,10 +403,10 @@ async fn connections_per_ip_are_limited() {
 #[tokio::test]
 async fn connections_beyond_the_limit_wait_for_one_to_close() {
     let mut fixture = start_server(&[], options(|o| o.connections.total_max = 1));
-    let mut first = fixture.peer().await;
+    let mut first = fixture.connect_peer().await;
     first.send(&["now a"]).await;
     assert_eq!(fixture.next_event().await, "now a");
-    let mut second = fixture.peer().await;
+    let mut second = fixture.connect_peer().await;
     second.send(&["now b"]).await;
     assert_eq!(first.read_response().await.unwrap(), "now a");
     first.send(&["now c"]).await;
@@ -419,10 +421,10 @@ async fn connections_beyond_the_limit_wait_for_one_to_close() {
 #[tokio::test]
 async fn shutdown_completes_in_flight_requests_and_stops_accepting() {
     let mut fixture = start_server(&["a"], ServerOptions::default());
-    let mut idle = fixture.peer().await;
+    let mut idle = fixture.connect_peer().await;
     idle.send(&["now"]).await;
     assert_eq!(idle.read_response().await.unwrap(), "now");
-    let mut busy = fixture.peer().await;
+    let mut busy = fixture.connect_peer().await;
     busy.send(&["wait a"]).await;
     assert_eq!(
         (fixture.next_event().await, fixture.next_event().await),
@@ -440,7 +442,7 @@ async fn shutdown_completes_in_flight_requests_and_stops_accepting() {
 #[tokio::test]
 async fn shutdown_aborts_requests_after_the_timeout() {
     let mut fixture = start_server(&["a"], ServerOptions::default());
-    let mut busy = fixture.peer().await;
+    let mut busy = fixture.connect_peer().await;
     busy.send(&["wait a"]).await;
     assert_eq!(fixture.next_event().await, "wait a");
     assert_eq!(fixture.server.shutdown(Duration::from_millis(20)).await.cut, 1);
@@ -451,12 +453,12 @@ async fn shutdown_aborts_requests_after_the_timeout() {
 #[tokio::test]
 async fn outbound_pipelines_requests_and_matches_responses() {
     let mut fixture = start_server(&["a"], ServerOptions::default());
-    let peer = fixture.outbound().await;
+    let peer = fixture.connect_outbound().await;
     let slow = tokio::spawn(call(peer.clone(), "wait a"));
     assert_eq!(fixture.next_event().await, "wait a");
     let quick = tokio::spawn(call(peer.clone(), "now b"));
     assert_eq!(fixture.next_event().await, "now b");
-    fixture.release("a");
+    fixture.open_gate("a");
     assert_eq!(slow.await.unwrap().unwrap(), "wait a");
     assert_eq!(quick.await.unwrap().unwrap(), "now b");
     // A response that is larger than every buffer also arrives in full.
@@ -466,10 +468,10 @@ async fn outbound_pipelines_requests_and_matches_responses() {
 #[tokio::test]
 async fn outbound_distinguishes_close_timeout_and_protocol_errors() {
     let fixture = start_server(&["a"], ServerOptions::default());
-    let closed = call(fixture.outbound().await, "bad").await.unwrap_err();
+    let closed = call(fixture.connect_outbound().await, "bad").await.unwrap_err();
     assert!(matches!(closed, CallError::Closed { .. }), "{closed}");
 
-    let peer = fixture.outbound().await;
+    let peer = fixture.connect_outbound().await;
     let timeout = Duration::from_millis(20);
     let timed_out =
         peer.call(timeout, |id| Ok::<_, String>(request(id, "wait a"))).await.unwrap_err();
@@ -478,7 +480,7 @@ async fn outbound_distinguishes_close_timeout_and_protocol_errors() {
     let after = call(peer, "now").await.unwrap_err();
     assert!(matches!(after, CallError::Closed { .. }), "{after}");
 
-    let mismatched = fixture.outbound().await;
+    let mismatched = fixture.connect_outbound().await;
     let error =
         mismatched.call(TIMEOUT, |_| Ok::<_, String>(request(99, "now"))).await.unwrap_err();
     assert!(error.to_string().ends_with("correlation id 99, expected 0"), "{error}");
@@ -502,7 +504,7 @@ async fn throttled_client_gets_its_response_and_is_then_muted() {
         &[],
         options(|options| (options.idle_max, options.stall_max) = (short, short)),
     );
-    let mut peer = fixture.peer().await;
+    let mut peer = fixture.connect_peer().await;
     let start = std::time::Instant::now();
     peer.send(&["pause 400", "next"]).await;
     assert_eq!(peer.read_response().await.unwrap(), "pause 400");
@@ -517,7 +519,7 @@ async fn lowering_the_limit_closes_the_least_recently_used_connection() {
     let fixture = start_server(&[], ServerOptions::default());
     let mut peers = Vec::new();
     for name in ["a", "b"] {
-        let mut peer = fixture.peer().await;
+        let mut peer = fixture.connect_peer().await;
         peer.send(&[name]).await;
         assert_eq!(peer.read_response().await.unwrap(), name);
         peers.push(peer);
@@ -532,7 +534,7 @@ async fn lowering_the_limit_closes_the_least_recently_used_connection() {
     first.send(&["still"]).await;
     assert_eq!(first.read_response().await.unwrap(), "still");
     // A higher limit admits the waiting connections.
-    let mut third = fixture.peer().await;
+    let mut third = fixture.connect_peer().await;
     third.send(&["late"]).await;
     fixture.server.limits().set(ConnectionLimits::default());
     assert_eq!(third.read_response().await.unwrap(), "late");

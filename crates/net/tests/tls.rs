@@ -49,25 +49,25 @@ impl Service for ScriptedService {
     }
 }
 
-fn store(name: &str) -> PathBuf {
+fn test_store_path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
 }
 
 fn server_settings(keys: &str) -> TlsSettings {
     let mut settings = TlsSettings::default();
-    settings.key_store = Some(store(keys));
+    settings.key_store = Some(test_store_path(keys));
     settings.key_store_type = StoreType::Pem;
-    settings.trust_store = Some(store("ca.pem"));
+    settings.trust_store = Some(test_store_path("ca.pem"));
     settings.trust_store_type = StoreType::Pem;
     settings.client_auth = ClientAuth::Requested;
     settings
 }
 
-fn client(trust: &str, keys: Option<&str>) -> OutboundOptions {
+fn client_options(trust: &str, keys: Option<&str>) -> OutboundOptions {
     let mut settings = TlsSettings::default();
-    settings.trust_store = Some(store(trust));
+    settings.trust_store = Some(test_store_path(trust));
     settings.trust_store_type = StoreType::Pem;
-    settings.key_store = keys.map(store);
+    settings.key_store = keys.map(test_store_path);
     settings.key_store_password = keys.map(|_| "secret".into());
     let mut options = OutboundOptions::default();
     options.tls = Some(Arc::new(ClientTls::client(settings).unwrap()));
@@ -89,7 +89,7 @@ fn start_server(settings: TlsSettings, handshake_max: Duration) -> TestServer {
     let mut file =
         File::options().read(true).write(true).create(true).truncate(true).open(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    file.write_all(&content(0, FILE_LEN)).unwrap();
+    file.write_all(&file_content(0, FILE_LEN)).unwrap();
     let tls = Arc::new(ServerTls::server(settings).unwrap());
     let mut options = ListenerOptions::new("SSL", "127.0.0.1", 0);
     options.tls = Some(Arc::clone(&tls));
@@ -104,7 +104,7 @@ fn start_server(settings: TlsSettings, handshake_max: Duration) -> TestServer {
     }
 }
 
-fn content(from: usize, len: usize) -> Vec<u8> {
+fn file_content(from: usize, len: usize) -> Vec<u8> {
     (from..from + len).map(|at| u8::try_from(at % 251).unwrap()).collect()
 }
 
@@ -125,13 +125,13 @@ async fn round_trip(peer: &Outbound, command: &[u8]) -> Bytes {
 #[tokio::test]
 async fn frames_and_file_ranges_arrive_intact() {
     let fixture = start_server(server_settings("server.pem"), TIMEOUT);
-    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
+    let peer = fixture.connect(&client_options("ca.pem", None)).await.unwrap();
     for len in [1, 16_000, 100_000, 5 << 20] {
-        let command = content(7, len);
+        let command = file_content(7, len);
         assert!(round_trip(&peer, &command).await == command, "{len}");
     }
     for len in [0, 1, 5_000, 131_072, FILE_LEN - 10] {
-        let expected = [&content(10, len)[..], b"tail"].concat().repeat(2);
+        let expected = [&file_content(10, len)[..], b"tail"].concat().repeat(2);
         assert!(round_trip(&peer, format!("file {len}").as_bytes()).await == expected, "{len}");
     }
     // Pipelined, from several tasks.
@@ -139,7 +139,7 @@ async fn frames_and_file_ranges_arrive_intact() {
         .map(|at| {
             let peer = peer.clone();
             tokio::spawn(async move {
-                round_trip(&peer, &content(at, 3_000)).await == content(at, 3_000)
+                round_trip(&peer, &file_content(at, 3_000)).await == file_content(at, 3_000)
             })
         })
         .collect();
@@ -153,7 +153,7 @@ async fn frames_and_file_ranges_arrive_intact() {
 async fn service_sees_the_client_certificate() {
     let fixture = start_server(server_settings("server.pem"), TIMEOUT);
     for (keys, name) in [(Some("client.p12"), "Some(\"CN=alice,OU=Clients\")"), (None, "None")] {
-        let peer = fixture.connect(&client("ca.pem", keys)).await.unwrap();
+        let peer = fixture.connect(&client_options("ca.pem", keys)).await.unwrap();
         let details = round_trip(&peer, b"who").await;
         let details = std::str::from_utf8(&details).unwrap();
         assert!(
@@ -175,7 +175,7 @@ async fn wait_for_failed_handshakes(stats: &NetStats, count: u64) {
 #[tokio::test]
 async fn failed_handshakes_are_explained_and_counted() {
     let fixture = start_server(server_settings("server.pem"), TIMEOUT);
-    let untrusted = fixture.connect(&client("self-signed.pem", None)).await.unwrap_err();
+    let untrusted = fixture.connect(&client_options("self-signed.pem", None)).await.unwrap_err();
     assert_eq!(
         untrusted.to_string(),
         "TLS handshake with 127.0.0.1 failed: invalid peer certificate: UnknownIssuer"
@@ -188,7 +188,7 @@ async fn failed_handshakes_are_explained_and_counted() {
     wait_for_failed_handshakes(fixture.server.stats(), 2).await;
     // A client that connects and closes without sending anything does not count as a failed handshake.
     drop(TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap());
-    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
+    let peer = fixture.connect(&client_options("ca.pem", None)).await.unwrap();
     assert_eq!(round_trip(&peer, b"still here").await, "still here");
     assert_eq!(fixture.server.stats().snapshot().failed_handshakes, 2);
 }
@@ -218,7 +218,7 @@ async fn reloaded_certificate_applies_only_to_new_connections() {
     let mut settings = server_settings("self-signed.pem");
     let fixture = start_server(settings.clone(), TIMEOUT);
     let old = || {
-        let mut options = client("self-signed.pem", None);
+        let mut options = client_options("self-signed.pem", None);
         options.connect_timeout = TIMEOUT;
         options
     };
@@ -227,11 +227,11 @@ async fn reloaded_certificate_applies_only_to_new_connections() {
         Outbound::from_connected_stream(stream, "localhost", &options).await
     };
     let before = connect(old()).await.unwrap();
-    settings.key_store = Some(store("server.pem"));
+    settings.key_store = Some(test_store_path("server.pem"));
     settings.allow_dn_changes = true;
     assert!(fixture.tls.replace(settings, NOW).unwrap());
     assert!(matches!(connect(old()).await, Err(ConnectError::Insecure { .. })));
-    let after = connect(client("ca.pem", None)).await.unwrap();
+    let after = connect(client_options("ca.pem", None)).await.unwrap();
     for peer in [before, after] {
         assert_eq!(round_trip(&peer, b"hello").await, "hello");
     }
@@ -241,7 +241,7 @@ async fn reloaded_certificate_applies_only_to_new_connections() {
 async fn shutdown_does_not_wait_for_handshakes() {
     let fixture = start_server(server_settings("server.pem"), TIMEOUT);
     let silent = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
-    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
+    let peer = fixture.connect(&client_options("ca.pem", None)).await.unwrap();
     assert_eq!(round_trip(&peer, b"hello").await, "hello");
     let start = Instant::now();
     assert_eq!(fixture.server.shutdown(TIMEOUT).await.cut, 0);

@@ -24,7 +24,7 @@ impl Clock {
 
     /// Wall-clock time in milliseconds; times before 1970 are clamped to 1970.
     pub fn wall(&self) -> WallTime {
-        let since = threads::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = threads::wall_time().duration_since(UNIX_EPOCH).unwrap_or_default();
         WallTime::from_millis(0).plus(since)
     }
 
@@ -34,7 +34,7 @@ impl Clock {
     }
 
     /// The time remaining until `deadline`; zero if it has passed.
-    pub fn until(&self, deadline: MonoTime) -> std::time::Duration {
+    pub fn time_until(&self, deadline: MonoTime) -> std::time::Duration {
         deadline.since(self.now())
     }
 }

@@ -51,7 +51,7 @@ impl ControllerView {
     }
 
     /// Subscribes to the offset after the last committed metadata record.
-    pub fn committed(&self) -> watch::Receiver<Offset> {
+    pub fn watch_committed_offset(&self) -> watch::Receiver<Offset> {
         self.committed.subscribe()
     }
 

@@ -152,7 +152,7 @@ mod tests {
         }
     }
 
-    fn isr_change() -> AlterPartitionRequest {
+    fn isr_change_request() -> AlterPartitionRequest {
         let members = vec![BrokerState { broker_id: 7, broker_epoch: 9 }];
         let data = PartitionData { new_isr_with_epochs: members, ..Default::default() };
         let topics = vec![TopicData { partitions: vec![data], ..Default::default() }];
@@ -174,7 +174,7 @@ mod tests {
         }
     }
 
-    fn fetch() -> FetchRequest {
+    fn follower_fetch_request() -> FetchRequest {
         let replica_state = ReplicaState { replica_id: 7, replica_epoch: 9 };
         FetchRequest { replica_state, ..Default::default() }
     }
@@ -185,8 +185,8 @@ mod tests {
             println!("Apache Kafka {release}");
             assert_encodes(&registration(), common_version::<BrokerRegistrationRequest>(offered));
             assert_encodes(&heartbeat(), common_version::<BrokerHeartbeatRequest>(offered));
-            assert_encodes(&isr_change(), common_version::<AlterPartitionRequest>(offered));
-            assert_encodes(&fetch(), common_version::<FetchRequest>(offered));
+            assert_encodes(&isr_change_request(), common_version::<AlterPartitionRequest>(offered));
+            assert_encodes(&follower_fetch_request(), common_version::<FetchRequest>(offered));
             let voter = AddRaftVoterRequest { ack_when_committed: false, ..Default::default() };
             assert_encodes(&voter, common_version::<AddRaftVoterRequest>(offered));
             common_version::<AllocateProducerIdsRequest>(offered);
@@ -203,12 +203,13 @@ mod tests {
         versions(BrokerRegistrationRequest::VERSIONS)
             .for_each(|v| assert_encodes(&registration(), v));
         versions(BrokerHeartbeatRequest::VERSIONS).for_each(|v| assert_encodes(&heartbeat(), v));
-        versions(AlterPartitionRequest::VERSIONS).for_each(|v| assert_encodes(&isr_change(), v));
-        versions(FetchRequest::VERSIONS).for_each(|v| assert_encodes(&fetch(), v));
+        versions(AlterPartitionRequest::VERSIONS)
+            .for_each(|v| assert_encodes(&isr_change_request(), v));
+        versions(FetchRequest::VERSIONS).for_each(|v| assert_encodes(&follower_fetch_request(), v));
 
         assert_eq!(heartbeat().downgrade(1).unwrap().offline_log_dirs, [Uuid::ONE]);
-        assert_eq!(isr_change().downgrade(2).unwrap().topics[0].partitions[0].new_isr, [7]);
-        assert_eq!(fetch().downgrade(14).unwrap().replica_id, 7);
+        assert_eq!(isr_change_request().downgrade(2).unwrap().topics[0].partitions[0].new_isr, [7]);
+        assert_eq!(follower_fetch_request().downgrade(14).unwrap().replica_id, 7);
         let features = registration().downgrade(3).unwrap().features;
         assert_eq!(features.len(), 1, "{features:?}");
     }

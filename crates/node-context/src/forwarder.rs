@@ -65,7 +65,7 @@ impl Forwarder {
     /// # Errors
     /// Fails if there is no active controller or the request fails; the caller decides when to retry.
     pub async fn send<Q: Downgrade>(&self, request: &Q) -> Result<Q::Response, ForwardError> {
-        let (leader, connection) = self.connection().await?;
+        let (leader, connection) = self.connect_to_leader().await?;
         let sent = tokio::select! {
             sent = send_downgraded(&connection, request) => sent.map_err(ForwardError::from),
             // Cancel once another controller is the leader; otherwise a hung controller would block the request until
@@ -89,7 +89,7 @@ impl Forwarder {
     }
 
     /// Returns the quorum leader and a connection to it.
-    async fn connection(&self) -> Result<(NodeId, Connection), ForwardError> {
+    async fn connect_to_leader(&self) -> Result<(NodeId, Connection), ForwardError> {
         let Inner { node, controllers, link, api_versions } = &*self.0;
         let leader = tokio::time::timeout(LEADER_WAIT_TIMEOUT, controllers.wait_for_leader()).await;
         let leader = leader.map_err(|_| ForwardError::NoController)?;
@@ -113,8 +113,8 @@ impl Forwarder {
 
     /// Waits briefly for this broker to apply the committed metadata, so that a client's next request to it sees the
     /// change.
-    pub async fn wait_until_published(&self) {
-        let committed = *self.0.controllers.committed().borrow();
+    pub async fn wait_for_committed_metadata(&self) {
+        let committed = *self.0.controllers.watch_committed_offset().borrow();
         let mut published = self.0.node.published.subscribe();
         // A timeout is ignored: a broker that lags behind still sends the response.
         let caught_up = published.wait_for(|end| *end >= committed);

@@ -12,7 +12,7 @@ mod downgrade;
 mod forwarder;
 mod link;
 mod node;
-mod outgoing;
+mod outgoing_security;
 
 pub use brokers::{BrokerLink, BrokerLinks};
 pub use clock::Clock;
@@ -21,4 +21,6 @@ pub use downgrade::{Downgrade, send_downgraded};
 pub use forwarder::{ForwardError, Forwarder};
 pub use link::{Link, LinkTimeouts};
 pub use node::{BrokerPhase, NodeContext, NodeIdentity, Registration, SharedImage};
-pub use outgoing::{ListenerSecurityError, OutgoingSecurity, SecurityProblem, tls_settings};
+pub use outgoing_security::{
+    ListenerSecurityError, OutgoingSecurity, SecurityProblem, tls_settings,
+};

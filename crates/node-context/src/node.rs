@@ -107,7 +107,7 @@ impl NodeContext {
 
     /// Whether no heartbeat has been acknowledged within the session timeout, so that the controller may have fenced
     /// this broker and elected new leaders for its partitions.
-    pub fn is_isolated(&self) -> bool {
+    pub fn may_be_fenced(&self) -> bool {
         let since_heartbeat = self.clock.now().since(self.registration.last_heartbeat());
         let config = self.config.load();
         config.roles.broker && config.lifecycle.session_timeout < since_heartbeat

@@ -34,7 +34,7 @@ const MAX_PARTITIONS_PER_REQUEST: usize = 1_000;
 type Key = (TopicId, PartitionIndex);
 
 /// Queue of partitions with a pending ISR change.
-pub struct IsrChanges<S: Storage = FsStorage> {
+pub struct IsrChangeQueue<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     stats: Arc<BrokerTopicStats>,
@@ -42,7 +42,7 @@ pub struct IsrChanges<S: Storage = FsStorage> {
     ready: Notify,
 }
 
-impl<S: Storage> IsrChanges<S> {
+impl<S: Storage> IsrChangeQueue<S> {
     pub(crate) fn new(
         node: Arc<NodeContext>,
         partitions: Arc<Partitions<S>>,
@@ -64,10 +64,13 @@ impl<S: Storage> IsrChanges<S> {
     }
 
     /// Waits for pending ISR changes and dequeues as many as fit in one request.
-    pub async fn next(&self) -> Vec<IsrChange<S>> {
+    pub async fn next_batch(&self) -> Vec<IsrChange<S>> {
         loop {
-            let batch: Vec<_> =
-                self.take().into_iter().filter_map(|key| self.proposed_change(key)).collect();
+            let batch: Vec<_> = self
+                .take_pending_keys()
+                .into_iter()
+                .filter_map(|key| self.proposed_change(key))
+                .collect();
             if !batch.is_empty() {
                 return batch;
             }
@@ -77,7 +80,7 @@ impl<S: Storage> IsrChanges<S> {
         }
     }
 
-    fn take(&self) -> Vec<Key> {
+    fn take_pending_keys(&self) -> Vec<Key> {
         let mut partitions = self.pending.lock();
         let mut taken = Vec::new();
         while taken.len() < MAX_PARTITIONS_PER_REQUEST
@@ -136,10 +139,10 @@ impl<S: Storage> IsrChanges<S> {
     }
 }
 
-async fn run<S: Storage>(changes: Arc<IsrChanges<S>>, forwarder: Forwarder) {
+async fn run<S: Storage>(changes: Arc<IsrChangeQueue<S>>, forwarder: Forwarder) {
     loop {
-        let batch = changes.next().await;
-        match send(&forwarder, &request(&changes.node, &batch)).await {
+        let batch = changes.next_batch().await;
+        match send(&forwarder, &build_request(&changes.node, &batch)).await {
             Ok(response) => {
                 if !changes.handle_response(&batch, &response) {
                     tokio::time::sleep(BACKOFF).await;
@@ -173,7 +176,7 @@ async fn send(
     }
 }
 
-fn request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterPartitionRequest {
+fn build_request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterPartitionRequest {
     let (node_id, node_epoch) = (node.id(), node.registration.raw_epoch());
     let mut topics: Vec<TopicData> = Vec::new();
     for ((topic, partition), _, proposal) in batch {

@@ -64,7 +64,7 @@ impl ChangedPartitions {
     }
 
     /// Completes when a partition has new records or an error.
-    pub async fn changed(&self) {
+    pub async fn wait_for_change(&self) {
         self.notify.notified().await;
     }
 }
@@ -140,7 +140,7 @@ mod tests {
         let mut notified = Vec::new();
         partition.wake(|follower, last_fetch| notified.push((follower, last_fetch.as_millis())));
         assert_eq!(notified, [(NodeId(7), 2)]);
-        changed.changed().await;
+        changed.wait_for_change().await;
         assert_eq!(changed.take(), HashSet::from([key(3)]));
         partition.mark_changed();
         assert!(changed.take().is_empty(), "a session is notified again only after its next fetch");

@@ -25,7 +25,7 @@ use crate::partitions::Partitions;
 
 /// Metrics of a cleaner thread's most recent pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct LastPass {
+pub struct CleanerPassMetrics {
     /// Bytes and records processed.
     pub stats: CompactionStats,
     /// Duration of the pass.
@@ -55,7 +55,7 @@ pub struct Cleaner<S: Storage = FsStorage> {
 #[derive(Debug, Default)]
 struct CleanerThreads {
     running: Vec<Option<Thread>>,
-    last_passes: Vec<LastPass>,
+    last_passes: Vec<CleanerPassMetrics>,
 }
 
 struct LogToClean<S: Storage> {
@@ -100,7 +100,7 @@ impl<S: Storage> Cleaner<S> {
         let is_free = |slot: &Option<Thread>| slot.as_ref().is_none_or(Thread::is_finished);
         let size = threads.max(pool.running.len());
         pool.running.resize_with(size, || None);
-        pool.last_passes.resize(size, LastPass::default());
+        pool.last_passes.resize(size, CleanerPassMetrics::default());
         let slots = pool.running.iter_mut().enumerate().take(threads);
         for (number, slot) in slots.filter(|(_, slot)| is_free(slot)).take(due) {
             match spawn_thread(self, number) {
@@ -120,7 +120,7 @@ impl<S: Storage> Cleaner<S> {
             if !partition.may_be_compacted() {
                 continue;
             }
-            let cleanable = match partition.cleanable(now) {
+            let cleanable = match partition.cleanable_range(now) {
                 None => continue,
                 Some(Ok(cleanable)) => cleanable,
                 Some(Err(error)) => {
@@ -130,7 +130,9 @@ impl<S: Storage> Cleaner<S> {
             };
             max_dirty_ratio = max_dirty_ratio.max(cleanable.ratio());
             delay = delay.max(cleanable.delay);
-            if cleanable.is_due(partition.cleanable_ratio_min()) && !partition.is_low_on_space() {
+            if cleanable.is_due(partition.min_cleanable_dirty_ratio())
+                && !partition.is_low_on_space()
+            {
                 due.push((cleanable.ratio(), partition));
             }
         }
@@ -172,7 +174,7 @@ impl<S: Storage> Cleaner<S> {
     }
 
     /// The last pass of each thread.
-    pub fn last_passes(&self) -> Vec<LastPass> {
+    pub fn last_passes(&self) -> Vec<CleanerPassMetrics> {
         self.threads.lock().last_passes.clone()
     }
 
@@ -191,7 +193,7 @@ impl<S: Storage> Cleaner<S> {
         *self.last_scan_time.lock()
     }
 
-    fn record_pass(&self, number: usize, pass: LastPass) {
+    fn record_pass(&self, number: usize, pass: CleanerPassMetrics) {
         if let Some(last) = self.threads.lock().last_passes.get_mut(number) {
             *last = pass;
         }
@@ -226,8 +228,8 @@ fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
         match compact(cleaner, &claimed) {
             Ok(stats) => {
                 let took = cleaner.node.clock.now().since(start_time);
-                log_pass(&claimed, &stats, took);
-                cleaner.record_pass(number, LastPass { stats, duration: took, delay });
+                log_pass_summary(&claimed, &stats, took);
+                cleaner.record_pass(number, CleanerPassMetrics { stats, duration: took, delay });
             }
             // The log changed concurrently, or the node is shutting down: nothing to report.
             Err(CompactionError::Aborted) => {}
@@ -286,7 +288,7 @@ fn replace_segments<S: Storage>(
     (job, map): (&mut CompactionJob<S>, &mut OffsetMap),
     pace: ThrottleFn<'_>,
 ) -> Result<(), CompactionError> {
-    job.index(map, pace)?;
+    job.build_offset_map(map, pace)?;
     while let Some(cleaned) = job.clean_next(map, pace)? {
         let deleted = partition.complete_compaction(cleaned)?;
         let due = cleaner.node.clock.now().after(partition.file_delete_delay());
@@ -295,9 +297,13 @@ fn replace_segments<S: Storage>(
     Ok(())
 }
 
-fn log_pass<S: Storage>(partition: &CompactionClaim<S>, stats: &CompactionStats, took: Duration) {
+fn log_pass_summary<S: Storage>(
+    partition: &CompactionClaim<S>,
+    stats: &CompactionStats,
+    took: Duration,
+) {
     let name = partition.topic_partition();
-    let to = partition.cleaned_to().unwrap_or_default();
+    let to = partition.cleaned_offset().unwrap_or_default();
     let (from_bytes, to_bytes) = (stats.read_bytes, stats.written_bytes);
     let (from_records, to_records) = (stats.read_records, stats.written_records);
     tracing::info!(partition = %name, %to, from_bytes, to_bytes, from_records, to_records, ?took,

@@ -19,7 +19,7 @@ use ottla_types::{NodeId, TopicName};
 use crate::partition::{Durability, PartitionConfig};
 
 /// Converts a partition's metadata into the replication state for its replica on `node`.
-pub(crate) fn replication(state: &PartitionState, node: NodeId) -> Replication {
+pub(crate) fn to_replication(state: &PartitionState, node: NodeId) -> Replication {
     let assignment = Assignment {
         leader_epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
@@ -123,7 +123,7 @@ fn log_config(
         },
         timestamp_before_max: config.timestamp_before_max.unwrap_or(Duration::MAX),
         timestamp_after_max: config.timestamp_after_max.unwrap_or(Duration::MAX),
-        compression: compression(config.compression),
+        compression: compression_settings(config.compression),
         validation: match validation {
             ProduceValidation::Header => Validation::Header,
             ProduceValidation::Records => Validation::Records,
@@ -139,7 +139,7 @@ fn jitter(max: Duration) -> Duration {
     max.mul_f64(fraction)
 }
 
-fn compression(configured: Compression) -> Option<CompressionSettings> {
+fn compression_settings(configured: Compression) -> Option<CompressionSettings> {
     use ottla_record::Compression as Codec;
     let with = |codec, level| Some(CompressionSettings { codec, level });
     match configured {

@@ -25,7 +25,7 @@ mod corruption;
 mod data_dir;
 mod delete;
 mod failures;
-mod find;
+mod find_logs;
 mod housekeeping;
 mod incomplete_replicas;
 mod leader_checks;
@@ -122,7 +122,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// Partitions that cannot be served.
     offline: Mutex<BTreeMap<PartitionId, OfflinePartition<S>>>,
     /// Served partitions whose corrupt records are being repaired.
-    corrupt: Mutex<BTreeMap<PartitionId, corruption::Repair>>,
+    corrupt: Mutex<BTreeMap<PartitionId, corruption::RepairStage>>,
     /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
     incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
     /// Replicated partitions that have no leader.
@@ -292,10 +292,10 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// The state of each directory as reported to tools, in configured order.
-    pub fn views(&self) -> Vec<DirectoryView> {
+    pub fn directory_views(&self) -> Vec<DirectoryView> {
         let view = |dir: &DataDir<S>| {
             let path = dir.path.clone();
-            let Some(log) = dir.online() else {
+            let Some(log) = dir.if_online() else {
                 return DirectoryView {
                     path,
                     offline: true,
@@ -312,7 +312,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Broker epoch of the previous run, if it closed every directory cleanly.
-    pub fn previous_epoch(&self) -> Option<BrokerEpoch> {
+    pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
         let first = self.dirs.first()?.previous_epoch?;
         self.dirs.iter().all(|dir| dir.previous_epoch == Some(first)).then_some(first)
     }
@@ -320,8 +320,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. The
     /// `unclean` directory gets no marker; the caller passes the metadata log directory if that log failed to close.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
-        let epoch = epoch
-            .filter(|_| !self.has_falsely_eligible_replicas() && !self.has_refetching_replicas());
+        let epoch =
+            epoch.filter(|_| !self.has_lost_replicas_in_elr() && !self.has_refetching_replicas());
         self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();
@@ -341,7 +341,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         for partition in self.partitions.all() {
             if !partition.close()
-                && let Some(clean) = clean.get_mut(partition.directory())
+                && let Some(clean) = clean.get_mut(partition.dir_index())
             {
                 *clean = false;
             }
@@ -368,10 +368,11 @@ impl<S: Storage> LogDirectories<S> {
         {
             // A directory stays unclean if it has logs that the metadata has not mentioned yet, because they were never
             // checked.
-            let checked = self.has_metadata.load(Ordering::Acquire) && dir.is_checked();
+            let checked =
+                self.has_metadata.load(Ordering::Acquire) && dir.are_all_logs_accounted_for();
             // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
-            let done = checked && dir.checkpoints.lock().are_written();
-            let Some(log) = dir.online().filter(|_| done) else { continue };
+            let done = checked && dir.checkpoints.lock().last_writes_succeeded();
+            let Some(log) = dir.if_online().filter(|_| done) else { continue };
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
             }

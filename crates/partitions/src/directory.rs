@@ -72,7 +72,7 @@ impl<S: Storage> DirectoryHandle<S> {
 
     /// Queues a partition for a sync. `urgent` means that a client or replica is waiting for it.
     pub(crate) fn request_flush(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
-        self.flusher.request(partition, urgent);
+        self.flusher.request_sync(partition, urgent);
     }
 
     /// Syncs the queued partitions immediately, because a client or replica is waiting.

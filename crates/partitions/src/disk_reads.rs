@@ -6,15 +6,15 @@ use tokio::sync::Semaphore;
 
 /// Loads file ranges into the page cache, with limited concurrency.
 #[derive(Debug)]
-pub struct DiskReads(Semaphore);
+pub struct PageCacheLoader(Semaphore);
 
-impl Default for DiskReads {
+impl Default for PageCacheLoader {
     fn default() -> Self {
         Self(Semaphore::new(THREADS))
     }
 }
 
-impl DiskReads {
+impl PageCacheLoader {
     /// Completes once the ranges have been read. Errors are ignored here; they surface when the ranges are read again.
     pub async fn load(&self, ranges: Vec<FileRange>) {
         let _permit = self.0.acquire().await;

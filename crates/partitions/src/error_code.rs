@@ -1,11 +1,11 @@
 //! Maps log errors to Kafka error codes.
 //!
 //! Each match lists every variant, so that a new error does not compile until it has been given a code here. An error's
-//! [`Blame`] determines whether its details are sent to the client or only logged.
+//! [`ErrorOrigin`] determines whether its details are sent to the client or only logged.
 
 use ottla_log::{AppendError, LogError, ReadError, Shortage};
-use ottla_record::{BatchError, Fault, RecordsRefused, RefusedReason};
-use ottla_types::{Blame, ErrorCode};
+use ottla_record::{BatchError, BatchErrorCategory, RecordsRefused, RefusedReason};
+use ottla_types::{ErrorCode, ErrorOrigin};
 
 use crate::rejection::Rejection;
 
@@ -13,7 +13,7 @@ use crate::rejection::Rejection;
 pub fn append_rejection(error: &AppendError) -> Rejection {
     let code = match error {
         AppendError::Batch(batch) => {
-            return Rejection::with_message(batch_error(batch), batch.to_string());
+            return Rejection::with_message(batch_error_code(batch), batch.to_string());
         }
         AppendError::Records(records) => return records_rejection(records),
         AppendError::BatchCount(_) => {
@@ -38,14 +38,14 @@ pub fn append_rejection(error: &AppendError) -> Rejection {
     };
     match error.blame() {
         // The log directory already logs each shortage once.
-        Blame::Operator if Shortage::of(error).is_some() => Rejection::with_static_message(
+        ErrorOrigin::Operator if Shortage::of(error).is_some() => Rejection::with_static_message(
             code,
             "the broker is out of disk space or file descriptors; see its log",
         ),
-        Blame::Client | Blame::Bug => Rejection::with_message(code, error.to_string()),
+        ErrorOrigin::Client | ErrorOrigin::Bug => Rejection::with_message(code, error.to_string()),
         // The cause was logged when the log failed.
         _ if matches!(error, AppendError::Failed) => Rejection::new(code),
-        Blame::Operator | Blame::Disk => {
+        ErrorOrigin::Operator | ErrorOrigin::Disk => {
             tracing::error!(%error, source = std::error::Error::source(error), "append failed");
             Rejection::new(code)
         }
@@ -56,7 +56,9 @@ pub fn append_rejection(error: &AppendError) -> Rejection {
 /// log, but not for corrupt or oversized batches or for checks made before the append.
 pub(crate) fn includes_log_start_offset(error: &AppendError) -> bool {
     match error {
-        AppendError::Batch(batch) => !matches!(batch.fault(), Fault::Corrupt | Fault::Format),
+        AppendError::Batch(batch) => {
+            !matches!(batch.fault(), BatchErrorCategory::Corrupt | BatchErrorCategory::Format)
+        }
         AppendError::BatchCount(_)
         | AppendError::TooLarge { .. }
         | AppendError::LargerThanSegment { .. }
@@ -79,7 +81,7 @@ pub(crate) fn includes_log_start_offset(error: &AppendError) -> bool {
 fn records_rejection(rejected: &RecordsRefused) -> Rejection {
     match rejected {
         RecordsRefused::Batch(batch) => {
-            Rejection::with_message(batch_error(batch), batch.to_string())
+            Rejection::with_message(batch_error_code(batch), batch.to_string())
         }
         RecordsRefused::Offsets { .. } => {
             Rejection::with_message(ErrorCode::InvalidRecord, rejected.to_string())
@@ -112,24 +114,24 @@ fn records_rejection(rejected: &RecordsRefused) -> Rejection {
     }
 }
 
-fn batch_error(error: &BatchError) -> ErrorCode {
+fn batch_error_code(error: &BatchError) -> ErrorCode {
     // Kafka has no error code for these two, so producers get an unknown server error.
     if matches!(error, BatchError::UnknownCodec(_) | BatchError::Decompress { .. }) {
         return ErrorCode::UnknownServerError;
     }
     match error.fault() {
-        Fault::Corrupt => ErrorCode::CorruptMessage,
-        Fault::Invalid => ErrorCode::InvalidRecord,
-        Fault::Timestamp => ErrorCode::InvalidTimestamp,
+        BatchErrorCategory::Corrupt => ErrorCode::CorruptMessage,
+        BatchErrorCategory::Invalid => ErrorCode::InvalidRecord,
+        BatchErrorCategory::Timestamp => ErrorCode::InvalidTimestamp,
         // Kafka 4 returns `InvalidRecord` for message formats before version 2.
-        Fault::Format => ErrorCode::InvalidRecord,
-        Fault::Codec => ErrorCode::UnsupportedCompressionType,
-        Fault::TooLarge => ErrorCode::MessageTooLarge,
+        BatchErrorCategory::Format => ErrorCode::InvalidRecord,
+        BatchErrorCategory::Codec => ErrorCode::UnsupportedCompressionType,
+        BatchErrorCategory::TooLarge => ErrorCode::MessageTooLarge,
     }
 }
 
 /// The error code for a failed read.
-pub fn read_error(error: &ReadError) -> ErrorCode {
+pub fn read_error_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt { .. } => {
@@ -146,10 +148,10 @@ pub fn read_error(error: &ReadError) -> ErrorCode {
 }
 
 /// The error code for a failed log modification.
-pub fn log_error(error: &LogError) -> ErrorCode {
+pub fn log_error_code(error: &LogError) -> ErrorCode {
     match error {
         LogError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        LogError::Read(read) => read_error(read),
+        LogError::Read(read) => read_error_code(read),
         LogError::Failed | LogError::Disk(_) => {
             tracing::error!(%error, source = std::error::Error::source(error), "log operation failed");
             ErrorCode::KafkaStorageError

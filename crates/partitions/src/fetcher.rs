@@ -2,7 +2,7 @@
 //! partitions it leads.
 //!
 //! The `replica` crate plans the next Fetch; the task sends it and appends the response to the logs. A fetch offset
-//! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync. [`diverged`]
+//! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync. [`truncation`]
 //! repairs logs that diverge from the leader's.
 
 use std::collections::{BTreeMap, HashMap};
@@ -30,8 +30,8 @@ use crate::purgatory::RequestWaiter;
 use crate::stats::BrokerTopicStats;
 use crate::throttles::{QuotaSide, ReplicationQuotas};
 
-mod diverged;
 mod metrics;
+mod truncation;
 
 use metrics::FetcherMetrics;
 
@@ -205,7 +205,7 @@ impl<S: Storage> FetcherTask<S> {
             wait_until_durable(&self.apply_changes()).await;
             // Read the clock once, so that no pause expires between the quota check and planning the fetch.
             let now = self.node.clock.now();
-            self.pause_throttled(now);
+            self.pause_throttled_partitions(now);
             let (leader, partitions) = (self.leader, &self.partitions);
             let position = |key| partitions.get(&key)?.fetch_position(leader);
             let plan = self.core.plan(now, position);
@@ -256,7 +256,7 @@ impl<S: Storage> FetcherTask<S> {
                 }
                 FetcherCommand::Leave(key) => {
                     self.partitions.remove(&key);
-                    self.core.leave(key);
+                    self.core.stop_following(key);
                 }
             }
         }
@@ -264,7 +264,7 @@ impl<S: Storage> FetcherTask<S> {
     }
 
     /// Pauses throttled partitions that are out of sync while the follower quota is exceeded.
-    fn pause_throttled(&mut self, now: MonoTime) {
+    fn pause_throttled_partitions(&mut self, now: MonoTime) {
         let config = self.node.config.load();
         let until = self.throttles.exceeded_until(QuotaSide::Follower, &config.replication, now);
         let Some(until) = until else { return };
@@ -275,7 +275,7 @@ impl<S: Storage> FetcherTask<S> {
             if partition.is_throttled(QuotaSide::Follower, local_node)
                 && partition.may_throttle(local_node)
             {
-                self.core.hold(*key, until);
+                self.core.pause_until(*key, until);
             }
         }
     }
@@ -289,7 +289,7 @@ impl<S: Storage> FetcherTask<S> {
         match self.core.poll_timeout() {
             None => ready.await,
             Some(due) => {
-                let remaining = self.node.clock.until(due);
+                let remaining = self.node.clock.time_until(due);
                 let _ = tokio::time::timeout(remaining, ready).await;
             }
         }
@@ -301,7 +301,7 @@ impl<S: Storage> FetcherTask<S> {
         let replication = &config.replication;
         let mut topics: Vec<(TopicId, Vec<FetchPartition>)> = Vec::new();
         for key in &plan.fetch {
-            let Some(at) = self.core.sent(*key) else { continue };
+            let Some(at) = self.core.last_sent_position(*key) else { continue };
             let partition = FetchPartition {
                 partition: key.1.to_wire(),
                 current_leader_epoch: at.leader_epoch.to_wire(),
@@ -373,7 +373,8 @@ impl<S: Storage> FetcherTask<S> {
             for data in topic.partitions {
                 let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
                 let key = (TopicId(topic.topic_id), index);
-                let found = self.partitions.get(&key).cloned().zip(self.core.sent(key));
+                let found =
+                    self.partitions.get(&key).cloned().zip(self.core.last_sent_position(key));
                 let Some((partition, sent)) = found else { continue };
                 match self.process_partition(key, &partition, &sent, data) {
                     FetchOutcome::Nothing => {}
@@ -418,7 +419,7 @@ impl<S: Storage> FetcherTask<S> {
                 let name = partition.topic_partition();
                 tracing::debug!(partition = %name, leader = %self.leader, ?other, "fetch failed for partition");
                 let max_backoff = self.node.config.load().replication.fetch_backoff;
-                self.core.failed(key, self.node.clock.now(), max_backoff);
+                self.core.record_failure(key, self.node.clock.now(), max_backoff);
                 return FetchOutcome::Nothing;
             }
         }
@@ -446,7 +447,7 @@ impl<S: Storage> FetcherTask<S> {
         let bytes = fetched.records.len();
         match partition.append_from_leader(sent, fetched.clone(), self.node.clock.wall()) {
             Ok(has_appended) => {
-                self.core.succeeded(key);
+                self.core.record_success(key);
                 self.core.mark_position_changed(key);
                 self.metrics.record_bytes(bytes);
                 let is_reassignment = bytes > 0
@@ -471,12 +472,12 @@ impl<S: Storage> FetcherTask<S> {
                     tracing::warn!(%partition, leader = %self.leader, %error, "failed to append records fetched from the leader");
                 }
                 let max_backoff = self.node.config.load().replication.fetch_backoff;
-                self.core.failed(key, self.node.clock.now(), max_backoff);
+                self.core.record_failure(key, self.node.clock.now(), max_backoff);
                 FetchOutcome::Nothing
             }
             // Stop fetching the partition. The replica manager adds it again if its log is recovered.
             Err(FollowError::Failed) => {
-                self.core.leave(key);
+                self.core.stop_following(key);
                 FetchOutcome::Nothing
             }
         }
@@ -512,7 +513,7 @@ pub async fn wait_until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
             waits
         });
         wait.count_down();
-        wait.done().await;
+        wait.wait_until_done().await;
     }
 }
 

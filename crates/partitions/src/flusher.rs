@@ -19,7 +19,7 @@ use crate::directory::DirectoryHandle;
 
 mod syncers;
 
-use syncers::Syncers;
+use syncers::SyncThreadPool;
 
 /// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
@@ -97,7 +97,7 @@ impl<S: Storage> Flusher<S> {
 
     /// Queues a partition for a sync, which starts immediately if `urgent` is set. The caller must not queue a
     /// partition twice.
-    pub(crate) fn request(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
+    pub(crate) fn request_sync(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
         let mut queue = self.inner.queue.lock();
         let must_wake = queue.partitions.is_empty() || (urgent && !queue.urgent);
         queue.partitions.push_back(partition);
@@ -121,12 +121,12 @@ impl<S: Storage> Flusher<S> {
     }
 
     /// Suspends or resumes the journal. While the disk is full, call it repeatedly to delete the journal's files.
-    pub(crate) fn suspend_journal(&self, suspend: bool) {
+    pub(crate) fn set_journal_suspended(&self, suspend: bool) {
         let Some(journal) = self.journal() else { return };
         if !suspend {
             return journal.resume();
         }
-        if journal.suspend().inspect_err(|error| self.inner.report(error)).unwrap_or(false) {
+        if journal.suspend().inspect_err(|error| self.inner.report_error(error)).unwrap_or(false) {
             self.inner.queue.lock().must_recycle = true;
             self.inner.work.notify_one();
         }
@@ -154,7 +154,7 @@ impl<S: Storage> Flusher<S> {
 }
 
 impl<S: Storage> FlusherShared<S> {
-    fn report(&self, error: &io::Error) {
+    fn report_error(&self, error: &io::Error) {
         if let Some(directory) = self.owner.get().and_then(Weak::upgrade) {
             directory.report_error(error);
         }
@@ -205,7 +205,7 @@ fn run<S: Storage>(mut worker: FlushWorker<S>) {
 /// The flusher thread's state across rounds.
 struct FlushWorker<S: Storage> {
     inner: Arc<FlusherShared<S>>,
-    syncers: Syncers<S>,
+    syncers: SyncThreadPool<S>,
     /// Moving average of the duration of a small sync.
     sync_time: Duration,
     /// The partitions with records in each journal file.
@@ -215,7 +215,12 @@ struct FlushWorker<S: Storage> {
 impl<S: Storage> FlushWorker<S> {
     fn new(inner: Arc<FlusherShared<S>>, name: &str) -> Self {
         let sync_time = Duration::from_millis(1);
-        Self { inner, syncers: Syncers::new(name), sync_time, partitions_by_file: HashMap::new() }
+        Self {
+            inner,
+            syncers: SyncThreadPool::new(name),
+            sync_time,
+            partitions_by_file: HashMap::new(),
+        }
     }
 
     /// Syncs several partitions, through the journal where that saves syncs.
@@ -229,18 +234,18 @@ impl<S: Storage> FlushWorker<S> {
         for partition in batch {
             match partition.prepare_journal_append(journal, max_bytes) {
                 SyncPlan::Nothing => {}
-                SyncPlan::Files => self.syncers.sync(partition),
+                SyncPlan::Files => self.syncers.queue_sync(partition),
                 SyncPlan::Share(append) => {
                     bytes += append.len();
                     entries.push((partition, append));
                     if MAX_COMMIT_BYTES <= bytes {
-                        self.commit(journal, std::mem::take(&mut entries), bytes);
+                        self.commit_to_journal(journal, std::mem::take(&mut entries), bytes);
                         bytes = 0;
                     }
                 }
             }
         }
-        self.commit(journal, entries, bytes);
+        self.commit_to_journal(journal, entries, bytes);
     }
 
     /// Schedules syncs for the partitions in the oldest full journal file, so that the file can be released.
@@ -253,7 +258,12 @@ impl<S: Storage> FlushWorker<S> {
         }
     }
 
-    fn commit(&mut self, journal: &Journal<S>, entries: Vec<JournalEntry<S>>, bytes: usize) {
+    fn commit_to_journal(
+        &mut self,
+        journal: &Journal<S>,
+        entries: Vec<JournalEntry<S>>,
+        bytes: usize,
+    ) {
         // Sync a single partition directly: the journal would save no sync and write its records twice.
         if entries.len() < 2 {
             return entries.iter().for_each(|(partition, _)| _ = partition.flush());
@@ -273,17 +283,17 @@ impl<S: Storage> FlushWorker<S> {
                         file_partitions.push(Arc::downgrade(&partition));
                     }
                     if !partition.complete_journal_append(&append) {
-                        self.syncers.sync(partition);
+                        self.syncers.queue_sync(partition);
                     }
                 }
             }
             Ok(Commit::Full) => {
-                entries.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
+                entries.into_iter().for_each(|(partition, _)| self.syncers.queue_sync(partition));
             }
             Err(error) => {
-                self.inner.report(&error);
+                self.inner.report_error(&error);
                 // A partition may have moved out of this failed directory in the meantime, and must still be synced.
-                entries.into_iter().for_each(|(partition, _)| self.syncers.sync(partition));
+                entries.into_iter().for_each(|(partition, _)| self.syncers.queue_sync(partition));
             }
         }
     }

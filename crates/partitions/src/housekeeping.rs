@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::alter_partition::IsrChanges;
+use crate::alter_partition::IsrChangeQueue;
 use crate::cleaner::Cleaner;
 use crate::directories::LogDirectories;
 use crate::fetcher::ReplicaFetcherManager;
@@ -82,7 +82,7 @@ impl<S: Storage> Housekeeping<S> {
     pub fn tick(&self) {
         self.components.handle_failures();
         self.components.directories.recover_from_shortages();
-        self.components.run(&mut self.schedule.lock());
+        self.components.run_due_tasks(&mut self.schedule.lock());
     }
 
     /// Handles failed log directories and new shortages without waiting for the next tick.
@@ -127,14 +127,14 @@ pub(crate) struct HousekeepingComponents<S: Storage> {
     pub(crate) partitions: Arc<Partitions<S>>,
     pub(crate) directories: Arc<LogDirectories<S>>,
     pub(crate) fetchers: Arc<ReplicaFetcherManager<S>>,
-    pub(crate) isr_changes: Arc<IsrChanges<S>>,
+    pub(crate) isr_changes: Arc<IsrChangeQueue<S>>,
     pub(crate) cleaner: Arc<Cleaner<S>>,
     pub(crate) scrub: Arc<LogScrubber<S>>,
 }
 
 impl<S: Storage> HousekeepingComponents<S> {
     /// Runs the tasks that are due.
-    fn run(&self, schedule: &mut Schedule) {
+    fn run_due_tasks(&self, schedule: &mut Schedule) {
         let now = self.node.clock.now();
         let config = self.node.config.load();
         // A dynamically lowered interval takes effect without waiting for the old one.
@@ -167,7 +167,7 @@ impl<S: Storage> HousekeepingComponents<S> {
         }
         if schedule.scrub <= now {
             schedule.scrub = now.after(config.scrub.interval);
-            self.scrub.start();
+            self.scrub.start_pass();
         }
         if schedule.idle_files <= now {
             schedule.idle_files = now.after(IDLE_FILE_TIMEOUT);
@@ -178,13 +178,13 @@ impl<S: Storage> HousekeepingComponents<S> {
 
     fn check_followers(&self, now: MonoTime) {
         for partition in self.partitions.all() {
-            if partition.check_followers(now) {
+            if partition.check_lagging_followers(now) {
                 self.isr_changes.enqueue(&partition);
             }
-            if let Some(from) = partition.corrupt_active_segment() {
+            if let Some(from) = partition.corrupt_active_segment_offset() {
                 self.directories.start_repair(&partition, from);
             }
-            if let Some(from) = partition.corruption_blocking_follower(now) {
+            if let Some(from) = partition.corrupt_offset_blocking_follower(now) {
                 let name = partition.topic_partition();
                 tracing::error!(partition = %name, %from, "a follower is stuck because this leader's log is corrupt");
                 self.directories.start_repair(&partition, from);
@@ -194,7 +194,7 @@ impl<S: Storage> HousekeepingComponents<S> {
 
     /// Takes newly failed log directories offline, and exits the process if the broker cannot continue.
     fn handle_failures(&self) {
-        let Some(failed) = self.directories.fail_partitions() else { return };
+        let Some(failed) = self.directories.fail_partitions_in_offline_dirs() else { return };
         for partition in failed {
             // Stop fetching the partition, or its leader would still consider the replica in sync.
             self.fetchers

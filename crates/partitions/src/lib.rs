@@ -30,26 +30,26 @@ mod stats;
 pub mod testing;
 mod throttles;
 
-pub use alter_partition::IsrChanges;
+pub use alter_partition::IsrChangeQueue;
 pub use changed_partitions::{ChangedPartitions, PartitionKey, TopicKey};
-pub use cleaner::{Cleaner, LastPass};
+pub use cleaner::{Cleaner, CleanerPassMetrics};
 pub use config::is_internal;
 pub use directories::{
     Assignment, ConfiguredDirectory, DirectoryView, HostInfo, LeaderCheck, LogDirectories,
     METADATA_TOPIC, MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
 };
 pub use directory::DirectoryHandle;
-pub use disk_reads::DiskReads;
-pub use error_code::{append_rejection, log_error, read_error};
+pub use disk_reads::PageCacheLoader;
+pub use error_code::{append_rejection, log_error_code, read_error_code};
 pub use fetcher::{ReplicaFetcherManager, wait_until_durable};
 pub use housekeeping::{Housekeeping, HousekeepingTask};
-pub use manager::{NewFollowers, ReplicaManager};
+pub use manager::{LastLeadershipGain, ReplicaManager};
 pub use mover::MoverThread;
 pub use ottla_log::Shortage;
 pub use ottla_replica::Durability;
 pub use partition::{
     Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
-    Partition, PartitionConfig, PartitionStats, RangeRead, ReadOutcome, ReadSpec, Reader,
+    Partition, PartitionConfig, PartitionStats, RangeRead, ReadOutcome, ReadSpec, ReaderKind,
     TimestampAndOffset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};

@@ -11,9 +11,9 @@ use ottla_node_context::NodeContext;
 use ottla_replica::Replication;
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, MonoTime, NodeId, PartitionIndex, TopicId};
 
-use crate::alter_partition::IsrChanges;
+use crate::alter_partition::IsrChangeQueue;
 use crate::cleaner::Cleaner;
-use crate::config::{PartitionConfigCache, replication};
+use crate::config::{PartitionConfigCache, to_replication};
 use crate::directories::{
     ConfiguredDirectory, HostInfo, LogDirectories, lost_replicas, write_blocked_replicas,
 };
@@ -41,14 +41,14 @@ pub struct ReplicaManager<S: Storage = FsStorage> {
     /// Verifies logs.
     pub scrub: Arc<LogScrubber<S>>,
     /// Pending ISR changes for the partitions that this broker leads.
-    pub isr_changes: Arc<IsrChanges<S>>,
+    pub isr_changes: Arc<IsrChangeQueue<S>>,
     /// Fetchers for the partitions that this broker follows.
     pub fetchers: Arc<ReplicaFetcherManager<S>>,
     /// Replication quotas.
     pub throttles: Arc<ReplicationQuotas>,
     /// Notified when this broker becomes leader of partitions with followers. The followers' delayed fetches then
     /// return early, so that their next fetches can include those partitions.
-    pub new_followers: NewFollowers,
+    pub new_followers: LastLeadershipGain,
     /// Per-topic traffic metrics.
     pub stats: Arc<BrokerTopicStats>,
     /// Whether the node has refused to start and is about to exit.
@@ -63,13 +63,13 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
 
 /// Tracks when this broker last became leader of partitions with followers.
 #[derive(Debug, Default)]
-pub struct NewFollowers {
+pub struct LastLeadershipGain {
     /// Notified on each such leadership change.
     pub changed: tokio::sync::Notify,
     last_change: AtomicU64,
 }
 
-impl NewFollowers {
+impl LastLeadershipGain {
     /// Records that this broker has just become leader of a partition with followers.
     pub fn record_became_leader(&self, now: MonoTime) {
         self.last_change.store(now.as_nanos(), Ordering::Release);
@@ -77,7 +77,7 @@ impl NewFollowers {
     }
 
     /// Whether followers may not have learned of their new leader yet.
-    pub fn are_expected(&self, now: MonoTime) -> bool {
+    pub fn expects_new_followers(&self, now: MonoTime) -> bool {
         let last_change = self.last_change.load(Ordering::Acquire);
         last_change > 0 && now.since(MonoTime::from_nanos(last_change)) < NEW_FOLLOWER_WINDOW
     }
@@ -110,7 +110,7 @@ impl<S: Storage> ReplicaManager<S> {
         let directories = Arc::new(directories);
         let cleaner = Cleaner::new(node.clone(), partitions.clone(), directories.clone());
         let scrub = LogScrubber::new(node.clone(), partitions.clone(), directories.clone());
-        let isr_changes = IsrChanges::new(node.clone(), partitions.clone(), stats.clone());
+        let isr_changes = IsrChangeQueue::new(node.clone(), partitions.clone(), stats.clone());
         let fetchers = ReplicaFetcherManager::new(
             node.clone(),
             directories.clone(),
@@ -126,7 +126,7 @@ impl<S: Storage> ReplicaManager<S> {
             isr_changes: Arc::new(isr_changes),
             fetchers: Arc::new(fetchers),
             throttles,
-            new_followers: NewFollowers::default(),
+            new_followers: LastLeadershipGain::default(),
             stats,
             startup_aborted: AtomicBool::new(false),
         })
@@ -151,7 +151,7 @@ impl<S: Storage> ReplicaManager<S> {
     }
 
     /// Applies a new metadata image to the partitions. Called for each image, in order.
-    pub fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
+    pub fn apply_metadata(&self, delta: &ImageDelta, image: &ClusterImage) {
         if let Some(reason) = self.directories.tiered_log_error(delta, image) {
             self.startup_aborted.store(true, Ordering::Release);
             self.node.report_fatal(reason);
@@ -160,7 +160,7 @@ impl<S: Storage> ReplicaManager<S> {
             return;
         }
         for topic in &delta.topics_deleted {
-            topic.partitions.keys().for_each(|index| self.delete(topic, *index));
+            topic.partitions.keys().for_each(|index| self.delete_partition(topic, *index));
         }
         let local_node = self.node.id();
         let (mut missing, mut leaderless) = (Vec::new(), false);
@@ -169,25 +169,25 @@ impl<S: Storage> ReplicaManager<S> {
             let Some(state) =
                 changed.state.new.as_deref().filter(|new| new.replicas.contains(&local_node))
             else {
-                self.delete(&changed.topic, changed.partition);
+                self.delete_partition(&changed.topic, changed.partition);
                 continue;
             };
             self.directories.update_leaderless(id, Some(state));
             leaderless |= state.leader.is_none() && !state.has_eligible_replica();
             match self.partitions.by_id(id) {
                 Some(partition) => {
-                    self.update(&partition, changed.state.old.as_deref(), state, image)
+                    self.update_partition(&partition, changed.state.old.as_deref(), state, image)
                 }
                 None => missing.push((changed, state)),
             }
         }
         for (partition, state) in self.directories.open_partitions(&missing, image) {
             // Pass no previous state: a newly opened partition needs a fetcher even if its leader has not changed.
-            self.update(&partition, None, state, image);
+            self.update_partition(&partition, None, state, image);
         }
         self.directories.on_metadata_applied(delta, image);
         self.directories.report_possible_data_loss(delta);
-        self.notify_inactive_brokers(delta, image);
+        self.notify_of_inactive_brokers(delta, image);
         if leaderless {
             self.directories.heartbeat_soon.notify_one();
         }
@@ -195,17 +195,18 @@ impl<S: Storage> ReplicaManager<S> {
 
     /// Whether the broker must not be unfenced yet.
     pub fn must_stay_fenced(&self, image: &ClusterImage) -> bool {
-        let can_report = image.metadata_version().is_some_and(|version| version.directories());
+        let can_report =
+            image.metadata_version().is_some_and(|version| version.supports_directory_assignment());
         self.startup_aborted.load(Ordering::Acquire)
             || can_report && self.directories.has_unreported_losses(image)
     }
 
-    fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
+    fn delete_partition(&self, topic: &TopicImage, index: PartitionIndex) {
         self.fetchers.remove_partition(topic.id, index);
-        self.directories.delete(topic, index);
+        self.directories.delete_partition(topic, index);
     }
 
-    fn update(
+    fn update_partition(
         &self,
         partition: &Arc<Partition<S>>,
         before: Option<&PartitionState>,
@@ -214,7 +215,7 @@ impl<S: Storage> ReplicaManager<S> {
     ) {
         // If a failed log is recovered here, ignore its previous state, so that it is added to a fetcher again.
         let before = before.filter(|_| !self.directories.recover_failed_log(partition));
-        let replication = replication(state, self.node.id());
+        let replication = to_replication(state, self.node.id());
         let write_blocked = write_blocked_replicas(state, image);
         let is_write_blocked = write_blocked.contains(&self.node.id());
         let has_changed =
@@ -232,12 +233,12 @@ impl<S: Storage> ReplicaManager<S> {
         self.set_replication(partition, &replication);
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);
-        self.directories.reconcile_with(partition, state, image);
+        self.directories.reconcile_directory_with_image(partition, state, image);
         if self.directories.awaits_repair(partition.id(), state) {
             self.fetchers.follow(partition, None);
         } else {
             // A replica that was awaiting repair has no fetcher, so it needs one even if its leader has not changed.
-            self.follow(partition, before.filter(|_| !awaited_repair), &replication);
+            self.follow_leader(partition, before.filter(|_| !awaited_repair), &replication);
         }
     }
 
@@ -248,7 +249,7 @@ impl<S: Storage> ReplicaManager<S> {
     }
 
     /// Starts fetching from the partition's leader, unless this broker is the leader.
-    fn follow(
+    fn follow_leader(
         &self,
         partition: &Arc<Partition<S>>,
         before: Option<&PartitionState>,
@@ -267,7 +268,7 @@ impl<S: Storage> ReplicaManager<S> {
     }
 
     /// Notifies all partitions of the brokers that are fenced or shutting down, so that no partition waits for them.
-    fn notify_inactive_brokers(&self, delta: &ImageDelta, image: &ClusterImage) {
+    fn notify_of_inactive_brokers(&self, delta: &ImageDelta, image: &ClusterImage) {
         let changed = delta.brokers.iter().map(|(node, _)| *node);
         let inactive: Vec<NodeId> = changed.filter(|node| !image.is_active(*node)).collect();
         if inactive.is_empty() {

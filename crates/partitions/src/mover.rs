@@ -33,7 +33,7 @@ impl Throttle {
     }
 
     /// Bytes that may be copied now.
-    fn allowed(&mut self, now: MonoTime, per_second: u64) -> u64 {
+    fn allowed_bytes(&mut self, now: MonoTime, per_second: u64) -> u64 {
         let nanos = u128::from(per_second) * now.since(self.last_refill).as_nanos();
         let refill = u64::try_from(nanos / 1_000_000_000).unwrap_or(u64::MAX);
         // An interval too short to earn a whole byte carries over to the next call.
@@ -101,7 +101,7 @@ fn run<S: Storage>(node: &NodeContext, directories: &LogDirectories<S>, stopped:
                 return;
             }
             let per_second = node.config.load().replication.alter_dirs_bytes_per_second;
-            let allowed = throttle.allowed(node.clock.now(), per_second);
+            let allowed = throttle.allowed_bytes(node.clock.now(), per_second);
             let bytes = usize::try_from(allowed).unwrap_or(MAX_STEP_BYTES).min(MAX_STEP_BYTES);
             if bytes == 0 {
                 break;
@@ -125,21 +125,24 @@ mod tests {
     fn throttle_limits_bytes_per_second() {
         let at = MonoTime::from_millis;
         let mut throttle = Throttle::new(at(0));
-        assert_eq!(throttle.allowed(at(100), 1_000), 100);
+        assert_eq!(throttle.allowed_bytes(at(100), 1_000), 100);
         throttle.charge(100, at(100), 1_000);
-        assert_eq!(throttle.allowed(at(100), 1_000), 0);
-        assert_eq!(throttle.allowed(at(150), 1_000), 50);
+        assert_eq!(throttle.allowed_bytes(at(100), 1_000), 0);
+        assert_eq!(throttle.allowed_bytes(at(150), 1_000), 50);
         // A batch that is larger than the allowance delays the next ones.
         throttle.charge(1_050, at(150), 1_000);
-        assert_eq!(throttle.allowed(at(1_150), 1_000), 0);
-        assert_eq!(throttle.allowed(at(1_250), 1_000), 100);
+        assert_eq!(throttle.allowed_bytes(at(1_150), 1_000), 0);
+        assert_eq!(throttle.allowed_bytes(at(1_250), 1_000), 100);
         // At most one second's worth accumulates.
-        assert_eq!(throttle.allowed(at(9_000), 1_000), 1_000);
+        assert_eq!(throttle.allowed_bytes(at(9_000), 1_000), 1_000);
         // A changed limit takes effect immediately.
-        assert_eq!(throttle.allowed(at(9_000), 10), 10);
-        assert_eq!(throttle.allowed(at(10_000), 0), 0);
-        assert_eq!(throttle.allowed(at(10_001), i64::MAX.unsigned_abs()), 9_223_372_036_854_775);
+        assert_eq!(throttle.allowed_bytes(at(9_000), 10), 10);
+        assert_eq!(throttle.allowed_bytes(at(10_000), 0), 0);
+        assert_eq!(
+            throttle.allowed_bytes(at(10_001), i64::MAX.unsigned_abs()),
+            9_223_372_036_854_775
+        );
         // The maximum limit is effectively unlimited.
-        assert!(throttle.allowed(at(11_001), i64::MAX.unsigned_abs()) > 1 << 60);
+        assert!(throttle.allowed_bytes(at(11_001), i64::MAX.unsigned_abs()) > 1 << 60);
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_config::ThrottledReplicas;
 use ottla_log::{FsStorage, LogConfig, PartitionLog, Storage};
-use ottla_replica::{Changes, Replica, Replication, Role, Rules, Settings};
+use ottla_replica::{Changes, IsrRules, Replica, Replication, Role, Settings};
 use ottla_sys::threads::{Mutex, MutexGuard};
 use ottla_types::{
     ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicId, TopicName, TopicPartition,
@@ -37,13 +37,13 @@ mod replication;
 mod sync;
 
 pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
-pub(crate) use checkpoints::{CheckpointLimits, describe_log};
+pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
 pub(crate) use compaction::CompactionClaim;
 pub use housekeeping::PartitionStats;
 pub use offsets::{OffsetSpec, TimestampAndOffset};
 pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
 pub use range_read::RangeRead;
-pub use read::{FetchIsolation, ReadOutcome, ReadSpec, Reader};
+pub use read::{FetchIsolation, ReadOutcome, ReadSpec, ReaderKind};
 
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
@@ -69,9 +69,9 @@ pub struct PartitionConfig {
 
 impl PartitionConfig {
     /// The settings that determine when records are committed.
-    fn settings(&self) -> Settings {
+    fn commit_settings(&self) -> Settings {
         Settings {
-            rules: Rules { min_isr: self.min_insync_replicas, lag_max: self.lag_max },
+            rules: IsrRules { min_isr: self.min_insync_replicas, lag_max: self.lag_max },
             durability: self.durability,
             flush_messages: self.flush_messages,
         }
@@ -160,7 +160,7 @@ impl<S: Storage> Partition<S> {
     ) -> Self {
         let topic_partition = log.topic_partition().clone();
         let topic_id = log.topic_id().unwrap_or_default();
-        let replica = Replica::new(log, replication, config.settings(), checkpoint, now);
+        let replica = Replica::new(log, replication, config.commit_settings(), checkpoint, now);
         Self {
             topic_partition,
             topic_id,
@@ -207,7 +207,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Index of the partition's log directory in the broker's list.
-    pub fn directory(&self) -> usize {
+    pub fn dir_index(&self) -> usize {
         self.directory.load().index()
     }
 
@@ -268,7 +268,7 @@ impl<S: Storage> Partition<S> {
         if !state.replica.as_ref().is_some_and(is_pending) {
             wait.count_down();
         } else {
-            state.waiting.until_high_watermark(offset, wait);
+            state.waiting.wake_at_high_watermark(offset, wait);
             drop(state);
             self.directory.load().expedite_flush();
         }
@@ -280,10 +280,11 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Wakes `wait` at the next change that is visible to readers.
-    pub fn wake_at_change(&self, wait: &Arc<RequestWaiter>) {
+    pub fn wake_on_next_change(&self, wait: &Arc<RequestWaiter>) {
         let mut state = self.state.lock();
-        state.waiting.until_change(wait);
-        let has_uncommitted_records = state.replica.as_ref().is_some_and(has_uncommitted);
+        state.waiting.wake_on_change(wait);
+        let has_uncommitted_records =
+            state.replica.as_ref().is_some_and(has_records_above_high_watermark);
         drop(state);
         if has_uncommitted_records {
             self.directory.load().expedite_flush();
@@ -292,18 +293,19 @@ impl<S: Storage> Partition<S> {
 
     /// The log end offset, if only a local sync is needed to commit all records. A request that reads the high
     /// watermark waits for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
-    pub fn unsynced_end(&self) -> Option<Offset> {
+    pub fn end_awaiting_local_sync(&self) -> Option<Offset> {
         self.with_replica(Replica::unsynced_end)?
     }
 
     /// Returns the log end offset if all in-sync followers have caught up, so that leadership can move without data
     /// loss. Also returns it for a failed log, which followers cannot fetch from.
-    pub(crate) fn replicated_end(&self) -> Option<Offset> {
+    pub(crate) fn end_if_fully_replicated(&self) -> Option<Offset> {
         self.with_replica(|replica| {
             let end = replica.log().end_offset();
             // Below min.insync.replicas the high watermark stalls, so check the followers' positions instead.
-            let is_fetched =
-                replica.leader().is_some_and(|it| it.isr_size() <= 1 + it.readable(end).count());
+            let is_fetched = replica
+                .leader()
+                .is_some_and(|it| it.isr_size() <= 1 + it.readable_followers(end).count());
             (replica.log().is_failed() || replica.high_watermark() == end || is_fetched)
                 .then_some(end)
         })?
@@ -358,12 +360,12 @@ impl<S: Storage> Partition<S> {
         if self.high_watermark() < offset {
             let wait = RequestWaiter::new(1);
             self.wake_at_high_watermark(offset, &wait);
-            wait.done().await;
+            wait.wait_until_done().await;
         }
     }
 }
 
-fn has_uncommitted<S: Storage>(replica: &Replica<S>) -> bool {
+fn has_records_above_high_watermark<S: Storage>(replica: &Replica<S>) -> bool {
     replica.high_watermark() < replica.log().end_offset()
 }
 

@@ -23,7 +23,9 @@ impl PendingCommits {
     /// is nothing to wait for.
     pub fn for_unsynced(partitions: impl IntoIterator<Item = Arc<Partition>>) -> Option<Self> {
         Self::for_offsets(
-            partitions.into_iter().filter_map(|it| it.unsynced_end().map(|end| (it, end))),
+            partitions
+                .into_iter()
+                .filter_map(|it| it.end_awaiting_local_sync().map(|end| (it, end))),
         )
     }
 
@@ -42,6 +44,6 @@ impl PendingCommits {
 
     /// Completes when every offset is committed or can no longer be. Returns false after [`PendingCommits::TIMEOUT`].
     pub async fn wait(self) -> bool {
-        tokio::time::timeout(Self::TIMEOUT, self.0.done()).await.is_ok()
+        tokio::time::timeout(Self::TIMEOUT, self.0.wait_until_done()).await.is_ok()
     }
 }

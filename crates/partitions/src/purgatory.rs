@@ -39,7 +39,7 @@ impl RequestWaiter {
     }
 
     /// Completes when the last event has happened.
-    pub async fn done(&self) {
+    pub async fn wait_until_done(&self) {
         self.notify.notified().await;
     }
 }
@@ -59,14 +59,14 @@ pub(crate) struct Purgatory {
 
 impl Purgatory {
     /// Wakes `wait` once the high watermark reaches `offset`.
-    pub(crate) fn until_high_watermark(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
+    pub(crate) fn wake_at_high_watermark(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
         // Almost always the end of the list, because requests arrive roughly in append order.
         let index = self.produce.partition_point(|(other, _)| *other <= offset);
         self.produce.insert(index, (offset, Arc::downgrade(wait)));
     }
 
     /// Wakes `wait` once this replica is durable up to `offset`.
-    pub(crate) fn until_durable(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
+    pub(crate) fn wake_when_durable(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
         self.durable.push((offset, Arc::downgrade(wait)));
     }
 
@@ -94,7 +94,7 @@ impl Purgatory {
     }
 
     /// Wakes `wait` when the partition next changes.
-    pub(crate) fn until_change(&mut self, wait: &Arc<RequestWaiter>) {
+    pub(crate) fn wake_on_change(&mut self, wait: &Arc<RequestWaiter>) {
         // Requests that timed out leave dead entries. Prune them whenever the list has doubled in length.
         if self.fetch.len() >= self.prune_at {
             self.fetch.retain(|wait| wait.strong_count() > 0);
@@ -135,7 +135,7 @@ impl Purgatory {
     }
 
     /// Number of waiting Produce and Fetch requests.
-    pub(crate) fn counts(&self) -> (usize, usize) {
+    pub(crate) fn waiter_counts(&self) -> (usize, usize) {
         let produce = self.produce.iter().filter(|(_, wait)| wait.strong_count() > 0).count();
         (produce, self.fetch.iter().filter(|wait| wait.strong_count() > 0).count())
     }
@@ -161,8 +161,8 @@ mod tests {
     fn a_produce_waits_for_all_its_partitions() {
         let (mut a, mut b) = (Purgatory::default(), Purgatory::default());
         let wait = RequestWaiter::new(2);
-        a.until_high_watermark(Offset(5), &wait);
-        b.until_high_watermark(Offset(9), &wait);
+        a.wake_at_high_watermark(Offset(5), &wait);
+        b.wake_at_high_watermark(Offset(9), &wait);
         a.on_high_watermark(Offset(7));
         b.on_high_watermark(Offset(8));
         assert!(!is_done(&wait));
@@ -174,8 +174,8 @@ mod tests {
     fn waiters_may_register_out_of_order() {
         let mut waiting = Purgatory::default();
         let (late, early) = (RequestWaiter::new(1), RequestWaiter::new(1));
-        waiting.until_high_watermark(Offset(9), &late);
-        waiting.until_high_watermark(Offset(5), &early);
+        waiting.wake_at_high_watermark(Offset(9), &late);
+        waiting.wake_at_high_watermark(Offset(5), &early);
         waiting.on_high_watermark(Offset(6));
         assert!(is_done(&early) && !is_done(&late));
     }
@@ -184,8 +184,8 @@ mod tests {
     fn truncation_wakes_waiters_for_removed_records() {
         let mut waiting = Purgatory::default();
         let (retained, truncated) = (RequestWaiter::new(1), RequestWaiter::new(1));
-        waiting.until_durable(Offset(5), &retained);
-        waiting.until_durable(Offset(9), &truncated);
+        waiting.wake_when_durable(Offset(5), &retained);
+        waiting.wake_when_durable(Offset(9), &truncated);
         waiting.on_truncated(Offset(5));
         assert!(is_done(&truncated) && !is_done(&retained));
         waiting.on_durable(Offset(5));
@@ -196,18 +196,18 @@ mod tests {
     fn dropped_waiters_are_pruned() {
         let mut waiting = Purgatory::default();
         for _ in 0..1000 {
-            waiting.until_change(&RequestWaiter::new(1));
+            waiting.wake_on_change(&RequestWaiter::new(1));
         }
         assert!(waiting.fetch.len() <= MIN_PRUNE_LEN);
-        assert_eq!(waiting.counts(), (0, 0));
+        assert_eq!(waiting.waiter_counts(), (0, 0));
     }
 
     #[test]
     fn wake_all_completes_produce_and_fetch_waiters() {
         let mut waiting = Purgatory::default();
         let (produce, fetch) = (RequestWaiter::new(1), RequestWaiter::new(1));
-        waiting.until_high_watermark(Offset(5), &produce);
-        waiting.until_change(&fetch);
+        waiting.wake_at_high_watermark(Offset(5), &produce);
+        waiting.wake_on_change(&fetch);
         waiting.wake_all();
         assert!(is_done(&produce) && is_done(&fetch));
     }

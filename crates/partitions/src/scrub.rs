@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use ottla_log::{FsStorage, Storage, Verified};
+use ottla_log::{FsStorage, Storage, VerificationReport};
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::{Condvar, Mutex, Thread};
 use ottla_types::{TopicPartition, WallTime};
@@ -35,7 +35,7 @@ pub struct LogScrubber<S: Storage = FsStorage> {
     passes: AtomicU64,
     corrupt: AtomicU64,
     /// The latest result for each partition that has closed segments.
-    results: Mutex<BTreeMap<TopicPartition, (WallTime, Verified)>>,
+    results: Mutex<BTreeMap<TopicPartition, (WallTime, VerificationReport)>>,
 }
 
 impl<S: Storage> LogScrubber<S> {
@@ -60,7 +60,7 @@ impl<S: Storage> LogScrubber<S> {
     }
 
     /// Starts a pass, unless one is in progress or scrubbing is disabled.
-    pub fn start(self: &Arc<Self>) {
+    pub fn start_pass(self: &Arc<Self>) {
         let config = self.node.config.load();
         let mut running = self.running.lock();
         let busy = running.as_ref().is_some_and(|thread| !thread.is_finished());
@@ -87,22 +87,22 @@ impl<S: Storage> LogScrubber<S> {
     }
 
     /// Bytes verified since startup.
-    pub fn bytes(&self) -> u64 {
+    pub fn bytes_verified(&self) -> u64 {
         self.bytes.load(Ordering::Acquire)
     }
 
     /// Number of completed passes.
-    pub fn passes(&self) -> u64 {
+    pub fn completed_passes(&self) -> u64 {
         self.passes.load(Ordering::Acquire)
     }
 
     /// Number of corrupt partitions in the last pass or so far in the current one, whichever is higher.
-    pub fn corrupt(&self) -> u64 {
+    pub fn corrupt_partition_count(&self) -> u64 {
         self.corrupt.load(Ordering::Acquire)
     }
 
     /// The latest result for each partition, with its time. Partitions without closed segments have no entry.
-    pub fn results(&self) -> BTreeMap<TopicPartition, (WallTime, Verified)> {
+    pub fn results(&self) -> BTreeMap<TopicPartition, (WallTime, VerificationReport)> {
         self.results.lock().clone()
     }
 
@@ -167,7 +167,7 @@ fn run_pass<S: Storage>(scrub: &LogScrubber<S>) {
 fn verify<S: Storage>(
     scrub: &LogScrubber<S>,
     partition: &Partition<S>,
-) -> io::Result<Option<Verified>> {
+) -> io::Result<Option<VerificationReport>> {
     let Some(job) = partition.with_log(|log| log.prepare_scrub()).flatten() else {
         return Ok(None);
     };
@@ -176,12 +176,12 @@ fn verify<S: Storage>(
     Ok(partition.with_log(|log| log.complete_scrub(job, verified)))
 }
 
-fn log_findings<S: Storage>(partition: &Partition<S>, verified: &Verified) {
+fn log_findings<S: Storage>(partition: &Partition<S>, verified: &VerificationReport) {
     let name = partition.topic_partition();
     for finding in &verified.findings {
         tracing::error!(partition = %name, %finding, "scrub found corruption in a log");
     }
-    let Verified { segments, batches, bytes, .. } = verified;
+    let VerificationReport { segments, batches, bytes, .. } = verified;
     if verified.findings.is_empty() && !verified.stopped {
         tracing::debug!(partition = %name, segments, batches, bytes, "scrub found no corruption in a log");
     }

@@ -25,7 +25,7 @@ impl BrokerTopicStats {
         Self { registry, broker, topics: DashMap::new() }
     }
 
-    fn topic(&self, topic: &TopicName) -> Arc<TopicMetrics> {
+    fn get_or_create_topic_metrics(&self, topic: &TopicName) -> Arc<TopicMetrics> {
         if let Some(found) = self.topics.get(topic) {
             return found.clone();
         }
@@ -34,14 +34,14 @@ impl BrokerTopicStats {
     }
 
     /// Removes the metrics of a deleted topic.
-    pub fn topic_deleted(&self, topic: &TopicName) {
+    pub fn remove_topic_metrics(&self, topic: &TopicName) {
         self.topics.remove(topic);
-        self.registry.remove("topic", topic);
+        self.registry.remove_by_label("topic", topic);
     }
 
     /// Counts a batch that was appended.
     pub fn record_produce(&self, topic: &TopicName, appended: &AppendResult, bytes: usize) {
-        let topic = self.topic(topic);
+        let topic = self.get_or_create_topic_metrics(topic);
         topic.mark(TopicEvent::Produce, 1);
         if !appended.duplicate {
             let records = appended.last_offset.next().since(appended.base_offset);
@@ -58,7 +58,7 @@ impl BrokerTopicStats {
         bytes: usize,
     ) {
         let code = rejection.code;
-        let topic_metrics = topic.map(|topic| self.topic(topic));
+        let topic_metrics = topic.map(|topic| self.get_or_create_topic_metrics(topic));
         let metrics = topic_metrics.as_ref().unwrap_or(&self.broker);
         metrics.mark(TopicEvent::Produce, 1);
         if is_unexpected_produce_error(code) {
@@ -84,14 +84,15 @@ impl BrokerTopicStats {
 
     /// Counts a consumer's fetch from one partition.
     pub fn record_fetch(&self, read: &ReadOutcome) {
-        let topic = self.topic(&read.topic);
+        let topic = self.get_or_create_topic_metrics(&read.topic);
         topic.mark(TopicEvent::Fetch, 1);
         topic.mark(TopicEvent::BytesOut, u64::try_from(read.bytes()).unwrap_or_default());
     }
 
     /// Counts bytes sent to a share group member.
     pub fn record_share_fetch(&self, topic: &TopicName, bytes: usize) {
-        self.topic(topic).mark(TopicEvent::BytesOut, u64::try_from(bytes).unwrap_or_default());
+        self.get_or_create_topic_metrics(topic)
+            .mark(TopicEvent::BytesOut, u64::try_from(bytes).unwrap_or_default());
     }
 
     /// Counts bytes fetched from a leader. `is_reassignment` means that a reassignment is adding the replica.

@@ -99,7 +99,7 @@ struct Observer {
 
 impl Quorum {
     /// Records that an observer has fetched from offset `end`. Called by the Fetch request handler.
-    pub fn observer_fetched(&mut self, now: Now, key: ReplicaKey, end: Offset) {
+    pub fn record_observer_fetch(&mut self, now: Now, key: ReplicaKey, end: Offset) {
         let caught_up = (end >= self.log_end).then_some(now.mono);
         let seen = &mut self.observers.seen;
         seen.retain(|_, observer| now.mono.since(observer.last_fetch) < OBSERVER_SESSION_TIMEOUT);
@@ -109,6 +109,12 @@ impl Quorum {
         let last_caught_up =
             caught_up.or_else(|| seen.get(&key).and_then(|old| old.last_caught_up));
         seen.insert(key, Observer { end, last_fetch: now.mono, last_caught_up });
+    }
+
+    /// Deprecated alias of [`Self::record_observer_fetch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_observer_fetch`")]
+    pub fn observer_fetched(&mut self, now: Now, key: ReplicaKey, end: Offset) {
+        self.record_observer_fetch(now, key, end)
     }
 
     /// The leader's description of the quorum; `None` on other nodes.
@@ -121,7 +127,7 @@ impl Quorum {
             let matched = matched.filter(|_| peer_state.is_some());
             ReplicaView {
                 key,
-                end: matched.and_then(|index| self.raw.store().end_at(index)),
+                end: matched.and_then(|index| self.raw.store().end_offset_after(index)),
                 last_fetch: peer_state.map(|peer| wall(peer.last_response)),
                 last_caught_up: peer_state.and_then(|peer| peer.last_caught_up).map(wall),
             }
@@ -171,7 +177,7 @@ impl Quorum {
             StateRole::Follower => Role::Unattached,
         };
         let store = self.raw.store();
-        let last = store.point(store.last_index());
+        let last = store.log_point_at(store.last_index());
         Stats {
             role,
             epoch: self.epoch(),

@@ -25,13 +25,13 @@ impl RaftId {
     }
 
     // The raft id of an initial voter; every node can derive it from the node id.
-    fn initial(node: NodeId) -> Self {
+    fn for_initial_voter(node: NodeId) -> Self {
         Self(u64::from(node.0) + 1)
     }
 
     // The raft id of a voter that joins later. The top bit distinguishes it from initial ids, and a replaced disk gets
     // a new id because the hash (64-bit FNV-1a) covers the directory id.
-    fn joined(node: NodeId, directory: DirectoryId) -> Self {
+    fn for_joining_voter(node: NodeId, directory: DirectoryId) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         for byte in node.0.to_be_bytes().into_iter().chain(directory.0.bytes()) {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -109,7 +109,7 @@ pub struct IdTable {
 impl IdTable {
     /// The table of a new quorum with these voters.
     pub fn initial(voters: impl IntoIterator<Item = ReplicaKey>) -> Self {
-        let keys = voters.into_iter().map(|key| (RaftId::initial(key.node), key));
+        let keys = voters.into_iter().map(|key| (RaftId::for_initial_voter(key.node), key));
         Self { keys: keys.collect() }
     }
 
@@ -144,7 +144,7 @@ impl IdTable {
     ///
     /// `None` for an unknown replica without a directory id: it could be the same node with a different disk.
     pub fn raft_id_for(&self, key: ReplicaKey) -> Option<RaftId> {
-        self.find(key).or_else(|| key.directory.map(|dir| RaftId::joined(key.node, dir)))
+        self.find(key).or_else(|| key.directory.map(|dir| RaftId::for_joining_voter(key.node, dir)))
     }
 
     /// Deprecated alias of [`Self::raft_id_for`].
@@ -154,23 +154,29 @@ impl IdTable {
     }
 
     pub(crate) fn initial_id(node: NodeId) -> RaftId {
-        RaftId::initial(node)
+        RaftId::for_initial_voter(node)
     }
 
     /// Removes the entries that have no directory id, and returns whether there were any. Call it once the voters of a
     /// dynamic quorum are in the table: these entries are left over from the static quorum, and would match any disk of
     /// their node.
-    pub fn forget_unknown(&mut self) -> bool {
+    pub fn remove_entries_without_directory(&mut self) -> bool {
         let before = self.keys.len();
         self.keys.retain(|_, key| key.directory.is_some());
         self.keys.len() < before
+    }
+
+    /// Deprecated alias of [`Self::remove_entries_without_directory`].
+    #[deprecated(since = "0.1.2", note = "renamed to `remove_entries_without_directory`")]
+    pub fn forget_unknown(&mut self) -> bool {
+        self.remove_entries_without_directory()
     }
 
     /// Maps this raft id to the replica, or adds a missing directory id; returns whether the table changed.
     ///
     /// # Panics
     /// Panics if the id already belongs to a different replica.
-    pub fn learn(&mut self, id: RaftId, key: ReplicaKey) -> bool {
+    pub fn record_mapping(&mut self, id: RaftId, key: ReplicaKey) -> bool {
         match self.keys.get_mut(&id) {
             Some(existing) => {
                 assert!(
@@ -187,6 +193,12 @@ impl IdTable {
             }
         }
         true
+    }
+
+    /// Deprecated alias of [`Self::record_mapping`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_mapping`")]
+    pub fn learn(&mut self, id: RaftId, key: ReplicaKey) -> bool {
+        self.record_mapping(id, key)
     }
 }
 
@@ -206,8 +218,8 @@ mod tests {
         let mut table = IdTable::initial(nodes);
         let id = table.find(ReplicaKey::new(NodeId(0), directory(9))).unwrap();
         assert_eq!(id.to_wire(), 1);
-        assert!(table.learn(id, ReplicaKey::new(NodeId(0), directory(9))));
-        assert!(!table.learn(id, ReplicaKey::new(NodeId(0), directory(9))));
+        assert!(table.record_mapping(id, ReplicaKey::new(NodeId(0), directory(9))));
+        assert!(!table.record_mapping(id, ReplicaKey::new(NodeId(0), directory(9))));
         assert_eq!(table.find(ReplicaKey::new(NodeId(0), directory(9))), Some(id));
         // Node 0 with a different disk is now a different replica.
         let other = ReplicaKey::new(NodeId(0), directory(10));
@@ -216,7 +228,9 @@ mod tests {
         // Node 1 was lost before the upgrade. Its new disk matches the old raft id until `forget_unknown` is called.
         let new = ReplicaKey::new(NodeId(1), directory(11));
         assert_eq!(table.raft_id_for(new).unwrap().to_wire(), 2);
-        assert!(table.forget_unknown() && !table.forget_unknown());
+        assert!(
+            table.remove_entries_without_directory() && !table.remove_entries_without_directory()
+        );
         assert!(table.raft_id_for(new).unwrap().to_wire() >= 1 << 63);
     }
 

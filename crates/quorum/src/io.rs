@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use ottla_types::Now;
-use ottla_types::{Blame, LeaderEpoch, NodeId, Offset};
+use ottla_types::{ErrorOrigin, LeaderEpoch, NodeId, Offset};
 
 use crate::control::ControlState;
 use crate::ids::ReplicaKey;
@@ -82,7 +82,7 @@ impl QuorumConfig {
 pub enum Input {
     /// An encoded message from a peer. The caller should log the error if the message is rejected.
     Message(Bytes),
-    /// All writes of the [`Persist`] with this number are durable.
+    /// All writes of the [`PersistRequest`] with this number are durable.
     Persisted(PersistNumber),
     /// The metadata log is synced up to this offset ([`Output::SyncLog`]).
     LogSynced(Offset),
@@ -104,9 +104,9 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Write files, then confirm with [`Input::Persisted`].
-    Persist(Persist),
+    Persist(PersistRequest),
     /// Append a committed batch to the metadata log. It need not be synced.
-    Append(Committed),
+    Append(CommittedBatch),
     /// Send a message to a peer; it may be lost.
     Send {
         /// Receiver.
@@ -169,7 +169,7 @@ impl std::fmt::Display for PersistNumber {
 
 /// Writes that must be on disk, in this order, before they are acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Persist {
+pub struct PersistRequest {
     /// Identifies the writes in [`Input::Persisted`].
     pub number: PersistNumber,
     /// The writes; never empty.
@@ -191,7 +191,7 @@ pub enum FileWrite {
 
 /// A committed batch to append to the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedBatch {
     /// Offset of the first record, which must equal the metadata log's end offset.
     pub base: Offset,
     /// Offset after the last record.
@@ -232,11 +232,11 @@ pub enum ProposeError {
 
 impl ProposeError {
     /// The party responsible for the error.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
             // The caller can retry with a batch built for the next offset, or on another leader.
-            Self::NotLeader { .. } | Self::Offset { .. } | Self::Full => Blame::Client,
-            Self::Batch(_) => Blame::Bug,
+            Self::NotLeader { .. } | Self::Offset { .. } | Self::Full => ErrorOrigin::Client,
+            Self::Batch(_) => ErrorOrigin::Bug,
         }
     }
 }

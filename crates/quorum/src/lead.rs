@@ -314,7 +314,7 @@ impl Quorum {
                     voters.ok_or(VoterChangeError::NotFound(key))?,
                 )
             }
-            VoterChange::Upgrade(voters) => self.upgrade(&voters),
+            VoterChange::Upgrade(voters) => self.upgrade_kraft_version(&voters),
         };
         self.update_role();
         result
@@ -346,7 +346,7 @@ impl Quorum {
         self.propose_voters(EntryKind::RemoveVoter(id), voters)
     }
 
-    fn upgrade(&mut self, voters: &VoterSet) -> Result<(), VoterChangeError> {
+    fn upgrade_kraft_version(&mut self, voters: &VoterSet) -> Result<(), VoterChangeError> {
         for voter in voters.iter() {
             check_kraft_version(voter)?;
         }

@@ -61,8 +61,8 @@ pub use describe::{QuorumView, ReplicaView, Role, Stats};
 pub use entry::{EntryError, EntryKind, LogEntry};
 pub use ids::{IdTable, RaftId, ReplicaKey};
 pub use io::{
-    Committed, FileWrite, Input, Now, Output, Persist, PersistNumber, ProposeError, QuorumConfig,
-    Seed, VoterChange, VoterChangeError,
+    CommittedBatch, FileWrite, Input, Now, Output, PersistNumber, PersistRequest, ProposeError,
+    QuorumConfig, Seed, VoterChange, VoterChangeError,
 };
 pub use logger::{LogLevel, RaftLogger};
 pub use observer::{
@@ -71,7 +71,7 @@ pub use observer::{
 };
 #[expect(deprecated, reason = "the former names are kept for backward compatibility")]
 pub use observer::{News, Whom};
-pub use open::{Disk, LogEnds, OpenError, choose_snapshots};
+pub use open::{DiskContents, LogEnds, OpenError, choose_snapshots};
 pub use peer::{
     MAX_PEER_MESSAGE, PeerEndpoint, PeerEntry, PeerError, PeerHello, PeerId, PeerMessage,
     PeerSnapshot,
@@ -83,10 +83,19 @@ pub use state_file::{LogPoint, StateFile, StateFileError};
 pub use voters::{Endpoint, KRaftVersion, Voter, VoterSet};
 pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};
 
+#[deprecated(since = "0.1.2", note = "renamed to `CommittedBatch`")]
+#[doc(hidden)]
+pub use CommittedBatch as Committed;
 /// Deprecated alias of [`ObserverAction`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `DiskContents`")]
+#[doc(hidden)]
+pub use DiskContents as Disk;
 #[deprecated(since = "0.1.2", note = "renamed to `ObserverAction`")]
 #[doc(hidden)]
 pub use ObserverAction as Next;
+#[deprecated(since = "0.1.2", note = "renamed to `PersistRequest`")]
+#[doc(hidden)]
+pub use PersistRequest as Persist;
 
 // Old names from earlier releases. They are re-exports because type aliases break constructors and variant imports.
 #[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchPosition`")]

@@ -40,7 +40,7 @@ pub(crate) fn slog_logger(target: Option<Arc<dyn RaftLogger>>) -> Logger {
 
 struct ForwardingDrain(Arc<dyn RaftLogger>);
 
-fn level(level: slog::Level) -> LogLevel {
+fn from_slog_level(level: slog::Level) -> LogLevel {
     match level {
         slog::Level::Critical | slog::Level::Error => LogLevel::Error,
         slog::Level::Warning => LogLevel::Warn,
@@ -54,7 +54,7 @@ impl Drain for ForwardingDrain {
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), slog::Never> {
-        let level = level(record.level());
+        let level = from_slog_level(record.level());
         if !self.0.wants(level) {
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl Drain for ForwardingDrain {
     }
 
     fn is_enabled(&self, slog_level: slog::Level) -> bool {
-        self.0.wants(level(slog_level))
+        self.0.wants(from_slog_level(slog_level))
     }
 }
 

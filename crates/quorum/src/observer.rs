@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ottla_record::{Batch, Batches};
-use ottla_types::{Blame, LeaderEpoch, NodeId, Offset};
+use ottla_types::{ErrorOrigin, LeaderEpoch, NodeId, Offset};
 
 use crate::describe::{Role, Stats};
-use crate::io::Committed;
+use crate::io::CommittedBatch;
 use crate::snapshot::SnapshotId;
 
 /// A log end offset and its epoch.
@@ -81,7 +81,7 @@ pub type News = FetchOutcome;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObserverAction {
     /// Append these batches; there may be none.
-    Append(Vec<Committed>),
+    Append(Vec<CommittedBatch>),
     /// Fetch this snapshot from the leader, install it, then call [`Observer::continue_at`].
     Snapshot {
         /// The leader.
@@ -123,10 +123,10 @@ pub enum ObserverError {
 
 impl ObserverError {
     /// The party responsible for the error.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
-            Self::Records { .. } => Blame::Client,
-            Self::Lost { .. } => Blame::Operator,
+            Self::Records { .. } => ErrorOrigin::Client,
+            Self::Lost { .. } => ErrorOrigin::Operator,
         }
     }
 }
@@ -170,7 +170,7 @@ impl Observer {
     }
 
     /// Position for the next Fetch.
-    pub fn fetch(&self) -> MetadataFetchPosition {
+    pub fn fetch_position(&self) -> MetadataFetchPosition {
         let last = self.pending.back().map(Batch::header);
         let at = last.map_or(self.committed, |header| OffsetAndEpoch {
             end: header.next_offset(),
@@ -179,11 +179,23 @@ impl Observer {
         MetadataFetchPosition { epoch: self.epoch, at, high_watermark: self.high_watermark }
     }
 
+    /// Deprecated alias of [`Self::fetch_position`].
+    #[deprecated(since = "0.1.2", note = "renamed to `fetch_position`")]
+    pub fn fetch(&self) -> MetadataFetchPosition {
+        self.fetch_position()
+    }
+
     /// Handles a failed request or an unreadable response: the next request goes to another controller, to discover the
     /// leader.
-    pub fn failed(&mut self) {
+    pub fn on_fetch_failed(&mut self) {
         self.leader = None;
         self.attempts = self.attempts.wrapping_add(1);
+    }
+
+    /// Deprecated alias of [`Self::on_fetch_failed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_fetch_failed`")]
+    pub fn failed(&mut self) {
+        self.on_fetch_failed()
     }
 
     /// Handles a response.
@@ -196,13 +208,13 @@ impl Observer {
     ) -> Result<ObserverAction, ObserverError> {
         if response.epoch < self.epoch {
             // This controller does not know the current epoch yet.
-            self.failed();
+            self.on_fetch_failed();
             return Ok(ObserverAction::Pause);
         }
         let request_epoch = self.epoch;
         self.epoch = response.epoch;
         let Some(leader) = response.leader else {
-            self.failed();
+            self.on_fetch_failed();
             return Ok(ObserverAction::Pause);
         };
         let leader_unchanged =
@@ -249,7 +261,7 @@ impl Observer {
     }
 
     fn buffer_records(&mut self, records: Bytes) -> Result<(), ObserverError> {
-        let mut at = self.fetch().at.end;
+        let mut at = self.fetch_position().at.end;
         let mut batches = Vec::new();
         let records_error = |at, reason: String| ObserverError::Records { at, reason };
         for batch in Batches::new(records) {
@@ -267,7 +279,7 @@ impl Observer {
         Ok(())
     }
 
-    fn drain_committed(&mut self) -> Vec<Committed> {
+    fn drain_committed(&mut self) -> Vec<CommittedBatch> {
         let high_watermark = self.high_watermark.unwrap_or_default();
         let mut committed = Vec::new();
         while let Some(batch) =
@@ -279,7 +291,7 @@ impl Observer {
                 epoch: header.leader_epoch.unwrap_or_default(),
             };
             assert!(self.committed.end == header.base_offset, "the metadata log has a gap");
-            committed.push(Committed {
+            committed.push(CommittedBatch {
                 base: header.base_offset,
                 end: position.end,
                 epoch: position.epoch,
@@ -310,7 +322,7 @@ impl Observer {
 
     /// Returns statistics for metrics.
     pub fn stats(&self, voters: usize) -> Stats {
-        let end = self.fetch().at;
+        let end = self.fetch_position().at;
         Stats {
             role: Role::Observer,
             epoch: self.epoch,
@@ -384,7 +396,7 @@ mod tests {
                 Ok(ObserverAction::Pause) => "pause".to_owned(),
                 Err(error) => error.to_string(),
             };
-            let MetadataFetchPosition { epoch, at, .. } = observer.fetch();
+            let MetadataFetchPosition { epoch, at, .. } = observer.fetch_position();
             let target = observer.target();
             transcript += &format!("{next}; {target:?} in {epoch} at {} ({})\n", at.end, at.epoch);
         }

@@ -10,7 +10,7 @@
 //! This module does no I/O.
 
 use bytes::Bytes;
-use ottla_types::{Blame, LeaderEpoch, Offset};
+use ottla_types::{ErrorOrigin, LeaderEpoch, Offset};
 
 use crate::control::ControlState;
 use crate::entry::LogEntry;
@@ -23,7 +23,7 @@ use crate::wal::{WalContents, WalError, read_wal};
 
 /// Files found in the metadata directory.
 #[derive(Clone, Debug, Default)]
-pub struct Disk {
+pub struct DiskContents {
     /// `ottla-quorum.state`, if it exists.
     pub state: Option<Bytes>,
     /// `ottla-quorum.wal`, if it exists.
@@ -44,9 +44,9 @@ pub struct Disk {
     pub ahead: Vec<(SnapshotId, ControlState)>,
 }
 
-impl Disk {
+impl DiskContents {
     // The snapshots that end beyond the log, newest first.
-    fn ahead(&self) -> Vec<(SnapshotId, &ControlState)> {
+    fn snapshots_beyond_log(&self) -> Vec<(SnapshotId, &ControlState)> {
         let own = self.snapshot.map(|id| (id, &self.control));
         let ahead = self.ahead.iter().map(|(id, control)| (*id, control));
         let ahead = ahead.chain(own).filter(|(id, _)| id.end > self.log.end);
@@ -57,7 +57,7 @@ impl Disk {
 }
 
 /// Returns the snapshot to load, which is the newest one that ends at or before `log_end`, and all snapshots that end
-/// beyond `log_end` ([`Disk::ahead`]).
+/// beyond `log_end` ([`DiskContents::ahead`]).
 pub fn choose_snapshots(
     complete: impl IntoIterator<Item = SnapshotId>,
     log_end: Offset,
@@ -122,18 +122,18 @@ pub enum OpenError {
 impl OpenError {
     /// The party responsible for the error. An intact file in an unsupported format is an operator error: the wrong
     /// program or release was started on the directory.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
             Self::State(StateFileError::Format | StateFileError::Newer(_))
             | Self::Wal(WalError::Newer(_))
             | Self::QuorumState(QuorumStateError::Version(_))
-            | Self::Adopt { .. } => Blame::Operator,
+            | Self::Adopt { .. } => ErrorOrigin::Operator,
             Self::State(StateFileError::Damaged | StateFileError::Field(_))
             | Self::QuorumState(QuorumStateError::Json(_) | QuorumStateError::Field(_))
             | Self::Wal(_)
             | Self::StateMissing
             | Self::WalStart { .. }
-            | Self::LogBehind { .. } => Blame::Disk,
+            | Self::LogBehind { .. } => ErrorOrigin::Disk,
         }
     }
 }
@@ -160,7 +160,7 @@ pub(crate) struct OpenedState {
 pub(crate) fn open(
     own: ReplicaKey,
     static_voters: &VoterSet,
-    disk: &Disk,
+    disk: &DiskContents,
 ) -> Result<OpenedState, OpenError> {
     let disk = &with_snapshot_epoch(disk);
     let quorum_state =
@@ -174,14 +174,19 @@ pub(crate) fn open(
         Some(state) if wal.as_ref().is_some_and(|wal| wal.generation > state.generation) => {
             return Err(OpenError::StateMissing);
         }
-        None => begin_fresh(disk, quorum_state.as_ref(), own, &voters_from)?,
+        None => open_without_state_file(disk, quorum_state.as_ref(), own, &voters_from)?,
         Some(state) => {
             let epoch = quorum_state.as_ref().map(|state| state.epoch);
-            match resume(state.clone(), wal, disk, epoch)? {
+            match resume_from_state_file(state.clone(), wal, disk, epoch)? {
                 Ok(opened) => OpenedState { voters: voters_from(&opened.control), ..opened },
-                Err(evidence) => {
-                    adopt(state, disk, quorum_state.as_ref(), own, &voters_from, evidence)?
-                }
+                Err(evidence) => adopt_directory(
+                    state,
+                    disk,
+                    quorum_state.as_ref(),
+                    own,
+                    &voters_from,
+                    evidence,
+                )?,
             }
         }
     };
@@ -195,7 +200,7 @@ pub(crate) fn open(
 
 // Returns `disk` with the log's last epoch taken from the snapshot, if the log is empty and the snapshot ends at its
 // end offset, as is the case after a full truncation.
-fn with_snapshot_epoch(disk: &Disk) -> Disk {
+fn with_snapshot_epoch(disk: &DiskContents) -> DiskContents {
     let mut disk = disk.clone();
     let covers = disk.snapshot.filter(|id| id.end > Offset::ZERO && id.end == disk.log.end);
     disk.log.last_epoch = disk.log.last_epoch.or_else(|| covers.map(|id| id.epoch));
@@ -208,16 +213,23 @@ pub(crate) fn local_raft_id(state: &StateFile, own: ReplicaKey) -> RaftId {
     id.expect("a node knows its own directory id")
 }
 
-fn begin_fresh(
-    disk: &Disk,
+fn open_without_state_file(
+    disk: &DiskContents,
     quorum_state: Option<&QuorumState>,
     own: ReplicaKey,
     voters_from: &dyn Fn(&ControlState) -> VoterSet,
 ) -> Result<OpenedState, OpenError> {
-    let covered = !disk.ahead().is_empty();
+    let covered = !disk.snapshots_beyond_log().is_empty();
     if quorum_state.is_some() || disk.log.end > Offset::ZERO || covered {
         let evidence = "there is no ottla-quorum.state".to_owned();
-        return adopt(StateFile::default(), disk, quorum_state, own, voters_from, evidence);
+        return adopt_directory(
+            StateFile::default(),
+            disk,
+            quorum_state,
+            own,
+            voters_from,
+            evidence,
+        );
     }
     let state = StateFile { generation: 1, ..StateFile::default() };
     Ok(initial_state(
@@ -250,15 +262,15 @@ fn initial_state(
     }
 }
 
-fn adopt(
+fn adopt_directory(
     old: StateFile,
-    disk: &Disk,
+    disk: &DiskContents,
     quorum_state: Option<&QuorumState>,
     own: ReplicaKey,
     voters_from: &dyn Fn(&ControlState) -> VoterSet,
     evidence: String,
 ) -> Result<OpenedState, OpenError> {
-    let ahead = disk.ahead().first().copied();
+    let ahead = disk.snapshots_beyond_log().first().copied();
     let control = ahead.map_or(&disk.control, |(_, control)| control);
     let voters = voters_from(control);
     if !voters.is_only_voter(own) {
@@ -285,10 +297,10 @@ fn adopt(
 }
 
 // Returns `Ok(Err(evidence))` if the files show that another implementation has written to the directory.
-fn resume(
+fn resume_from_state_file(
     state: StateFile,
     wal: Option<WalContents>,
-    disk: &Disk,
+    disk: &DiskContents,
     quorum_epoch: Option<LeaderEpoch>,
 ) -> Result<Result<OpenedState, String>, OpenError> {
     let trimmed = state.trimmed;
@@ -347,7 +359,7 @@ fn resume(
 // Finds a snapshot that ends beyond the log and whose raft index is known. It either ends at the trim point (its
 // installation was interrupted) or at a write-ahead log entry (the metadata log lost unsynced batches).
 fn snapshot_to_reinstall<'a>(
-    disk: &'a Disk,
+    disk: &'a DiskContents,
     trimmed: LogPoint,
     entries: &[LogEntry],
 ) -> Option<(SnapshotId, &'a ControlState, LogPoint)> {
@@ -360,7 +372,7 @@ fn snapshot_to_reinstall<'a>(
         let entry = entry.filter(|entry| Some(entry.epoch()) == epoch)?;
         Some((id, control, LogPoint { index: entry.index, term: entry.term, end, epoch }))
     };
-    disk.ahead().into_iter().find_map(locate)
+    disk.snapshots_beyond_log().into_iter().find_map(locate)
 }
 
 // Adds the raft ids and directory ids of voters that are in the metadata log but not yet in the state file.
@@ -379,17 +391,17 @@ fn update_id_table(opened: &mut OpenedState) {
         let voters = read.and(control.voters).unwrap_or_default();
         for key in voters.keys().filter(|key| !known_keys.contains(key)) {
             if opened.state.ids.raft_id_for(key) == Some(id) {
-                opened.state.ids.learn(id, key);
+                opened.state.ids.record_mapping(id, key);
                 opened.write_state = true;
             }
         }
     }
     for key in opened.voters.keys() {
         if let Some(id) = opened.state.ids.find(key) {
-            opened.write_state |= opened.state.ids.learn(id, key);
+            opened.write_state |= opened.state.ids.record_mapping(id, key);
         }
     }
     if opened.control.kraft_version == KRaftVersion::Dynamic {
-        opened.write_state |= opened.state.ids.forget_unknown();
+        opened.write_state |= opened.state.ids.remove_entries_without_directory();
     }
 }

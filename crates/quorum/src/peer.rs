@@ -9,7 +9,7 @@ use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
-use ottla_types::{Blame, DirectoryId, LeaderEpoch, NodeId, Offset, Uuid};
+use ottla_types::{DirectoryId, ErrorOrigin, LeaderEpoch, NodeId, Offset, Uuid};
 
 use crate::entry::{EntryKind, decode_entry, raft_entry};
 use crate::ids::{IdTable, RaftId, ReplicaKey};
@@ -203,13 +203,15 @@ pub enum PeerError {
 impl PeerError {
     /// The party responsible for the error. Only Ottla controllers send these messages, so a malformed message is a
     /// bug.
-    pub fn blame(&self) -> Blame {
+    pub fn blame(&self) -> ErrorOrigin {
         match self {
             // The sender does not know yet that this node has a new disk.
-            Self::Receiver(_) => Blame::Client,
-            Self::Cluster(_) => Blame::Operator,
-            Self::Contradiction(_) => Blame::Disk,
-            Self::Form(_) | Self::TooLarge { .. } | Self::Field(_) | Self::Kind(_) => Blame::Bug,
+            Self::Receiver(_) => ErrorOrigin::Client,
+            Self::Cluster(_) => ErrorOrigin::Operator,
+            Self::Contradiction(_) => ErrorOrigin::Disk,
+            Self::Form(_) | Self::TooLarge { .. } | Self::Field(_) | Self::Kind(_) => {
+                ErrorOrigin::Bug
+            }
         }
     }
 }
@@ -450,7 +452,7 @@ mod tests {
 
     use super::*;
 
-    fn append() -> PeerMessage {
+    fn append_message() -> PeerMessage {
         let batch = Bytes::from_static(b"batch");
         let plain = PeerEntry { index: 4, term: 2, batch: batch.clone(), ..PeerEntry::default() };
         let empty = PeerEntry { index: 5, term: 2, ..PeerEntry::default() };
@@ -469,7 +471,7 @@ mod tests {
 
     #[test]
     fn message_round_trips_through_raft_type() {
-        let sent = append();
+        let sent = append_message();
         let got = PeerMessage::parse(sent.encode_to_vec().into()).unwrap();
         let own = ReplicaKey::of_node(NodeId(0));
         let back = PeerMessage::from_raft(&got.to_raft().unwrap(), "cluster", own, None);
@@ -480,7 +482,7 @@ mod tests {
     fn forwarded_and_local_message_types_are_rejected() {
         // Raft followers forward proposals (2), transfers (13) and reads (15) to the leader.
         for kind in [0, 1, 2, 10, 11, 12, 13, 15, 16, 99] {
-            let message = PeerMessage { kind, ..append() };
+            let message = PeerMessage { kind, ..append_message() };
             let error = message.to_raft().unwrap_err().to_string();
             let expected = format!("quorum messages of type {kind} are not accepted from peers");
             assert_eq!(error, expected);
@@ -497,7 +499,7 @@ mod tests {
     proptest! {
         #[test]
         fn mutated_messages_never_panic(at in 0..200_usize, byte: u8, cut in 0..200_usize) {
-            let mut bytes = append().encode_to_vec();
+            let mut bytes = append_message().encode_to_vec();
             if let Some(slot) = bytes.get_mut(at) {
                 *slot = byte;
             }

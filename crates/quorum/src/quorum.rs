@@ -16,10 +16,10 @@ use crate::control::ControlState;
 use crate::describe::Observers;
 use crate::entry::term_to_epoch;
 use crate::ids::{IdTable, RaftId, ReplicaKey};
-use crate::io::{FileWrite, Input, Now, Output, Persist, PersistNumber, QuorumConfig};
+use crate::io::{FileWrite, Input, Now, Output, PersistNumber, PersistRequest, QuorumConfig};
 use crate::lead::LeaderState;
 use crate::logger::slog_logger;
-use crate::open::{Disk, OpenError, OpenedState, local_raft_id, open};
+use crate::open::{DiskContents, OpenError, OpenedState, local_raft_id, open};
 use crate::peer::PeerError;
 use crate::quorum_state::QuorumState;
 use crate::ready::InFlightWrites;
@@ -73,7 +73,7 @@ pub struct Quorum {
     adopted: bool,
     /// Peers that the state file does not list, such as learners, as identified by their messages.
     pub(crate) seen_peers: BTreeMap<RaftId, ReplicaKey>,
-    timing: Timing,
+    timing: ElectionTiming,
 }
 
 /// Files to write with the next set of writes.
@@ -91,7 +91,7 @@ impl std::fmt::Debug for Quorum {
 
 // Raft counts ticks; the jitter for its timeouts is generated here, from the seed.
 #[derive(Clone, Copy, Debug)]
-struct Timing {
+struct ElectionTiming {
     tick: Duration,
     follower_ticks: usize,
     candidate_ticks: usize,
@@ -106,7 +106,7 @@ struct Timing {
     leader_lost_in_term: Option<u64>,
 }
 
-impl Timing {
+impl ElectionTiming {
     fn new(config: &QuorumConfig) -> Self {
         let tick = config.fetch_timeout / FETCH_TIMEOUT_TICKS;
         let tick = tick.min(config.election_timeout / ELECTION_TICKS).max(Duration::from_millis(1));
@@ -171,14 +171,14 @@ impl Quorum {
     ///
     /// # Panics
     /// Panics if the configuration has no directory id for this node.
-    pub fn open(config: QuorumConfig, disk: &Disk, now: Now) -> Result<Self, OpenError> {
+    pub fn open(config: QuorumConfig, disk: &DiskContents, now: Now) -> Result<Self, OpenError> {
         assert!(config.own.directory.is_some(), "the local replica must have a directory id");
         let opened = open(config.own, &config.static_voters, disk)?;
         let own = local_raft_id(&opened.state, config.own);
-        let mut timing = Timing::new(&config);
+        let mut timing = ElectionTiming::new(&config);
         timing.last_term_with_leader = opened.state.term;
-        let raw = raw_node(&config, &opened, own, timing);
-        let mut quorum = Self::assemble(config, opened, own, raw, timing, now);
+        let raw = build_raw_node(&config, &opened, own, timing);
+        let mut quorum = Self::from_opened_state(config, opened, own, raw, timing, now);
         if quorum.voters.is_only_voter(quorum.config.own) {
             // No other node can win, so there is no reason to wait.
             quorum.raw.campaign().expect("a sole voter can start an election");
@@ -187,12 +187,12 @@ impl Quorum {
         Ok(quorum)
     }
 
-    fn assemble(
+    fn from_opened_state(
         config: QuorumConfig,
         opened: OpenedState,
         own: RaftId,
         raw: RawNode<RaftStore>,
-        timing: Timing,
+        timing: ElectionTiming,
         now: Now,
     ) -> Self {
         let mut state = opened.state;
@@ -261,7 +261,7 @@ impl Quorum {
             }
             Input::SnapshotFetched { id, control } => self.on_snapshot_fetched(id, control),
             Input::SnapshotFailed(id) => {
-                self.transfer.fail(id);
+                self.transfer.fail_fetch(id);
                 Ok(())
             }
         };
@@ -290,7 +290,7 @@ impl Quorum {
 
     /// Handles the caller's report that another node's process has exited. If that node was the leader, this node
     /// starts an election after a short random delay. If the leader is in fact alive, the others deny their votes.
-    pub fn peer_ended(&mut self, now: Now, node: NodeId) {
+    pub fn on_peer_exited(&mut self, now: Now, node: NodeId) {
         self.now = now;
         let leader = RaftId::from_wire(self.raw.raft.leader_id).and_then(|id| self.peer_key(id));
         let raft = &mut self.raw.raft;
@@ -309,13 +309,19 @@ impl Quorum {
         self.update_role();
     }
 
+    /// Deprecated alias of [`Self::on_peer_exited`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_peer_exited`")]
+    pub fn peer_ended(&mut self, now: Now, node: NodeId) {
+        self.on_peer_exited(now, node)
+    }
+
     /// The next output; call this until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.outputs.pop_front() {
                 return Some(output);
             }
-            if !self.advance() {
+            if !self.process_next_ready() {
                 return None;
             }
             self.update_role();
@@ -445,8 +451,14 @@ impl Quorum {
     }
 
     /// Whether this node, at startup, took over a directory that another implementation had written.
-    pub fn adopted(&self) -> bool {
+    pub fn has_adopted_directory(&self) -> bool {
         self.adopted
+    }
+
+    /// Deprecated alias of [`Self::has_adopted_directory`].
+    #[deprecated(since = "0.1.2", note = "renamed to `has_adopted_directory`")]
+    pub fn adopted(&self) -> bool {
+        self.has_adopted_directory()
     }
 
     /// This node as a voter, with its directory and endpoints.
@@ -493,7 +505,7 @@ impl Quorum {
     pub(crate) fn push_persist(&mut self, writes: Vec<FileWrite>) -> PersistNumber {
         self.last_persist += 1;
         let number = PersistNumber(self.last_persist);
-        self.outputs.push_back(Output::Persist(Persist { number, writes }));
+        self.outputs.push_back(Output::Persist(PersistRequest { number, writes }));
         number
     }
 
@@ -503,11 +515,11 @@ impl Quorum {
     }
 }
 
-fn raw_node(
+fn build_raw_node(
     config: &QuorumConfig,
     opened: &OpenedState,
     own: RaftId,
-    timing: Timing,
+    timing: ElectionTiming,
 ) -> RawNode<RaftStore> {
     let ids = |key| opened.state.ids.find(key).expect("every voter has a raft id");
     let voters = opened.voters.keys().map(ids).collect();

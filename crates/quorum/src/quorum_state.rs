@@ -57,11 +57,11 @@ impl QuorumState {
         let voted = NodeId::from_wire(i32_field(&json, "votedId")?);
         let directory = match version {
             0 => None,
-            _ => Some(directory(&json)?),
+            _ => Some(parse_voted_directory(&json)?),
         };
         let voted = voted.map(|node| ReplicaKey { node, directory: directory.flatten() });
         let voters = match version {
-            0 => voters(&json)?,
+            0 => parse_current_voters(&json)?,
             _ => Vec::new(),
         };
         Ok(Self { epoch, leader, voted, voters })
@@ -101,14 +101,14 @@ fn i32_field(json: &Value, field: &'static str) -> Result<i32, QuorumStateError>
     i32::try_from(i64_field(json, field)?).map_err(|_| QuorumStateError::Field(field))
 }
 
-fn directory(json: &Value) -> Result<Option<DirectoryId>, QuorumStateError> {
+fn parse_voted_directory(json: &Value) -> Result<Option<DirectoryId>, QuorumStateError> {
     const FIELD: &str = "votedDirectoryId";
     let text = json.get(FIELD).and_then(Value::as_str).ok_or(QuorumStateError::Field(FIELD))?;
     let uuid = text.parse().map_err(|_| QuorumStateError::Field(FIELD))?;
     Ok(Some(DirectoryId(uuid)).filter(|directory| !directory.0.is_zero()))
 }
 
-fn voters(json: &Value) -> Result<Vec<NodeId>, QuorumStateError> {
+fn parse_current_voters(json: &Value) -> Result<Vec<NodeId>, QuorumStateError> {
     const FIELD: &str = "currentVoters";
     let list = json.get(FIELD).ok_or(QuorumStateError::Field(FIELD))?;
     let list = list.as_array().map(Vec::as_slice).unwrap_or_default();

@@ -9,7 +9,7 @@ use raft::{Ready, SnapshotStatus};
 
 use crate::entry::{EntryKind, LogEntry, term_to_epoch};
 use crate::ids::{IdTable, RaftId};
-use crate::io::{Committed, FileWrite, Output, PersistNumber};
+use crate::io::{CommittedBatch, FileWrite, Output, PersistNumber};
 use crate::peer::{PeerId, PeerMessage, PeerSnapshot};
 use crate::quorum::Quorum;
 use crate::quorum_state::QuorumState;
@@ -30,20 +30,20 @@ pub(crate) struct InFlightWrites {
 
 impl Quorum {
     /// Handles raft's next `Ready`; returns whether there was one.
-    pub(crate) fn advance(&mut self) -> bool {
+    pub(crate) fn process_next_ready(&mut self) -> bool {
         if self.in_flight.is_some() {
             return false;
         }
         if !self.raw.has_ready() {
             let dirty = self.dirty.state || self.dirty.wal;
             if dirty {
-                self.write(None, Vec::new(), &[]);
+                self.queue_file_writes(None, Vec::new(), &[]);
             }
             return dirty;
         }
         let mut ready = self.raw.ready();
         let number = ready.number();
-        let installed = self.install(&ready);
+        let installed = self.install_snapshot(&ready);
         let entries = self.assign_offsets(ready.take_entries());
         if let Some(hard_state) = ready.hs() {
             let vote = RaftId::from_wire(hard_state.vote);
@@ -61,9 +61,9 @@ impl Quorum {
         if installed.is_some() {
             self.set_raft_voters();
         }
-        self.apply(&committed);
+        self.apply_committed_entries(&committed);
         self.send_all(messages);
-        self.write(Some(number), held_messages, &entries);
+        self.queue_file_writes(Some(number), held_messages, &entries);
         self.outputs.extend(installed.map(Output::InstallSnapshot));
         self.maybe_request_snapshot();
         true
@@ -72,7 +72,12 @@ impl Quorum {
     // Queues the writes for all changed files; their order matters. Ottla's state file comes first: after a crash, a
     // newer `quorum-state` would look as if a Java node had written it. `quorum-state` precedes any entry of its epoch.
     // A new write-ahead log follows the state file that records its generation and trim point.
-    fn write(&mut self, ready: Option<u64>, held_messages: Vec<Message>, entries: &[LogEntry]) {
+    fn queue_file_writes(
+        &mut self,
+        ready: Option<u64>,
+        held_messages: Vec<Message>,
+        entries: &[LogEntry],
+    ) {
         let mut writes = Vec::new();
         if std::mem::take(&mut self.dirty.state) {
             writes.push(FileWrite::State(self.state.encode()));
@@ -133,7 +138,7 @@ impl Quorum {
         let mut assigned = Vec::with_capacity(entries.len());
         for entry in entries {
             let store = self.raw.mut_store();
-            let base = store.end_at(entry.index - 1).expect("entries are consecutive");
+            let base = store.end_offset_after(entry.index - 1).expect("entries are consecutive");
             // The entry was checked when it was proposed or received, so a failure here is a bug.
             let entry = LogEntry::from_raft(&entry, base).expect("entries were checked");
             store.append_entry(entry.clone());
@@ -142,12 +147,12 @@ impl Quorum {
         assigned
     }
 
-    fn apply(&mut self, committed: &[Entry]) {
+    fn apply_committed_entries(&mut self, committed: &[Entry]) {
         for entry in committed {
             let entry = self.raw.store().entry(entry.index).cloned();
             let entry = entry.expect("committed entries are in the store");
             if !entry.batch.is_empty() {
-                self.append(&entry);
+                self.append_to_metadata_log(&entry);
             }
             self.raw.advance_apply_to(entry.index);
             self.on_entry_applied(&entry);
@@ -155,7 +160,7 @@ impl Quorum {
         self.maybe_request_sync();
     }
 
-    fn append(&mut self, entry: &LogEntry) {
+    fn append_to_metadata_log(&mut self, entry: &LogEntry) {
         assert_eq!(
             entry.base, self.log_end,
             "a committed batch does not start at the log end offset"
@@ -164,7 +169,7 @@ impl Quorum {
         let parsed = ottla_record::Batch::parse(entry.batch.clone());
         let batch = parsed.expect("the batch was checked when its offsets were assigned");
         let control = batch.header().attributes.is_control();
-        self.outputs.push_back(Output::Append(Committed {
+        self.outputs.push_back(Output::Append(CommittedBatch {
             base: entry.base,
             end: entry.end,
             epoch: entry.epoch(),
@@ -185,15 +190,15 @@ impl Quorum {
         let Some(voters) = self.control.voters.clone() else { return };
         if let EntryKind::AddVoter(id) = entry.kind {
             let added = voters.keys().find(|key| !self.voters.is_voter(*key));
-            self.dirty.state |= added.is_some_and(|key| self.state.ids.learn(id, key));
+            self.dirty.state |= added.is_some_and(|key| self.state.ids.record_mapping(id, key));
         }
         for key in voters.keys() {
             // Voters that joined later were mapped from their `AddVoter` entries, so a key without a raft id is an
             // initial voter. That happens if the quorum has just become dynamic, or if this node is joining.
             let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_id(key.node));
-            self.dirty.state |= self.state.ids.learn(id, key);
+            self.dirty.state |= self.state.ids.record_mapping(id, key);
         }
-        self.dirty.state |= self.state.ids.forget_unknown();
+        self.dirty.state |= self.state.ids.remove_entries_without_directory();
         self.voters = voters;
         self.voter_history.insert(entry.index, self.voters.clone());
         self.set_raft_voters();
@@ -204,7 +209,7 @@ impl Quorum {
     }
 
     fn maybe_request_sync(&mut self) {
-        let trimmable = self.log_end > self.raw.store().trimmed().end;
+        let trimmable = self.log_end > self.raw.store().trim_point().end;
         if self.wal_bytes >= self.config.trim_from && trimmable && !self.syncing {
             self.syncing = true;
             self.outputs.push_back(Output::SyncLog(self.log_end));
@@ -224,9 +229,9 @@ impl Quorum {
         let retained_bytes: usize = store.entries().map(|entry| entry.batch.len()).sum();
         let to =
             if retained_bytes <= self.config.keep_for_peers { safe.min(lagging) } else { safe };
-        if to > store.trimmed().index {
+        if to > store.trim_point().index {
             self.raw.mut_store().trim(to);
-            self.state.trimmed = self.raw.store().trimmed();
+            self.state.trimmed = self.raw.store().trim_point();
             self.prune_voter_history();
             self.dirty.state = true;
             self.dirty.wal = true;
@@ -258,11 +263,11 @@ impl Quorum {
     }
 
     // Installs the snapshot that raft has accepted, which is already complete on disk.
-    fn install(&mut self, ready: &Ready) -> Option<SnapshotId> {
+    fn install_snapshot(&mut self, ready: &Ready) -> Option<SnapshotId> {
         if ready.snapshot().is_empty() {
             return None;
         }
-        let (id, control) = self.transfer.finish();
+        let (id, control) = self.transfer.finish_install();
         let metadata = ready.snapshot().get_metadata();
         let voters = metadata.get_conf_state().get_voters().iter();
         let voters = voters.filter_map(|id| RaftId::from_wire(*id)).collect();

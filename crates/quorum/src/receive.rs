@@ -131,7 +131,7 @@ impl Quorum {
             return None;
         }
         let stable = log.unstable.offset - 1;
-        let mut end = self.raw.store().end_at(index.min(stable))?;
+        let mut end = self.raw.store().end_offset_after(index.min(stable))?;
         for entry in log.unstable_entries().iter().take_while(|entry| entry.index <= index) {
             end = LogEntry::from_raft(entry, end).ok()?.end;
         }
@@ -179,7 +179,7 @@ impl Quorum {
         if self.transfer.has_fetched(id) {
             return self.start_install(id, offer);
         }
-        if self.transfer.offer(id, offer) {
+        if self.transfer.record_offer(id, offer) {
             self.outputs.push_back(Output::FetchSnapshot { from: leader, id });
         }
         Ok(())
@@ -190,7 +190,7 @@ impl Quorum {
         id: SnapshotId,
         control: ControlState,
     ) -> Result<(), PeerError> {
-        let Some(offer) = self.transfer.complete(id, control) else { return Ok(()) };
+        let Some(offer) = self.transfer.complete_fetch(id, control) else { return Ok(()) };
         if has_pending_snapshot(self) {
             return Ok(());
         }
@@ -206,7 +206,7 @@ impl Quorum {
                         format!("raft id {raft_id:?} belongs to replica {stored_key}, not {key}");
                     return Err(PeerError::Contradiction(text));
                 }
-                _ => self.dirty.state |= self.state.ids.learn(raft_id, key),
+                _ => self.dirty.state |= self.state.ids.record_mapping(raft_id, key),
             }
         }
         let log = &self.raw.raft.raft_log;
@@ -220,7 +220,7 @@ impl Quorum {
         }
         let _ = self.raw.step(message);
         if self.raw.raft.raft_log.unstable.snapshot.is_some() {
-            self.transfer.install(id);
+            self.transfer.begin_install(id);
         }
         Ok(())
     }

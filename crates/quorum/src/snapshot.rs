@@ -168,7 +168,9 @@ impl Snapshot {
         let mut batches = Vec::new();
         let mut iter = Batches::new(bytes);
         for batch in iter.by_ref() {
-            batches.extend(reader.batch(batch.map_err(|error| reader.batch_error(error.into()))?)?);
+            batches.extend(
+                reader.read_batch(batch.map_err(|error| reader.batch_error(error.into()))?)?,
+            );
         }
         if !iter.rest().is_empty() {
             return Err(SnapshotError::NoFooter);
@@ -206,7 +208,7 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// The batch is corrupt, is not expected here, or follows the footer.
-    pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
+    pub fn read_batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
         let batch = Batch::parse_checked(batch.into_bytes());
         let batch = batch.map_err(|error| self.batch_error(error.into()))?;
         if matches!(self.progress, ReadState::AfterFooter(_)) {
@@ -229,6 +231,12 @@ impl SnapshotReader {
         }
         self.batch_index += 1;
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
+    }
+
+    /// Deprecated alias of [`Self::read_batch`].
+    #[deprecated(since = "0.1.2", note = "renamed to `read_batch`")]
+    pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
+        self.read_batch(batch)
     }
 
     /// Wraps an error from parsing the next batch, adding that batch's index.

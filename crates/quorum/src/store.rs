@@ -45,7 +45,7 @@ impl RaftStore {
         Self { trimmed, entries: entries.into(), initial, ..Self::default() }
     }
 
-    pub(crate) fn trimmed(&self) -> LogPoint {
+    pub(crate) fn trim_point(&self) -> LogPoint {
         self.trimmed
     }
 
@@ -64,7 +64,7 @@ impl RaftStore {
     }
 
     /// The log end offset after an entry; `None` if the entry is unknown.
-    pub(crate) fn end_at(&self, index: u64) -> Option<Offset> {
+    pub(crate) fn end_offset_after(&self, index: u64) -> Option<Offset> {
         if index == self.trimmed.index {
             return Some(self.trimmed.end);
         }
@@ -87,7 +87,7 @@ impl RaftStore {
     }
 
     /// The raft index, term, end offset and last batch epoch as of an entry; `None` if the entry is unknown.
-    pub(crate) fn point(&self, index: u64) -> Option<LogPoint> {
+    pub(crate) fn log_point_at(&self, index: u64) -> Option<LogPoint> {
         if index == self.trimmed.index {
             return Some(self.trimmed);
         }
@@ -98,18 +98,18 @@ impl RaftStore {
         Some(LogPoint { index, term: entry.term, end: entry.end, epoch })
     }
 
-    /// Like [`Self::point`], but finds the entry by the end offset of its batch.
+    /// Like [`Self::log_point_at`], but finds the entry by the end offset of its batch.
     pub(crate) fn point_ending_at(&self, end: Offset) -> Option<LogPoint> {
         if end == self.trimmed.end {
             return Some(self.trimmed);
         }
         let found = self.entries.iter().find(|entry| entry.end == end && !entry.batch.is_empty());
-        found.and_then(|entry| self.point(entry.index))
+        found.and_then(|entry| self.log_point_at(entry.index))
     }
 
     /// Removes the entries up to `index`.
     pub(crate) fn trim(&mut self, index: u64) {
-        let point = self.point(index).expect("only known entries are trimmed");
+        let point = self.log_point_at(index).expect("only known entries are trimmed");
         while self.trimmed.index < index {
             self.entries.pop_front();
             self.trimmed.index += 1;

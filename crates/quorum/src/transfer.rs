@@ -36,7 +36,7 @@ enum TransferState {
 
 impl SnapshotTransfer {
     /// Records the leader's latest offer. Returns whether the caller must start fetching the snapshot.
-    pub(crate) fn offer(&mut self, id: SnapshotId, offer: SnapshotOffer) -> bool {
+    pub(crate) fn record_offer(&mut self, id: SnapshotId, offer: SnapshotOffer) -> bool {
         let already_fetching =
             matches!(&self.0, TransferState::Fetching(requested, _) if *requested == id);
         self.0 = TransferState::Fetching(id, Box::new(offer));
@@ -49,7 +49,7 @@ impl SnapshotTransfer {
     }
 
     /// Marks a snapshot as fetched; returns the leader's offer if the snapshot is the one being fetched.
-    pub(crate) fn complete(
+    pub(crate) fn complete_fetch(
         &mut self,
         id: SnapshotId,
         control: ControlState,
@@ -71,14 +71,14 @@ impl SnapshotTransfer {
         }
     }
 
-    pub(crate) fn fail(&mut self, id: SnapshotId) {
+    pub(crate) fn fail_fetch(&mut self, id: SnapshotId) {
         if matches!(&self.0, TransferState::Fetching(requested, _) if *requested == id) {
             self.0 = TransferState::None;
         }
     }
 
     /// Marks a snapshot as accepted by raft.
-    pub(crate) fn install(&mut self, id: SnapshotId) {
+    pub(crate) fn begin_install(&mut self, id: SnapshotId) {
         match std::mem::take(&mut self.0) {
             TransferState::Fetched(fetched, control) if fetched == id => {
                 self.0 = TransferState::Installing(id, control)
@@ -90,7 +90,7 @@ impl SnapshotTransfer {
     }
 
     /// Ends the installation; returns the snapshot.
-    pub(crate) fn finish(&mut self) -> (SnapshotId, ControlState) {
+    pub(crate) fn finish_install(&mut self) -> (SnapshotId, ControlState) {
         match std::mem::take(&mut self.0) {
             TransferState::Installing(id, control) => (id, control),
             other => unreachable!("no snapshot is being installed; the state is {other:?}"),

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_an_error() {
+    fn gap_between_entries_is_an_error() {
         let header = encode_wal_header(1);
         let writes =
             [encode_wal_write(1, &[entry(1, 1, 0, 1)]), encode_wal_write(2, &[entry(3, 1, 1, 1)])];

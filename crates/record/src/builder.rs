@@ -79,11 +79,18 @@ impl BatchBuilder {
 
     /// Sets the producer of a transaction marker, which has no sequence.
     #[must_use]
-    pub fn marker_of(mut self, id: ProducerId, epoch: ProducerEpoch) -> Self {
+    pub fn marker_producer(mut self, id: ProducerId, epoch: ProducerEpoch) -> Self {
         self.header.producer_id = Some(id);
         self.header.producer_epoch = Some(epoch);
         self.header.base_sequence = None;
         self
+    }
+
+    /// Deprecated alias of [`Self::marker_producer`].
+    #[deprecated(since = "0.1.2", note = "renamed to `marker_producer`")]
+    #[must_use]
+    pub fn marker_of(self, id: ProducerId, epoch: ProducerEpoch) -> Self {
+        self.marker_producer(id, epoch)
     }
 
     /// Makes the batch part of a transaction.

@@ -111,7 +111,7 @@ fn check_structure(header: &BatchHeader) -> Result<(), BatchError> {
 
 /// Result of a successful check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckedRecords {
     /// Largest timestamp of a record.
     pub max_timestamp: Timestamp,
 }
@@ -161,7 +161,7 @@ pub fn check_records(
     rules: &CheckRules,
     limits: &DecompressLimits,
     now: WallTime,
-) -> Result<Checked, RecordsRefused> {
+) -> Result<CheckedRecords, RecordsRefused> {
     let header = batch.header();
     if header.base_offset.0 != 0 {
         return Err(BatchError::ClientBaseOffset(header.base_offset.0).into());
@@ -183,7 +183,7 @@ pub fn check_records(
         rejected.extend(reason.map(|reason| RefusedRecord { index, reason }));
     }
     if rejected.is_empty() {
-        Ok(Checked { max_timestamp })
+        Ok(CheckedRecords { max_timestamp })
     } else {
         Err(RecordsRefused::Records(rejected))
     }
@@ -200,7 +200,7 @@ pub fn check_times(
     rules: &CheckRules,
     limits: &DecompressLimits,
     now: WallTime,
-) -> Result<Checked, RecordsRefused> {
+) -> Result<CheckedRecords, RecordsRefused> {
     let header = batch.header();
     if header.base_offset.0 != 0 {
         return Err(BatchError::ClientBaseOffset(header.base_offset.0).into());
@@ -216,7 +216,7 @@ pub fn check_times(
     };
     let is_valid = |timestamp| timestamp_rejection(header, timestamp, rules, now).is_none();
     match times.filter(|times| is_valid(times.oldest) && is_valid(times.newest)) {
-        Some(times) => Ok(Checked { max_timestamp: times.newest }),
+        Some(times) => Ok(CheckedRecords { max_timestamp: times.newest }),
         // Parse every record: either the header cannot be trusted, or the error must list the rejected records.
         None => check_records(batch, &CheckRules { keys_required: false, ..*rules }, limits, now),
     }

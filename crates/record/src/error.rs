@@ -99,7 +99,7 @@ pub enum BatchError {
 
 /// The category of a [`BatchError`], which determines the Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum BatchErrorCategory {
     /// The bytes are corrupt (`CORRUPT_MESSAGE`).
     Corrupt,
     /// The producer has built an invalid batch (`INVALID_RECORD`).
@@ -116,15 +116,15 @@ pub enum Fault {
 
 impl BatchError {
     /// The category of the error, which determines the Kafka error code.
-    pub fn fault(&self) -> Fault {
+    pub fn fault(&self) -> BatchErrorCategory {
         match self {
             Self::Truncated { .. } | Self::Length(_) | Self::Magic(_) | Self::Crc { .. } => {
-                Fault::Corrupt
+                BatchErrorCategory::Corrupt
             }
-            Self::Legacy(_) => Fault::Format,
-            Self::UnknownCodec(_) => Fault::Codec,
-            Self::Timestamp(_) => Fault::Timestamp,
-            Self::TooLarge { .. } => Fault::TooLarge,
+            Self::Legacy(_) => BatchErrorCategory::Format,
+            Self::UnknownCodec(_) => BatchErrorCategory::Codec,
+            Self::Timestamp(_) => BatchErrorCategory::Timestamp,
+            Self::TooLarge { .. } => BatchErrorCategory::TooLarge,
             Self::BaseOffset(_)
             | Self::OffsetRange(_)
             | Self::RecordCount(_)
@@ -135,7 +135,7 @@ impl BatchError {
             | Self::Record { .. }
             | Self::RecordSize { .. }
             | Self::Decompress { .. }
-            | Self::Control(_) => Fault::Invalid,
+            | Self::Control(_) => BatchErrorCategory::Invalid,
         }
     }
 }

@@ -29,18 +29,33 @@ mod times;
 pub use batch::{Batch, Batches, check_crc, crc32c};
 pub use builder::BatchBuilder;
 pub use check::{
-    CheckRules, Checked, RecordsRefused, RefusedReason, RefusedRecord, check_header, check_records,
-    check_times,
+    CheckRules, CheckedRecords, RecordsRefused, RefusedReason, RefusedRecord, check_header,
+    check_records, check_times,
 };
 pub use compress::{CompressionSettings, DecompressLimits, compress, decompress};
 pub use control::ControlType;
-pub use error::{BatchError, BuildError, Fault};
+pub use error::{BatchError, BatchErrorCategory, BuildError};
 pub use header::{Attributes, BatchHeader, Compression, TimestampType, batch_len};
 pub use marker::TransactionMarker;
 pub use patch::Patch;
 pub use record::{NewRecord, Record, RecordHeader, Records};
-pub use rewrite::{RawRecord, RawRecords, delete_horizon, emptied, raw_body, retain};
+pub use rewrite::{
+    RawRecord, RawRecords, delete_horizon, raw_body, write_empty_batch, write_retained_records,
+};
 pub use times::RecordTimes;
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/control.schema");
+
+#[deprecated(since = "0.1.2", note = "renamed to `BatchErrorCategory`")]
+#[doc(hidden)]
+pub use BatchErrorCategory as Fault;
+#[deprecated(since = "0.1.2", note = "renamed to `CheckedRecords`")]
+#[doc(hidden)]
+pub use CheckedRecords as Checked;
+#[deprecated(since = "0.1.2", note = "renamed to `write_empty_batch`")]
+#[doc(hidden)]
+pub use write_empty_batch as emptied;
+#[deprecated(since = "0.1.2", note = "renamed to `write_retained_records`")]
+#[doc(hidden)]
+pub use write_retained_records as retain;

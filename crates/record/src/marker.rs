@@ -37,7 +37,7 @@ impl TransactionMarker {
         let value = encode_with_prefix(VALUE_VERSION, &marker, VALUE_VERSION)
             .expect("encoding a single integer cannot fail");
         let mut builder = BatchBuilder::new(Compression::None)
-            .marker_of(self.producer, self.epoch)
+            .marker_producer(self.producer, self.epoch)
             .transactional()
             .control();
         builder.push_pair(now, Some(&kind.key()), Some(&value));

@@ -54,7 +54,7 @@ impl Records {
         let index = self.index;
         let record_error = |source| BatchError::Record { index, source };
         let size = self.body.varint("record size").map_err(record_error)?;
-        let size = non_negative("record size", size).map_err(record_error)?;
+        let size = non_negative_length("record size", size).map_err(record_error)?;
         if self.body.remaining() < size {
             let remaining = self.body.remaining();
             let kind = DecodeErrorKind::Truncated { needed: size, remaining };
@@ -107,7 +107,7 @@ fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, Decode
     let key = read_nullable(body, "record key")?;
     let value = read_nullable(body, "record value")?;
     let count = body.varint("record header count")?;
-    let count = non_negative("record header count", count)?;
+    let count = non_negative_length("record header count", count)?;
     if count > body.remaining() {
         let kind = DecodeErrorKind::TooLong { len: count, limit: body.remaining() };
         return Err(DecodeError { field: "record header count", kind });
@@ -115,7 +115,7 @@ fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, Decode
     let mut headers = Vec::new();
     for _ in 0..count {
         let len = body.varint("record header key")?;
-        let len = non_negative("record header key", len)?;
+        let len = non_negative_length("record header key", len)?;
         let key = body.bytes_exact("record header key", len)?;
         headers.push(RecordHeader { key, value: read_nullable(body, "record header value")? });
     }
@@ -131,7 +131,7 @@ fn read_nullable(body: &mut Reader, field: &'static str) -> Result<Option<Bytes>
     }
 }
 
-fn non_negative(field: &'static str, raw: i32) -> Result<usize, DecodeError> {
+fn non_negative_length(field: &'static str, raw: i32) -> Result<usize, DecodeError> {
     usize::try_from(raw)
         .map_err(|_| DecodeError { field, kind: DecodeErrorKind::NegativeLength(raw.into()) })
 }

@@ -10,7 +10,7 @@ use crate::builder::assemble_batch;
 use crate::compress::{DecompressLimits, decompress};
 use crate::error::{BatchError, BuildError};
 use crate::header::Compression;
-use crate::rewrite::{negative_length, take, varint, varlong};
+use crate::rewrite::{negative_length_error, read_varint, read_varlong, take_bytes};
 
 impl Batch {
     /// An uncompressed copy of the batch, with the offset deltas renumbered 0, 1, 2 and so on.
@@ -38,14 +38,14 @@ impl Batch {
 }
 
 fn write_renumbered(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<(), DecodeError> {
-    let size = varint(rest, "record size")?;
-    let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
-    let record = take(rest, size, "record")?;
+    let size = read_varint(rest, "record size")?;
+    let size = usize::try_from(size).map_err(|_| negative_length_error("record size", size))?;
+    let record = take_bytes(rest, size, "record")?;
     let mut fields = record;
-    take(&mut fields, 1, "record attributes")?;
-    varlong(&mut fields, "record timestamp delta")?;
+    take_bytes(&mut fields, 1, "record attributes")?;
+    read_varlong(&mut fields, "record timestamp delta")?;
     let prefix = record.get(..record.len() - fields.len()).unwrap_or_default();
-    varint(&mut fields, "record offset delta")?;
+    read_varint(&mut fields, "record offset delta")?;
     let index = index.cast_signed();
     let size = prefix.len() + varint_len(index) + fields.len();
     // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.

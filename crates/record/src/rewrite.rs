@@ -48,26 +48,26 @@ impl<'a> RawRecords<'a> {
 
     fn read(&mut self) -> Result<RawRecord<'a>, DecodeError> {
         let encoded = self.rest;
-        let size = varint(&mut self.rest, "record size")?;
-        let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
-        let mut fields = take(&mut self.rest, size, "record")?;
+        let size = read_varint(&mut self.rest, "record size")?;
+        let size = usize::try_from(size).map_err(|_| negative_length_error("record size", size))?;
+        let mut fields = take_bytes(&mut self.rest, size, "record")?;
         let encoded = encoded.get(..encoded.len() - self.rest.len()).unwrap_or_default();
-        take(&mut fields, 1, "record attributes")?;
-        let timestamp_delta = varlong(&mut fields, "record timestamp delta")?;
+        take_bytes(&mut fields, 1, "record attributes")?;
+        let timestamp_delta = read_varlong(&mut fields, "record timestamp delta")?;
         let from_offset = fields;
-        let delta = varint(&mut fields, "record offset delta")?;
+        let delta = read_varint(&mut fields, "record offset delta")?;
         let offset = u32::try_from(delta)
             .ok()
             .and_then(|delta| self.header.base_offset.0.checked_add(delta.into()));
         let kind = DecodeErrorKind::InvalidValue(delta.into());
         let offset = offset.ok_or(DecodeError { field: "record offset delta", kind })?;
-        let key = match usize::try_from(varint(&mut fields, "record key")?) {
-            Ok(len) => Some(take(&mut fields, len, "record key")?),
+        let key = match usize::try_from(read_varint(&mut fields, "record key")?) {
+            Ok(len) => Some(take_bytes(&mut fields, len, "record key")?),
             Err(_) => None,
         };
-        let value = varint(&mut fields, "record value")?;
+        let value = read_varint(&mut fields, "record value")?;
         if let Ok(len) = usize::try_from(value) {
-            take(&mut fields, len, "record value")?;
+            take_bytes(&mut fields, len, "record value")?;
         }
         Ok(RawRecord {
             offset: Offset(offset),
@@ -136,8 +136,8 @@ pub fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
 /// The outer error means that `body` is invalid; the inner one, that the new batch could not be built.
 ///
 /// # Panics
-/// If no record is kept; use [`emptied`] in that case.
-pub fn retain(
+/// If no record is kept; use [`write_empty_batch`] in that case.
+pub fn write_retained_records(
     header: &BatchHeader,
     body: &[u8],
     keep: impl Fn(usize) -> bool,
@@ -159,7 +159,7 @@ pub fn retain(
         if delta_unchanged {
             records.put(record.encoded);
         } else {
-            put_rebased(&record, base, &mut records);
+            write_rebased_record(&record, base, &mut records);
         }
         new.max_timestamp = new.max_timestamp.max(record.timestamp);
         new.record_count += 1;
@@ -179,7 +179,7 @@ pub fn retain(
 }
 
 /// Writes a batch without records in place of a fully compacted one, to preserve its producer state or last offset.
-pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
+pub fn write_empty_batch(header: &BatchHeader, out: &mut Vec<u8>) {
     let attributes = Attributes(header.attributes.0 & !DELETE_HORIZON_BIT);
     let new = BatchHeader {
         attributes: attributes.with_compression(Compression::None),
@@ -192,7 +192,7 @@ pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
 }
 
 // Writes a record with its timestamp delta recomputed from `base`. The record's attributes byte is always 0.
-fn put_rebased(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
+fn write_rebased_record(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
     let delta = record.timestamp.0.wrapping_sub(base.0);
     let size = 1 + varlong_len(delta) + record.fields.len();
     // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.
@@ -212,7 +212,7 @@ fn put_batch(mut header: BatchHeader, body: &[u8], out: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-pub(crate) fn take<'a>(
+pub(crate) fn take_bytes<'a>(
     rest: &mut &'a [u8],
     len: usize,
     field: &'static str,
@@ -229,18 +229,22 @@ pub(crate) fn take<'a>(
     }
 }
 
-pub(crate) fn varint(rest: &mut &[u8], field: &'static str) -> Result<i32, DecodeError> {
-    let raw = base128(rest, 5, field)?;
+pub(crate) fn read_varint(rest: &mut &[u8], field: &'static str) -> Result<i32, DecodeError> {
+    let raw = read_base128(rest, 5, field)?;
     let raw = u32::try_from(raw).map_err(|_| varint_too_long(field))?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
-pub(crate) fn varlong(rest: &mut &[u8], field: &'static str) -> Result<i64, DecodeError> {
-    let raw = base128(rest, 10, field)?;
+pub(crate) fn read_varlong(rest: &mut &[u8], field: &'static str) -> Result<i64, DecodeError> {
+    let raw = read_base128(rest, 10, field)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
-fn base128(rest: &mut &[u8], bytes_max: usize, field: &'static str) -> Result<u64, DecodeError> {
+fn read_base128(
+    rest: &mut &[u8],
+    bytes_max: usize,
+    field: &'static str,
+) -> Result<u64, DecodeError> {
     let mut value = 0_u64;
     for (at, &byte) in rest.iter().enumerate().take(bytes_max) {
         let bits = u64::from(byte & 0x7f);
@@ -265,6 +269,6 @@ fn varint_too_long(field: &'static str) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::VarintTooLong }
 }
 
-pub(crate) fn negative_length(field: &'static str, raw: i32) -> DecodeError {
+pub(crate) fn negative_length_error(field: &'static str, raw: i32) -> DecodeError {
     DecodeError { field, kind: DecodeErrorKind::NegativeLength(raw.into()) }
 }

@@ -12,7 +12,9 @@ use ottla_types::Timestamp;
 use crate::compress::DecompressLimits;
 use crate::error::BatchError;
 use crate::header::{BatchHeader, TimestampType};
-use crate::rewrite::{negative_length, raw_body, take, timestamp_of, varint, varlong};
+use crate::rewrite::{
+    negative_length_error, raw_body, read_varint, read_varlong, take_bytes, timestamp_of,
+};
 
 /// A header's maximum timestamp is implausible if it is more than this after the base timestamp.
 const MAX_PLAUSIBLE_SPAN: Duration = Duration::from_secs(24 * 3600);
@@ -54,10 +56,10 @@ impl RecordTimes {
 #[inline]
 fn next_timestamp_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     // This runs for every produced record. Most records are short and have small deltas, so they get a fast path.
-    if let Some((size, tail)) = short_varint(rest)
+    if let Some((size, tail)) = read_short_varint(rest)
         && let Ok(size) = usize::try_from(size)
         && let Some((fields, next)) = tail.split_at_checked(size)
-        && let Some((delta, _)) = fields.get(1..).and_then(short_varint)
+        && let Some((delta, _)) = fields.get(1..).and_then(read_short_varint)
     {
         *rest = next;
         return Ok(delta.into());
@@ -67,7 +69,7 @@ fn next_timestamp_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
 
 /// Reads a varint of at most three bytes; also returns the remaining bytes.
 #[inline]
-fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
+fn read_short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (raw, tail) = match *bytes {
         [a, ref tail @ ..] if a < 0x80 => (u32::from(a), tail),
         [a, b, ref tail @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, tail),
@@ -81,11 +83,11 @@ fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
 
 #[cold]
 fn next_timestamp_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
-    let size = varint(rest, "record size")?;
-    let size = usize::try_from(size).map_err(|_| negative_length("record size", size))?;
-    let mut fields = take(rest, size, "record")?;
-    take(&mut fields, 1, "record attributes")?;
-    varlong(&mut fields, "record timestamp delta")
+    let size = read_varint(rest, "record size")?;
+    let size = usize::try_from(size).map_err(|_| negative_length_error("record size", size))?;
+    let mut fields = take_bytes(rest, size, "record")?;
+    take_bytes(&mut fields, 1, "record attributes")?;
+    read_varlong(&mut fields, "record timestamp delta")
 }
 
 impl BatchHeader {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_record::{
-    Batch, BatchBuilder, BatchError, Batches, CheckRules, Checked, Compression, ControlType,
+    Batch, BatchBuilder, BatchError, Batches, CheckRules, CheckedRecords, Compression, ControlType,
     DecompressLimits, NewRecord, Patch, RecordsRefused, RefusedReason, RefusedRecord,
     TimestampType, check_crc, check_header, check_records, format,
 };
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn recompression_keeps_everything_else(from in codec(), to in codec(), inputs in records()) {
+    fn recompression_changes_only_the_codec(from in codec(), to in codec(), inputs in records()) {
         let batch = Batch::parse(build(from, 3, &inputs)).unwrap();
         let other = batch.recompress(to.into(), &LIMITS).unwrap().unwrap();
         check_crc(other.bytes()).unwrap();
@@ -229,7 +229,7 @@ fn record_check_lists_every_rejected_record() {
     let now = WallTime::from_millis(1500);
     let mut rules = CheckRules::default();
     let check = |rules: &CheckRules| check_records(&batch, rules, &LIMITS, now);
-    assert_eq!(check(&rules), Ok(Checked { max_timestamp: Timestamp(2000) }));
+    assert_eq!(check(&rules), Ok(CheckedRecords { max_timestamp: Timestamp(2000) }));
     rules.keys_required = true;
     rules.timestamp_before_max = Duration::from_millis(400);
     assert_eq!(

@@ -78,12 +78,18 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Stops fetching a partition.
-    pub fn leave(&mut self, partition: K) {
+    pub fn stop_following(&mut self, partition: K) {
         self.followed.remove(&partition);
         self.paused.remove(&partition);
         self.failures.remove(&partition);
         self.moved.remove(&partition);
         self.to_forget.insert(partition);
+    }
+
+    /// Deprecated alias of [`Self::stop_following`].
+    #[deprecated(since = "0.1.2", note = "renamed to `stop_following`")]
+    pub fn leave(&mut self, partition: K) {
+        self.stop_following(partition)
     }
 
     /// Whether there are no partitions to fetch.
@@ -110,7 +116,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Pauses a partition after an error. The backoff doubles with each consecutive failure, up to `max_backoff`.
-    pub fn failed(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
+    pub fn record_failure(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
         if self.followed.contains(&partition) {
             let failures = self.failures.entry(partition).or_default();
             let backoff = INITIAL_BACKOFF.saturating_mul(1 << *failures);
@@ -120,8 +126,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
+    /// Deprecated alias of [`Self::record_failure`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_failure`")]
+    pub fn failed(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
+        self.record_failure(partition, now, max_backoff)
+    }
+
     /// Pauses a partition for a reason other than an error, or extends its pause.
-    pub fn hold(&mut self, partition: K, until: MonoTime) {
+    pub fn pause_until(&mut self, partition: K, until: MonoTime) {
         if self.followed.contains(&partition) {
             let paused_until = self.paused.entry(partition).or_insert(until);
             *paused_until = until.max(*paused_until);
@@ -129,11 +141,23 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
+    /// Deprecated alias of [`Self::pause_until`].
+    #[deprecated(since = "0.1.2", note = "renamed to `pause_until`")]
+    pub fn hold(&mut self, partition: K, until: MonoTime) {
+        self.pause_until(partition, until)
+    }
+
     /// Records a successful fetch, which resets the failure count.
-    pub fn succeeded(&mut self, partition: K) {
+    pub fn record_success(&mut self, partition: K) {
         if !self.failures.is_empty() {
             self.failures.remove(&partition);
         }
+    }
+
+    /// Deprecated alias of [`Self::record_success`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_success`")]
+    pub fn succeeded(&mut self, partition: K) {
+        self.record_success(partition)
     }
 
     /// When the earliest paused partition resumes.
@@ -142,8 +166,14 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// The position that was last sent for a partition.
-    pub fn sent(&self, partition: K) -> Option<Position> {
+    pub fn last_sent_position(&self, partition: K) -> Option<Position> {
         self.sent.get(&partition).copied()
+    }
+
+    /// Deprecated alias of [`Self::last_sent_position`].
+    #[deprecated(since = "0.1.2", note = "renamed to `last_sent_position`")]
+    pub fn sent(&self, partition: K) -> Option<Position> {
+        self.last_sent_position(partition)
     }
 
     /// Plans the next request, or returns `None` if there is nothing to fetch. `position` returns a partition's
@@ -224,7 +254,7 @@ const MAX_FAILURE_COUNT: u32 = 16;
 mod tests {
     use super::*;
 
-    fn at(offset: u64) -> Option<Position> {
+    fn position_at(offset: u64) -> Option<Position> {
         let (leader_epoch, last_epoch) = (LeaderEpoch(1), None);
         Some(Position { leader_epoch, offset: Offset(offset), last_epoch, log_start: Offset(0) })
     }
@@ -234,7 +264,7 @@ mod tests {
         now: u64,
         offset: u64,
     ) -> Option<(i32, Vec<u32>, Vec<u32>)> {
-        let plan = fetcher.plan(MonoTime::from_millis(now), |_| at(offset))?;
+        let plan = fetcher.plan(MonoTime::from_millis(now), |_| position_at(offset))?;
         Some((plan.session_epoch, plan.fetch, plan.forget))
     }
 
@@ -250,7 +280,7 @@ mod tests {
         fetcher.mark_position_changed(2);
         assert_eq!(plan(&mut fetcher, 0, 5), Some((2, vec![2], vec![])));
         fetcher.advance_session(7);
-        fetcher.leave(1);
+        fetcher.stop_following(1);
         assert_eq!(plan(&mut fetcher, 0, 5), Some((3, vec![], vec![1])));
         fetcher.restart();
         assert_eq!(plan(&mut fetcher, 0, 5), Some((0, vec![2, 3], vec![])));
@@ -264,7 +294,7 @@ mod tests {
         fetcher.advance_session(7);
         let max_backoff = Duration::from_millis(15);
         let fail = |fetcher: &mut Fetcher<u32>, now| {
-            fetcher.failed(1, MonoTime::from_millis(now), max_backoff);
+            fetcher.record_failure(1, MonoTime::from_millis(now), max_backoff);
             fetcher.poll_timeout().unwrap().as_millis() - now
         };
         assert_eq!(fail(&mut fetcher, 100), 10);
@@ -273,7 +303,7 @@ mod tests {
         assert_eq!(plan(&mut fetcher, 110, 0), Some((2, vec![1], vec![])));
         fetcher.advance_session(7);
         assert_eq!(fail(&mut fetcher, 110), 15);
-        fetcher.succeeded(1);
+        fetcher.record_success(1);
         assert_eq!(fail(&mut fetcher, 200), 10);
     }
 
@@ -281,10 +311,10 @@ mod tests {
     fn held_partition_leaves_the_session_until_resumed() {
         let mut fetcher = Fetcher::default();
         (1..=2).for_each(|key| fetcher.follow(key));
-        fetcher.hold(1, MonoTime::from_millis(50));
+        fetcher.pause_until(1, MonoTime::from_millis(50));
         assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![2], vec![])));
         fetcher.advance_session(7);
-        fetcher.hold(2, MonoTime::from_millis(40));
+        fetcher.pause_until(2, MonoTime::from_millis(40));
         assert_eq!(plan(&mut fetcher, 0, 0), None, "there is nothing to fetch");
         assert_eq!(fetcher.poll_timeout(), Some(MonoTime::from_millis(40)));
         assert_eq!(plan(&mut fetcher, 50, 0), Some((0, vec![1, 2], vec![])));
@@ -295,7 +325,7 @@ mod tests {
         let mut fetcher = Fetcher::default();
         fetcher.follow(1);
         for until in [50, 100, 70] {
-            fetcher.hold(1, MonoTime::from_millis(until));
+            fetcher.pause_until(1, MonoTime::from_millis(until));
         }
         assert_eq!(plan(&mut fetcher, 99, 0), None);
         assert_eq!(plan(&mut fetcher, 100, 0), Some((0, vec![1], vec![])));
@@ -309,7 +339,7 @@ mod tests {
             assert_eq!(plan(&mut fetcher, 0, 0), Some((0, vec![1, 2], vec![])));
             fetcher.advance_session(0);
         }
-        (1..=2).for_each(|key| fetcher.leave(key));
+        (1..=2).for_each(|key| fetcher.stop_following(key));
         assert_eq!(plan(&mut fetcher, 0, 0), None);
     }
 }

@@ -20,7 +20,7 @@ pub struct EpochEnd {
 /// `diverging` is the leader's response: its largest epoch at or below the follower's last epoch, and that epoch's end
 /// offset. `local_epoch_end` does the same lookup in the follower's log, which ends at `end`. If the follower does not
 /// have that epoch, it truncates to the end of the preceding one; the next fetch shows whether that is enough.
-pub fn truncation(
+pub fn truncation_offset(
     diverging: EpochEnd,
     end: Offset,
     local_epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
@@ -67,7 +67,7 @@ mod tests {
             Some(EpochEnd { epoch: LeaderEpoch(log[at].0), end: Offset(next) })
         };
         let diverging = EpochEnd { epoch: LeaderEpoch(leader.0), end: Offset(leader.1) };
-        assert_eq!(truncation(diverging, Offset(end), local_epoch_end), Offset(expected));
+        assert_eq!(truncation_offset(diverging, Offset(end), local_epoch_end), Offset(expected));
     }
 
     #[test]

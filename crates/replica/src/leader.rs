@@ -45,7 +45,7 @@ pub struct UnknownReplica;
 
 /// Settings that govern ISR membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct IsrRules {
     /// `min.insync.replicas`.
     pub min_isr: usize,
     /// `replica.lag.time.max.ms`.
@@ -145,7 +145,7 @@ impl Follower {
         since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn is_lagging(&self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
+    fn is_lagging(&self, log_end: Offset, rules: &IsrRules, now: MonoTime) -> bool {
         self.end != Some(log_end)
             && self.last_caught_up.is_none_or(|since| rules.lag_max < now.since(since))
     }
@@ -281,7 +281,7 @@ impl Leader {
     }
 
     /// Whether the ISR is smaller than `min.insync.replicas`, or than the number of replicas if that is lower.
-    pub fn is_under_min_isr(&self, rules: &Rules) -> bool {
+    pub fn is_under_min_isr(&self, rules: &IsrRules) -> bool {
         self.isr.len() < rules.min_isr.min(self.replicas())
     }
 
@@ -370,7 +370,7 @@ impl Leader {
     /// The high watermark, if known: the lowest log end offset among the leader (`leader_end`, its durable offset) and
     /// all replicas that are in the ISR or about to join. It does not advance while the ISR is smaller than
     /// `min.insync.replicas` (KIP-966).
-    pub fn high_watermark(&self, leader_end: Offset, rules: &Rules) -> Option<Offset> {
+    pub fn high_watermark(&self, leader_end: Offset, rules: &IsrRules) -> Option<Offset> {
         if self.is_under_min_isr(rules) {
             return None;
         }
@@ -399,11 +399,17 @@ impl Leader {
     }
 
     /// In-sync followers that a consumer can read from at `offset` (KIP-392), with their log end offsets.
-    pub fn readable(&self, offset: Offset) -> impl Iterator<Item = (NodeId, Offset)> {
+    pub fn readable_followers(&self, offset: Offset) -> impl Iterator<Item = (NodeId, Offset)> {
         self.followers.iter().filter_map(move |follower| {
             let end = follower.end.filter(|end| offset <= *end && follower.log_start <= offset)?;
             self.isr.contains(&follower.node).then_some((follower.node, end))
         })
+    }
+
+    /// Deprecated alias of [`Self::readable_followers`].
+    #[deprecated(since = "0.1.2", note = "renamed to `readable_followers`")]
+    pub fn readable(&self, offset: Offset) -> impl Iterator<Item = (NodeId, Offset)> {
+        self.readable_followers(offset)
     }
 
     /// Proposes adding the followers that have reached the high watermark to the ISR, or reporting the leader's
@@ -429,7 +435,7 @@ impl Leader {
 
     /// Proposes removing lagging followers from the ISR. Returns true if an ISR change must be requested. Called
     /// periodically.
-    pub fn shrink(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
+    pub fn shrink(&mut self, log_end: Offset, rules: &IsrRules, now: MonoTime) -> bool {
         for follower in &mut self.followers {
             if follower.is_lagging(log_end, rules, now) {
                 follower.recently_caught_up = false;
@@ -456,7 +462,12 @@ impl Leader {
 
     /// The position of a follower that has not advanced since the last call, although it is still fetching and is
     /// behind. The records sent to it may be corrupt. Called periodically.
-    pub fn stuck_at(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> Option<Offset> {
+    pub fn detect_stuck_follower(
+        &mut self,
+        log_end: Offset,
+        rules: &IsrRules,
+        now: MonoTime,
+    ) -> Option<Offset> {
         let mut stuck = None;
         for follower in &mut self.followers {
             let is_fetching = now.since(follower.last_fetch.0) < rules.lag_max;
@@ -469,8 +480,14 @@ impl Leader {
         stuck
     }
 
+    /// Deprecated alias of [`Self::detect_stuck_follower`].
+    #[deprecated(since = "0.1.2", note = "renamed to `detect_stuck_follower`")]
+    pub fn stuck_at(&mut self, log_end: Offset, rules: &IsrRules, now: MonoTime) -> Option<Offset> {
+        self.detect_stuck_follower(log_end, rules, now)
+    }
+
     /// The pending ISR change, to be sent or resent.
-    pub fn request(&self) -> Option<IsrRequest> {
+    pub fn pending_isr_request(&self) -> Option<IsrRequest> {
         let epoch_of = |node: NodeId| {
             self.followers.iter().find(|follower| follower.node == node)?.broker_epoch
         };
@@ -481,6 +498,12 @@ impl Leader {
             isr: isr.collect(),
             before: self.isr.len(),
         })
+    }
+
+    /// Deprecated alias of [`Self::pending_isr_request`].
+    #[deprecated(since = "0.1.2", note = "renamed to `pending_isr_request`")]
+    pub fn request(&self) -> Option<IsrRequest> {
+        self.pending_isr_request()
     }
 
     /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
@@ -517,7 +540,7 @@ impl Leader {
 mod tests {
     use super::*;
 
-    const RULES: Rules = Rules { min_isr: 2, lag_max: Duration::from_secs(30) };
+    const RULES: IsrRules = IsrRules { min_isr: 2, lag_max: Duration::from_secs(30) };
 
     fn assignment(epoch: u32, isr: &[u32]) -> Assignment {
         Assignment {
@@ -529,7 +552,7 @@ mod tests {
         }
     }
 
-    fn changed(epoch: u32, isr: &[u32]) -> IsrResponse {
+    fn isr_changed_response(epoch: u32, isr: &[u32]) -> IsrResponse {
         let Assignment { leader_epoch, partition_epoch, isr, recovering, .. } =
             assignment(epoch, isr);
         IsrResponse::Changed(UpdatedIsrState { leader_epoch, partition_epoch, isr, recovering })
@@ -585,8 +608,8 @@ mod tests {
             None,
             "the pending ISR does not satisfy min ISR"
         );
-        let request = leader.request().unwrap();
-        leader.on_isr_response(&request, changed(2, &[1, 2]));
+        let request = leader.pending_isr_request().unwrap();
+        leader.on_isr_response(&request, isr_changed_response(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
     }
 
@@ -599,7 +622,7 @@ mod tests {
         assert!(!leader.expand(Offset(13)));
         assert!(leader.expand(Offset(12)));
         assert!(!leader.expand(Offset(12)), "the change is requested only once");
-        let request = leader.request().unwrap();
+        let request = leader.pending_isr_request().unwrap();
         assert_eq!(request.isr.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(request.isr[2].1, Some(BrokerEpoch(300)));
         // The replica holds back the high watermark from now on, although the controller may still reject the change.
@@ -614,12 +637,12 @@ mod tests {
         let mut leader = new_leader(&[1, 2]);
         fetch(&mut leader, 3, 20, 20, 1);
         assert!(leader.expand(Offset(12)));
-        let request = leader.request();
-        assert_eq!(leader.request(), request, "the same request is resent");
+        let request = leader.pending_isr_request();
+        assert_eq!(leader.pending_isr_request(), request, "the same request is resent");
         leader.on_isr_response(&request.unwrap(), IsrResponse::Stale);
-        assert!(leader.request().is_some());
+        assert!(leader.pending_isr_request().is_some());
         leader.update(&assignment(2, &[1, 2, 3]), at(1));
-        assert_eq!((leader.request(), leader.isr_size()), (None, 3));
+        assert_eq!((leader.pending_isr_request(), leader.isr_size()), (None, 3));
         leader.update(&assignment(1, &[1]), at(1));
         assert_eq!(leader.isr_size(), 3, "older metadata changes nothing");
     }
@@ -633,20 +656,20 @@ mod tests {
             "follower 3 gets the full lag time from the epoch start"
         );
         assert!(leader.shrink(Offset(20), &RULES, at(31)));
-        let request = leader.request().unwrap();
+        let request = leader.pending_isr_request().unwrap();
         assert_eq!(request.isr.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(
             leader.high_watermark(Offset(20), &RULES),
             None,
             "follower 3 holds back the high watermark until it is removed"
         );
-        leader.on_isr_response(&request, changed(2, &[1, 2]));
+        leader.on_isr_response(&request, isr_changed_response(2, &[1, 2]));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), Some(Offset(20)));
         // A caught-up follower need not fetch until new records are appended.
         assert!(!leader.shrink(Offset(20), &RULES, at(1000)));
         assert!(leader.shrink(Offset(21), &RULES, at(1000)));
-        let request = leader.request().unwrap();
-        leader.on_isr_response(&request, changed(3, &[1]));
+        let request = leader.pending_isr_request().unwrap();
+        leader.on_isr_response(&request, isr_changed_response(3, &[1]));
         assert!(
             !leader.expand(Offset(20)),
             "a follower must fetch again to rejoin, even with all committed records"
@@ -665,7 +688,8 @@ mod tests {
         leader.record_caught_up(NodeId(2), Offset(10), at(299));
         leader.record_caught_up(NodeId(3), Offset(10), at(299));
         assert!(leader.shrink(Offset(11), &RULES, at(300)), "follower 3 was behind the whole time");
-        let isr: Vec<_> = leader.request().unwrap().isr.iter().map(|(node, _)| node.0).collect();
+        let isr: Vec<_> =
+            leader.pending_isr_request().unwrap().isr.iter().map(|(node, _)| node.0).collect();
         assert_eq!(isr, [1, 2]);
         assert!(!leader.is_stable_isr_member(NodeId(2)), "an ISR change is pending");
     }
@@ -686,11 +710,11 @@ mod tests {
         let mut leader = Leader::new(NodeId(1), &recovering, Offset(10), at(0));
         fetch(&mut leader, 2, 20, 20, 1);
         assert!(leader.expand(Offset(10)));
-        assert_eq!(leader.request().unwrap().isr.len(), 1);
-        let request = leader.request().unwrap();
-        leader.on_isr_response(&request, changed(2, &[1]));
+        assert_eq!(leader.pending_isr_request().unwrap().isr.len(), 1);
+        let request = leader.pending_isr_request().unwrap();
+        leader.on_isr_response(&request, isr_changed_response(2, &[1]));
         assert!(leader.expand(Offset(10)));
-        assert_eq!(leader.request().unwrap().isr.len(), 2);
+        assert_eq!(leader.pending_isr_request().unwrap().isr.len(), 2);
     }
 
     #[test]

@@ -23,14 +23,14 @@ mod replica;
 mod role;
 
 pub use fetcher::{FetchPlan, Fetcher, Position};
-pub use follower::{EpochEnd, ends_at_leader_log_start, truncation};
+pub use follower::{EpochEnd, ends_at_leader_log_start, truncation_offset};
 pub use leader::{
-    Assignment, FollowerFetch, IsrRequest, IsrResponse, Leader, Rules, UnknownReplica,
+    Assignment, FollowerFetch, IsrRequest, IsrResponse, IsrRules, Leader, UnknownReplica,
     UpdatedIsrState,
 };
 pub use replica::{
     Changes, FollowError, LeaderFetchResponse, NotEnoughReplicas, PositionCheck, Replica, Settings,
-    TruncateError, Truncated,
+    TruncateError, TruncationOutcome,
 };
 pub use role::{Durability, LogBounds, Replication, Role, RoleChange, check_epoch, diverges};
 
@@ -41,6 +41,9 @@ pub use FollowerFetch as Fetched;
 #[deprecated(since = "0.1.2", note = "renamed to `IsrResponse`")]
 #[doc(hidden)]
 pub use IsrResponse as IsrAnswer;
+#[deprecated(since = "0.1.2", note = "renamed to `IsrRules`")]
+#[doc(hidden)]
+pub use IsrRules as Rules;
 #[deprecated(since = "0.1.2", note = "renamed to `LeaderFetchResponse`")]
 #[doc(hidden)]
 pub use LeaderFetchResponse as FromLeader;
@@ -56,11 +59,17 @@ pub use RoleChange as Turn;
 #[deprecated(since = "0.1.2", note = "renamed to `TruncateError`")]
 #[doc(hidden)]
 pub use TruncateError as CutError;
+#[deprecated(since = "0.1.2", note = "renamed to `TruncationOutcome`")]
+#[doc(hidden)]
+pub use TruncationOutcome as Truncated;
 #[deprecated(since = "0.1.2", note = "renamed to `UpdatedIsrState`")]
 #[doc(hidden)]
 pub use UpdatedIsrState as Changed;
 #[expect(deprecated, reason = "a released name")]
 pub use follower::is_forgotten;
+#[deprecated(since = "0.1.2", note = "renamed to `truncation_offset`")]
+#[doc(hidden)]
+pub use truncation_offset as truncation;
 
 /// Deprecated alias of [`LogBounds`].
 #[deprecated(since = "0.1.2", note = "renamed to `LogBounds`")]

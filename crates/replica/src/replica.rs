@@ -14,16 +14,16 @@ use ottla_log::{FlushJob, JournalAppend, LogConfig, LogError, PartitionLog, Stor
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
 use crate::role::{LogBounds, Replication, Role, RoleChange, diverges};
-use crate::{Durability, EpochEnd, Leader, Rules};
+use crate::{Durability, EpochEnd, IsrRules, Leader};
 
-pub use following::{FollowError, LeaderFetchResponse, TruncateError, Truncated};
+pub use following::{FollowError, LeaderFetchResponse, TruncateError, TruncationOutcome};
 pub use leading::NotEnoughReplicas;
 
 /// The settings that determine when a replica's records are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Settings that govern ISR membership.
-    pub rules: Rules,
+    pub rules: IsrRules,
     /// When a record is considered durable.
     pub durability: Durability,
     /// `flush.messages`: the number of unsynced records that triggers a sync; `None` means no limit.
@@ -98,7 +98,7 @@ impl<S: Storage> Replica<S> {
             truncation_pending: false,
             final_commit_pending: false,
         };
-        if replica.role.is_alone() {
+        if replica.role.is_sole_replica() {
             replica.high_watermark = replica.durable_to();
         }
         replica.assert_invariants();
@@ -167,8 +167,14 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether appended records must be synced immediately.
-    pub fn syncs_at_once(&self) -> bool {
+    pub fn must_sync_immediately(&self) -> bool {
         self.settings.durability == Durability::Fsync || self.has_too_many_unsynced()
+    }
+
+    /// Deprecated alias of [`Self::must_sync_immediately`].
+    #[deprecated(since = "0.1.2", note = "renamed to `must_sync_immediately`")]
+    pub fn syncs_at_once(&self) -> bool {
+        self.must_sync_immediately()
     }
 
     fn has_too_many_unsynced(&self) -> bool {
@@ -218,7 +224,7 @@ impl<S: Storage> Replica<S> {
     pub fn set_settings(&mut self, settings: Settings, log: Arc<LogConfig>) -> Changes {
         self.log.set_config(log);
         self.settings = settings;
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// Applies newer metadata.
@@ -239,7 +245,7 @@ impl<S: Storage> Replica<S> {
             RoleChange::Leads => self.log.start_epoch(epoch),
             RoleChange::Follows { led } => {
                 self.final_commit_pending = led
-                    && self.role.is_alone()
+                    && self.role.is_sole_replica()
                     && !self.log.is_failed()
                     && self.high_watermark < end;
                 return (transition, Changes::default());
@@ -256,12 +262,18 @@ impl<S: Storage> Replica<S> {
 
     /// Recomputes the high watermark and raises it if possible. The other methods do this themselves; call it only
     /// after syncing or moving the log's files directly.
-    pub fn advance(&mut self) -> Changes {
+    pub fn advance_high_watermark(&mut self) -> Changes {
         let durable = self.durable_to();
         // Never lower the high watermark: a sync that started before a truncation may cover fewer records.
-        let committed = self.role.committed(durable, &self.settings.rules);
+        let committed = self.role.local_high_watermark(durable, &self.settings.rules);
         let committed = committed.and_then(|to| self.raise_high_watermark(to));
         Changes { committed, durable: Some(durable), ..Changes::default() }
+    }
+
+    /// Deprecated alias of [`Self::advance_high_watermark`].
+    #[deprecated(since = "0.1.2", note = "renamed to `advance_high_watermark`")]
+    pub fn advance(&mut self) -> Changes {
+        self.advance_high_watermark()
     }
 
     /// Returns the new high watermark if it has advanced.
@@ -276,7 +288,7 @@ impl<S: Storage> Replica<S> {
 
     /// Advances the high watermark, and proposes adding the followers that have reached it to the ISR.
     fn advance_and_expand_isr(&mut self) -> Changes {
-        let changes = self.advance();
+        let changes = self.advance_high_watermark();
         let isr_wanted = match &mut self.role {
             Role::Leader(leader) => leader.expand(self.high_watermark),
             Role::Follower { .. } => false,
@@ -294,14 +306,14 @@ impl<S: Storage> Replica<S> {
         outcome: io::Result<()>,
     ) -> Result<Changes, LogError> {
         self.log.complete_flush(job, outcome)?;
-        Ok(self.advance())
+        Ok(self.advance_high_watermark())
     }
 
     /// Handles a journal commit of the records in `share`. Returns `None` if it did not make them durable, for example
     /// because the log was truncated or moved; the log's files must then be synced.
     pub fn complete_journal_append(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
         let durable = self.log.complete_journal_append(share).is_ok_and(|to| share.end() <= to);
-        durable.then(|| self.advance())
+        durable.then(|| self.advance_high_watermark())
     }
 
     /// Deprecated alias of [`Self::complete_journal_append`].
@@ -316,7 +328,7 @@ impl<S: Storage> Replica<S> {
     /// Fails if the disk fails or has failed earlier.
     pub fn close(&mut self) -> Result<Changes, LogError> {
         self.log.close()?;
-        Ok(self.advance())
+        Ok(self.advance_high_watermark())
     }
 
     /// Installs the recovered log after a resource shortage made the old one fail; see
@@ -330,7 +342,7 @@ impl<S: Storage> Replica<S> {
             self.log.start_epoch(leader.epoch());
         }
         self.assert_invariants();
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// The log end offset, if this broker is the leader and only a local sync is needed to commit all records. Kafka,

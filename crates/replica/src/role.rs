@@ -5,7 +5,7 @@
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset};
 
 use crate::follower::EpochEnd;
-use crate::{Assignment, Leader, Position, Rules};
+use crate::{Assignment, IsrRules, Leader, Position};
 
 /// A partition's replication metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,20 +175,32 @@ impl Role {
     }
 
     /// Whether no other broker has a replica.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_sole_replica(&self) -> bool {
         match self {
             Self::Leader(leader) => leader.replicas() == 1,
             Self::Follower { alone, .. } => *alone,
         }
     }
 
+    /// Deprecated alias of [`Self::is_sole_replica`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_sole_replica`")]
+    pub fn is_alone(&self) -> bool {
+        self.is_sole_replica()
+    }
+
     /// The high watermark, if this broker can determine it locally. `durable_end` is the end offset of its durable
     /// records.
-    pub fn committed(&self, durable_end: Offset, rules: &Rules) -> Option<Offset> {
+    pub fn local_high_watermark(&self, durable_end: Offset, rules: &IsrRules) -> Option<Offset> {
         match self {
             Self::Leader(leader) => leader.high_watermark(durable_end, rules),
             Self::Follower { alone, .. } => alone.then_some(durable_end),
         }
+    }
+
+    /// Deprecated alias of [`Self::local_high_watermark`].
+    #[deprecated(since = "0.1.2", note = "renamed to `local_high_watermark`")]
+    pub fn committed(&self, durable_end: Offset, rules: &IsrRules) -> Option<Offset> {
+        self.local_high_watermark(durable_end, rules)
     }
 
     /// The position for a fetch from `from`. Returns `None` if this broker is not following it.

@@ -9,8 +9,8 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{AppendOrigin, LogConfig, PartitionLog};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_replica::{
-    Assignment, Changes, Durability, EpochEnd, FollowError, FollowerFetch, LeaderFetchResponse,
-    PositionCheck, Replica, Replication, RoleChange, Rules, Settings, TruncateError,
+    Assignment, Changes, Durability, EpochEnd, FollowError, FollowerFetch, IsrRules,
+    LeaderFetchResponse, PositionCheck, Replica, Replication, RoleChange, Settings, TruncateError,
 };
 use ottla_types::{
     LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch, Timestamp, TopicPartition, WallTime,
@@ -35,7 +35,7 @@ fn replica(replication: &Replication) -> Replica<SimStorage> {
     let (disk, config) = (Arc::new(SimStorage::new()), Arc::new(LogConfig::default()));
     let name = TopicPartition::parse("t-0").unwrap();
     let log = PartitionLog::create(disk, Path::new("data"), name, None, Offset(0), config, NOW);
-    let rules = Rules { min_isr: 2, lag_max: Duration::from_secs(30) };
+    let rules = IsrRules { min_isr: 2, lag_max: Duration::from_secs(30) };
     let settings = Settings { rules, durability: Durability::Fsync, flush_messages: None };
     Replica::new(log.unwrap(), replication, settings, None, MonoTime::ZERO)
 }

@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use ottla_replica::{
-    Assignment, EpochEnd, FollowerFetch, IsrRequest, IsrResponse, Leader, Position, Rules,
-    UpdatedIsrState, truncation,
+    Assignment, EpochEnd, FollowerFetch, IsrRequest, IsrResponse, IsrRules, Leader, Position,
+    UpdatedIsrState, truncation_offset,
 };
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 use ottla_types::{BrokerEpoch, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
@@ -109,7 +109,7 @@ enum Response {
 struct World {
     random: Random,
     now: MonoTime,
-    rules: Rules,
+    rules: IsrRules,
     states: Vec<ControllerState>,
     nodes: Vec<Node>,
     network: Vec<Message>,
@@ -148,7 +148,7 @@ impl World {
         Self {
             random,
             now: MonoTime::from_millis(1),
-            rules: Rules { min_isr, lag_max },
+            rules: IsrRules { min_isr, lag_max },
             states: vec![first],
             nodes: NODES.map(node).into(),
             network: Vec::new(),
@@ -167,7 +167,7 @@ impl World {
             2..=3 => self.fetch(at),
             4..=6 => self.deliver(),
             7 => self.read_metadata(at),
-            8 => self.pass_time(at),
+            8 => self.advance_time_and_shrink_isr(at),
             9 => self.crash(at),
             10 => self.start(at),
             _ => self.fence_if_down(at),
@@ -321,8 +321,9 @@ impl World {
                 node.high_watermark = node.high_watermark.max(high_watermark.min(node.log.end()));
             }
             Some(Response::Diverging(leader_epoch_end)) => {
-                let to =
-                    truncation(leader_epoch_end, node.log.end(), |epoch| node.log.epoch_end(epoch));
+                let to = truncation_offset(leader_epoch_end, node.log.end(), |epoch| {
+                    node.log.epoch_end(epoch)
+                });
                 assert!(node.high_watermark <= to, "committed records would be truncated");
                 node.log.truncate(to);
                 node.checked_to = node.checked_to.min(to.0 as usize);
@@ -367,14 +368,14 @@ impl World {
         apply_role(node, state, now);
     }
 
-    fn pass_time(&mut self, at: usize) {
+    fn advance_time_and_shrink_isr(&mut self, at: usize) {
         self.now = self.now.after(Duration::from_secs(self.random.below(5)));
         let (now, rules) = (self.now, self.rules);
         let node = &mut self.nodes[at];
         let Role::Leader(leader) = &mut node.role else { return };
         if node.up {
             leader.shrink(node.log.end(), &rules, now);
-            if let Some(request) = leader.request() {
+            if let Some(request) = leader.pending_isr_request() {
                 let incarnation = node.incarnation;
                 self.network.push(Message::AlterIsr { from: at, request, incarnation });
             }
@@ -475,7 +476,7 @@ impl World {
             for at in 0..self.nodes.len() {
                 self.read_metadata(at);
                 self.fetch(at);
-                self.pass_time(at);
+                self.advance_time_and_shrink_isr(at);
                 self.deliver();
                 self.check_committed(at);
             }
@@ -524,7 +525,7 @@ fn apply_role(node: &mut Node, state: &ControllerState, now: MonoTime) {
 fn committed_records_survive_random_faults() {
     let first = seed(1);
     let mut total_committed = 0;
-    for seed in first..first + cases(300) {
+    for seed in first..first + case_count(300) {
         let replay_command =
             format!("OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-replica --test replicas");
         let _replay = ReplayHint::new(replay_command);

@@ -54,8 +54,14 @@ impl Versions {
     }
 
     /// The intersection of the two ranges.
-    pub fn within(self, outer: Self) -> Self {
+    pub fn intersection(self, outer: Self) -> Self {
         Self { low: self.low.max(outer.low), high: self.high.min(outer.high) }
+    }
+
+    /// Deprecated alias of [`Self::intersection`].
+    #[deprecated(since = "0.1.2", note = "renamed to `intersection`")]
+    pub fn within(self, outer: Self) -> Self {
+        self.intersection(outer)
     }
 
     /// Whether no version is in this range.
@@ -203,11 +209,11 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
     for message in &mut messages {
         let versions = message.versions;
         for inner in &mut message.structs {
-            inner.fields.retain(|field| !field.versions.within(versions).is_empty());
+            inner.fields.retain(|field| !field.versions.intersection(versions).is_empty());
         }
         for field in message.structs.iter_mut().flat_map(|inner| &mut inner.fields) {
             // A field that is nullable only in removed versions is not nullable.
-            field.nullable = match field.nullable.within(versions) {
+            field.nullable = match field.nullable.intersection(versions) {
                 remaining if remaining.is_empty() => Versions::NONE,
                 _ => field.nullable,
             };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ottla_codec::Reader;
 use ottla_schema::{JsonStyle, parse};
 use ottla_testkit::wire::MessageVersion;
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 
 const TABLES: [&str; 6] = [
     include_str!("../../group/schemas/group-coordinator.schema"),
@@ -18,7 +18,7 @@ const TABLES: [&str; 6] = [
 
 #[test]
 fn json_matches_kafka_converters() {
-    let (seed, values) = (seed(1), cases(20));
+    let (seed, values) = (seed(1), case_count(20));
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-schema"
     ));
@@ -27,10 +27,10 @@ fn json_matches_kafka_converters() {
         for version in message.versions.low..=message.versions.high {
             let shape = MessageVersion { message: &message, version };
             for _ in 0..values {
-                let value = shape.random(&mut random);
-                let mut reader = Reader::new(Bytes::from(shape.bytes(&value)));
+                let value = shape.random_value(&mut random);
+                let mut reader = Reader::new(Bytes::from(shape.encode(&value)));
                 let json = message.read_json(version, &mut reader, JsonStyle::Kafka).unwrap();
-                assert_eq!(json, shape.json(&value), "{} version {version}", message.name);
+                assert_eq!(json, shape.to_json(&value), "{} version {version}", message.name);
                 assert!(reader.is_empty(), "{} version {version}", message.name);
             }
         }

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     match arguments.next().as_deref().map_or(Ok(None), Tool::from_program_name) {
         Ok(Some(tool)) => {
-            return block_on(tool.run(arguments.collect(), &storage::LocalDisk));
+            return block_on(tool.run(arguments.collect(), &storage::LocalStorageFormatter));
         }
         Ok(None) => {}
         Err(missing) => {
@@ -67,6 +67,6 @@ async fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit
         BinaryCommand::Dev(args) if args.is_cluster() => node::run_dev_cluster(args).await,
         BinaryCommand::Dev(args) => node::run_dev_node(args).await,
         BinaryCommand::StorageFormat(args) => storage::format(&args, terminal),
-        BinaryCommand::StorageInfo(args) => storage::info(&args, terminal),
+        BinaryCommand::StorageInfo(args) => storage::print_storage_info(&args, terminal),
     }
 }

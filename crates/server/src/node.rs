@@ -21,7 +21,7 @@ const LOW_OPEN_FILE_LIMIT: u64 = 4096;
 pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
     let levels = logging::init(args.log_format, "info");
     if let Some(parent) = args.parent {
-        ottla_sys::end_with_parent(parent)
+        ottla_sys::kill_on_parent_exit(parent)
             .map_err(|error| Failure::new(Exit::Failed, format!("--parent {parent}: {error}")))?;
         std::thread::spawn(apply_sync_delays);
     }
@@ -48,12 +48,12 @@ pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
     }
     tokio::select! {
         biased;
-        () = signals.wait_first() => return Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => return Ok(shut_down(node, signals).await),
         () = node.ready() => announce_ready(&node),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = signals.wait_first() => Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => Ok(shut_down(node, signals).await),
         reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
@@ -87,8 +87,13 @@ fn apply_sync_delays() {
 pub(crate) async fn run_dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
     let signals = ShutdownSignals::new()?;
     let data = DataDir::new(args.data.clone())?;
-    ottla_devcluster::run(&args, &data.path, signals.into_channel(), crate::storage::format_static)
-        .await
+    ottla_devcluster::run(
+        &args,
+        &data.path,
+        signals.into_channel(),
+        crate::storage::format_for_static_quorum,
+    )
+    .await
 }
 
 /// Runs a development node until it receives a shutdown signal.
@@ -112,12 +117,12 @@ pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
     };
     tokio::select! {
         biased;
-        () = signals.wait_first() => return Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => return Ok(shut_down(node, signals).await),
         () = node.ready() => print_dev_endpoints(&node, &data.path, args.format),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = signals.wait_first() => Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => Ok(shut_down(node, signals).await),
         reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
@@ -152,12 +157,12 @@ async fn start_node(
     let started = tokio::select! {
         biased;
         started = &mut starting => started,
-        () = signals.wait_first() => {
+        () = signals.wait_for_first_signal() => {
             tracing::info!("stopping once startup completes; a second signal exits immediately");
             let started = tokio::select! {
                 biased;
                 started = &mut starting => started,
-                () = signals.wait_second() => {
+                () = signals.wait_for_second_signal() => {
                     tracing::warn!("stopped during startup; the next startup will recover the logs");
                     return Ok(None);
                 }
@@ -208,7 +213,7 @@ async fn shut_down(node: Node, mut signals: ShutdownSignals) -> Exit {
             tracing::info!("stopped");
             Exit::Ok
         }
-        () = signals.wait_second() => {
+        () = signals.wait_for_second_signal() => {
             tracing::warn!("stopped without a clean shutdown; the next startup will recover the logs");
             Exit::Interrupted
         }

@@ -31,12 +31,12 @@ impl ShutdownSignals {
         })
     }
 
-    /// Makes the next call to `wait_first` return immediately, for a signal that arrived during startup.
+    /// Makes the next call to `wait_for_first_signal` return immediately, for a signal that arrived during startup.
     pub(crate) fn set_pending(&mut self) {
         self.is_pending = true;
     }
 
-    pub(crate) async fn wait_first(&mut self) {
+    pub(crate) async fn wait_for_first_signal(&mut self) {
         if std::mem::take(&mut self.is_pending) {
             return;
         }
@@ -50,9 +50,9 @@ impl ShutdownSignals {
     pub(crate) fn into_channel(mut self) -> mpsc::Receiver<()> {
         let (sender, receiver) = mpsc::channel(2);
         tokio::spawn(async move {
-            self.wait_first().await;
+            self.wait_for_first_signal().await;
             if sender.send(()).await.is_ok() {
-                self.wait_second().await;
+                self.wait_for_second_signal().await;
                 // Fails if the receiver has already shut down.
                 let _ = sender.send(()).await;
             }
@@ -62,10 +62,10 @@ impl ShutdownSignals {
 
     /// Waits for a second shutdown signal. Signals that closely follow the first are ignored, because the `timeout`
     /// command and wrapper scripts can deliver one signal twice: to the process and to its process group.
-    pub(crate) async fn wait_second(&mut self) {
+    pub(crate) async fn wait_for_second_signal(&mut self) {
         let first_at = tokio::time::Instant::now();
         loop {
-            self.wait_first().await;
+            self.wait_for_first_signal().await;
             if DEBOUNCE_INTERVAL < first_at.elapsed() {
                 return;
             }

@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind};
 
 use ottla_broker::storage::StorageError;
 use ottla_broker::{BindError, StartError};
-use ottla_cli::{Exit, Failure, with_causes};
+use ottla_cli::{Exit, Failure, format_with_causes};
 use ottla_log::DirectoryError;
-use ottla_types::{Blame, TopicPartition};
+use ottla_types::{ErrorOrigin, TopicPartition};
 
 /// Where a node's ports were set, so that hints can name the setting.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +19,7 @@ pub(crate) enum PortSource {
 
 /// The failure to report for a node that failed to start.
 pub(crate) fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
-    let text = with_causes(error);
+    let text = format_with_causes(error);
     let change_port_hint = match ports {
         PortSource::ListenersConfig => "set another port in `listeners`",
         PortSource::PortFlag => {
@@ -44,7 +44,7 @@ pub(crate) fn startup_failure(error: &StartError, ports: PortSource) -> Failure 
             .with_hint("See docs/security.md for complete example configs, and docs/certificates.md for the supported \
                  stores and CRLs."),
         StartError::Storage(error) => storage_failure(error),
-        StartError::Quorum(error) if error.blame() == Blame::Operator => {
+        StartError::Quorum(error) if error.blame() == ErrorOrigin::Operator => {
             Failure::new(Exit::Failed, text).with_hint(
                 "The files are intact and were not modified. Start the program that wrote them, or reinitialize \
                  this node as docs/quorum.md describes for a corrupt disk.",
@@ -78,7 +78,7 @@ fn port_hint(error: &io::Error, port: u16, change_port_hint: &str) -> String {
 /// The failure to report for a directory that cannot be used or formatted. Following a hint must never lose data, so
 /// hints suggest using a new directory, never emptying the old one.
 pub(crate) fn storage_failure(error: &StorageError) -> Failure {
-    let text = with_causes(error);
+    let text = format_with_causes(error);
     let (exit, hint) = match error {
         StorageError::Directory(DirectoryError::Locked(_)) => (
             Exit::Conflict,

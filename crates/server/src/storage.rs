@@ -127,7 +127,7 @@ fn format_directories(
 
 /// Formats any unformatted directories of a node with a static quorum, and returns the cluster id. If `cluster_id` is
 /// `None`, the id is read from the directories or generated.
-pub(crate) fn format_static(
+pub(crate) fn format_for_static_quorum(
     properties: &Path,
     cluster_id: Option<&str>,
 ) -> Result<String, Failure> {
@@ -192,9 +192,9 @@ fn initial_voters(
 }
 
 /// Formats local log directories when this binary is invoked as `kafka-storage`.
-pub(crate) struct LocalDisk;
+pub(crate) struct LocalStorageFormatter;
 
-impl StorageFormatter for LocalDisk {
+impl StorageFormatter for LocalStorageFormatter {
     fn check_voters(&self, text: &str, config: &BrokerConfig) -> Result<(), String> {
         storage::parse_voters(text, config).map(|_| ())
     }
@@ -214,7 +214,7 @@ impl StorageFormatter for LocalDisk {
         let formatted_dirs = opened
             .map_err(Into::into)
             .and_then(|opened| storage::format(config, &mut [opened], &options, wall_time()));
-        formatted_dirs.map(|_| ()).map_err(|error| ottla_cli::with_causes(&error))
+        formatted_dirs.map(|_| ()).map_err(|error| ottla_cli::format_with_causes(&error))
     }
 }
 
@@ -224,7 +224,10 @@ fn wall_time() -> WallTime {
 }
 
 /// Prints each directory's `meta.properties`.
-pub(crate) fn info(args: &StorageInfoArgs, terminal: Terminal) -> Result<Exit, Failure> {
+pub(crate) fn print_storage_info(
+    args: &StorageInfoArgs,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     let config = read_config(args)?;
     let directories: Vec<DirectoryInfo> = storage::read_meta_properties(&config)
         .into_iter()

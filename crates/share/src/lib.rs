@@ -18,15 +18,26 @@ mod spans;
 mod state;
 
 pub use api::{Group, Member, ShareError, ShareKey, StateEpoch, StateRequest};
-pub use partition::{Ack, Acquired, DeadLetters, Mode, SharePartition, SharePartitionConfig};
+pub use partition::{
+    Ack, AcquireMode, AcquiredRange, DeadLetters, SharePartition, SharePartitionConfig,
+};
 pub use shard::{PruneOffset, ShardConfig, ShareShard};
 pub use spans::Revision;
-pub use state::{DeliveryState, StateBatch, Stored, Update};
+pub use state::{DeliveryState, PersistedState, StateBatch, Update};
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");
 
+#[deprecated(since = "0.1.2", note = "renamed to `AcquireMode`")]
+#[doc(hidden)]
+pub use AcquireMode as Mode;
+#[deprecated(since = "0.1.2", note = "renamed to `AcquiredRange`")]
+#[doc(hidden)]
+pub use AcquiredRange as Acquired;
 /// Deprecated alias of [`StateRequest`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `PersistedState`")]
+#[doc(hidden)]
+pub use PersistedState as Stored;
 #[deprecated(since = "0.1.2", note = "renamed to `StateRequest`")]
 #[doc(hidden)]
 pub use StateRequest as Ask;

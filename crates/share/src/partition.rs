@@ -74,7 +74,7 @@ impl SharePartitionConfig {
 
 /// The acquire mode, which determines how many records a member gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum AcquireMode {
     /// Acquire entire batches, possibly more records than requested.
     BatchOptimized,
     /// Acquire at most the requested number of records (KIP-1206).
@@ -106,7 +106,7 @@ impl Ack {
 
 /// A range of records that a member has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRange {
     /// The records' offsets.
     pub offsets: Range<Offset>,
     /// The delivery count, including this delivery.
@@ -117,7 +117,7 @@ pub struct Acquired {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetters {
     /// The records.
-    pub records: Acquired,
+    pub records: AcquiredRange,
     /// True if the records were rejected, false if they reached the delivery count limit. The cause is not persisted,
     /// so a new leader infers it from the delivery count.
     pub are_rejected: bool,
@@ -144,7 +144,7 @@ impl SharePartition {
                 .split_range(offsets)
                 .for_each(|span| (span.state, span.deliveries) = (state, deliveries));
         }
-        spans.advance(start);
+        spans.advance_start(start);
         Self { spans, revision: Revision::default(), saved: Revision::default(), next_expiry: None }
     }
 
@@ -173,7 +173,8 @@ impl SharePartition {
         records: u32,
     ) -> Option<Range<Offset>> {
         let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
-        let redeliverable = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
+        let redeliverable =
+            self.deliverable_spans().map(|(first, span)| (first, span.end.since(first)));
         let (mut remaining, mut wanted) = (u64::from(records), None::<Range<Offset>>);
         for (first, count) in redeliverable.chain([(self.spans.end, capacity)]) {
             let count = count.min(remaining);
@@ -192,7 +193,7 @@ impl SharePartition {
         self.range_to_read(rules, records)
     }
 
-    fn deliverable(&self) -> impl Iterator<Item = (Offset, &Span)> {
+    fn deliverable_spans(&self) -> impl Iterator<Item = (Offset, &Span)> {
         let all = self.spans.by_start.iter().map(|(first, span)| (*first, span));
         all.filter(|(_, it)| it.is_acquirable() && it.revision <= self.saved)
     }
@@ -204,18 +205,20 @@ impl SharePartition {
         now: MonoTime,
         rules: &SharePartitionConfig,
         member: &Member,
-        mode: Mode,
+        mode: AcquireMode,
         wanted: Range<Offset>,
         read_to: Offset,
-    ) -> Vec<Acquired> {
+    ) -> Vec<AcquiredRange> {
         let end = match mode {
-            Mode::RecordLimit => read_to.min(wanted.end),
-            Mode::BatchOptimized if wanted.end <= self.spans.end => read_to.min(self.spans.end),
-            Mode::BatchOptimized => read_to,
+            AcquireMode::RecordLimit => read_to.min(wanted.end),
+            AcquireMode::BatchOptimized if wanted.end <= self.spans.end => {
+                read_to.min(self.spans.end)
+            }
+            AcquireMode::BatchOptimized => read_to,
         };
         self.spans.grow(end);
         let (selected, until) = (self.select_records(rules, end), now.after(rules.lock));
-        for Acquired { offsets, deliveries } in &selected {
+        for AcquiredRange { offsets, deliveries } in &selected {
             for span in self.spans.split_range(offsets.clone()) {
                 assert!(span.lock.is_none(), "a record can be acquired by only one member");
                 (span.lock, span.deliveries) = (Some((member.clone(), until)), *deliveries);
@@ -225,9 +228,9 @@ impl SharePartition {
         selected
     }
 
-    fn select_records(&self, rules: &SharePartitionConfig, end: Offset) -> Vec<Acquired> {
-        let (mut selected, mut remaining) = (Vec::<Acquired>::new(), None);
-        for (first, span) in self.deliverable().take_while(|(first, _)| *first < end) {
+    fn select_records(&self, rules: &SharePartitionConfig, end: Offset) -> Vec<AcquiredRange> {
+        let (mut selected, mut remaining) = (Vec::<AcquiredRange>::new(), None);
+        for (first, span) in self.deliverable_spans().take_while(|(first, _)| *first < end) {
             let (limit, deliveries) =
                 (rules.delivery_batch_limit(span), span.deliveries.saturating_add(1));
             match selected.first() {
@@ -246,7 +249,7 @@ impl SharePartition {
                 Some(last) if (last.offsets.end, last.deliveries) == (first, deliveries) => {
                     last.offsets.end = first.plus(count);
                 }
-                _ => selected.push(Acquired { offsets: first..first.plus(count), deliveries }),
+                _ => selected.push(AcquiredRange { offsets: first..first.plus(count), deliveries }),
             }
         }
         selected
@@ -259,7 +262,7 @@ impl SharePartition {
         for span in self.spans.split_range(offsets).filter(|it| it.is_acquirable()) {
             (span.state, span.revision) = (DeliveryState::Archived, changed);
         }
-        self.spans.advance(self.spans.start);
+        self.spans.advance_start(self.spans.start);
     }
 
     /// Deprecated alias of [`Self::archive_undeliverable`].
@@ -272,7 +275,7 @@ impl SharePartition {
     pub fn advance_to_log_start(&mut self, start: Offset) {
         if self.spans.start < start {
             self.bump_revision();
-            self.spans.advance(start);
+            self.spans.advance_start(start);
         }
     }
 
@@ -325,7 +328,7 @@ impl SharePartition {
                     (state, None, changed, changed);
             }
         }
-        self.spans.advance(self.spans.start);
+        self.spans.advance_start(self.spans.start);
         Ok(self.revision)
     }
 
@@ -364,18 +367,24 @@ impl SharePartition {
                 count += span.end.since(*first);
             }
         }
-        self.spans.advance(self.spans.start);
+        self.spans.advance_start(self.spans.start);
         count
     }
 
     /// The ranges that were delivered but are not yet acknowledged or archived, each with its lock holder, if any.
-    pub fn pending(&self) -> impl Iterator<Item = (Acquired, Option<&Member>)> {
+    pub fn unacknowledged_ranges(&self) -> impl Iterator<Item = (AcquiredRange, Option<&Member>)> {
         let incomplete =
             self.spans.by_start.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
         incomplete.map(|(first, it)| {
-            let records = Acquired { offsets: *first..it.end, deliveries: it.deliveries };
+            let records = AcquiredRange { offsets: *first..it.end, deliveries: it.deliveries };
             (records, it.lock.as_ref().map(|lock| &lock.0))
         })
+    }
+
+    /// Deprecated alias of [`Self::unacknowledged_ranges`].
+    #[deprecated(since = "0.1.2", note = "renamed to `unacknowledged_ranges`")]
+    pub fn pending(&self) -> impl Iterator<Item = (AcquiredRange, Option<&Member>)> {
+        self.unacknowledged_ranges()
     }
 
     /// The number of offsets from the start offset to `end` that are neither acknowledged nor archived.
@@ -410,7 +419,7 @@ impl SharePartition {
             (span.state, span.lock, span.is_rejected, span.revision) =
                 (state, None, rejects, changed);
         }
-        self.spans.advance(self.spans.start);
+        self.spans.advance_start(self.spans.start);
         Ok(changed)
     }
 
@@ -430,7 +439,7 @@ impl SharePartition {
     pub fn dead_letters(&self, rules: &SharePartitionConfig) -> Vec<DeadLetters> {
         let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.revision <= self.saved;
         let letters = |(first, it): (&Offset, &Span)| DeadLetters {
-            records: Acquired { offsets: *first..it.end, deliveries: it.deliveries },
+            records: AcquiredRange { offsets: *first..it.end, deliveries: it.deliveries },
             are_rejected: it.is_rejected || it.deliveries < rules.deliveries_max,
         };
         self.spans.by_start.iter().filter(|(_, it)| is_due(it)).map(letters).collect()
@@ -444,7 +453,7 @@ impl SharePartition {
         {
             (span.state, span.revision) = (DeliveryState::Archived, changed);
         }
-        self.spans.advance(self.spans.start);
+        self.spans.advance_start(self.spans.start);
     }
 
     fn bump_revision(&mut self) -> Revision {
@@ -452,13 +461,13 @@ impl SharePartition {
         self.revision
     }
 
-    /// Whether [`Self::unsaved`] would return an update.
+    /// Whether [`Self::unsaved_update`] would return an update.
     pub fn has_unsaved(&self) -> bool {
         self.saved < self.revision
     }
 
     /// All changes that the coordinator has not confirmed, as one update.
-    pub fn unsaved(&self) -> Option<(Revision, Update)> {
+    pub fn unsaved_update(&self) -> Option<(Revision, Update)> {
         if !self.has_unsaved() {
             return None;
         }
@@ -477,13 +486,25 @@ impl SharePartition {
         Some((self.revision, Update { start: Some(self.spans.start), complete, batches }))
     }
 
+    /// Deprecated alias of [`Self::unsaved_update`].
+    #[deprecated(since = "0.1.2", note = "renamed to `unsaved_update`")]
+    pub fn unsaved(&self) -> Option<(Revision, Update)> {
+        self.unsaved_update()
+    }
+
     /// Records that the coordinator has persisted this revision.
     ///
     /// # Panics
-    /// Panics if the revision is newer than any returned by [`Self::unsaved`].
-    pub fn saved(&mut self, revision: Revision) {
+    /// Panics if the revision is newer than any returned by [`Self::unsaved_update`].
+    pub fn mark_saved(&mut self, revision: Revision) {
         assert!(revision <= self.revision, "cannot save a revision that does not exist yet");
         self.saved = self.saved.max(revision);
+    }
+
+    /// Deprecated alias of [`Self::mark_saved`].
+    #[deprecated(since = "0.1.2", note = "renamed to `mark_saved`")]
+    pub fn saved(&mut self, revision: Revision) {
+        self.mark_saved(revision)
     }
 }
 

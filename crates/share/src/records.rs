@@ -10,7 +10,7 @@ use crate::generated::{
     ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue, share_snapshot_value,
     share_update_value,
 };
-use crate::state::{StateBatch, Stored, Update};
+use crate::state::{PersistedState, StateBatch, Update};
 
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
@@ -18,7 +18,7 @@ const UPDATE: i16 = 1;
 /// A share-partition's complete state at the coordinator.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
-    pub(crate) stored: Stored,
+    pub(crate) stored: PersistedState,
     pub(crate) epoch: i32,
     /// When the snapshot was taken. `written` is later if pruning has since rewritten it at the end of the log.
     pub(crate) created: WallTime,
@@ -55,7 +55,7 @@ macro_rules! update_of {
     }};
 }
 
-pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
+pub(crate) fn encode_record(key: &ShareKey, change: &Change) -> Record {
     let (id, value) = match change {
         Change::Deleted => (SNAPSHOT, None),
         Change::Snapshot(Snapshot { stored, epoch, created, written }) => {
@@ -97,7 +97,7 @@ fn encode_prefixed(prefix: i16, message: &impl Message) -> Bytes {
 }
 
 /// Decodes a record; returns `None` if this release does not know the record type.
-pub(crate) fn read(
+pub(crate) fn decode_record(
     key: Bytes,
     value: Option<Bytes>,
 ) -> Result<Option<(ShareKey, Change)>, DecodeError> {
@@ -107,7 +107,7 @@ pub(crate) fn read(
         (SNAPSHOT, None) => Change::Deleted,
         (SNAPSHOT, Some(value)) => {
             let value: ShareSnapshotValue = read_versioned(value)?;
-            let stored = Stored {
+            let stored = PersistedState {
                 state_epoch: StateEpoch(value.state_epoch),
                 leader_epoch: LeaderEpoch::from_wire(value.leader_epoch).unwrap_or_default(),
                 records: update_of!(value),

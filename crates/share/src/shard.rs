@@ -13,7 +13,7 @@ use ottla_types::{AppendFailure, AppendId, LeaderEpoch, MonoTime, Now, Offset, T
 
 use crate::api::{ShareError, ShareKey, StateEpoch, StateRequest};
 use crate::records::{self, Change, Snapshot};
-use crate::state::{Stored, Update};
+use crate::state::{PersistedState, Update};
 
 /// Settings of a share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Default for ShardConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PruneOffset(pub Offset);
 
-type ShareResponse = Result<Stored, ShareError>;
+type ShareResponse = Result<PersistedState, ShareError>;
 
 #[derive(Clone, Debug)]
 struct StateEntry {
@@ -114,7 +114,7 @@ impl ShareShard {
         now: Now,
         key: &ShareKey,
         request: StateRequest,
-    ) -> Result<(Stored, Option<Change>), ShareError> {
+    ) -> Result<(PersistedState, Option<Change>), ShareError> {
         let entry = self.entries.get(key);
         let current = entry.map(|entry| &entry.snapshot.stored);
         let check_state_epoch = |epoch: Option<StateEpoch>| match epoch.zip(current) {
@@ -130,15 +130,21 @@ impl ShareShard {
                     start.is_none() && current.is_some_and(|it| it.state_epoch == state_epoch);
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
                 let leader_epoch = current.map(|current| current.leader_epoch).unwrap_or_default();
-                let stored = Stored { state_epoch, leader_epoch, records };
-                (Stored::default(), (!is_retry).then(|| snapshot(now, entry, stored)))
+                let stored = PersistedState { state_epoch, leader_epoch, records };
+                (
+                    PersistedState::default(),
+                    (!is_retry).then(|| next_snapshot_change(now, entry, stored)),
+                )
             }
             StateRequest::Read(leader) => {
                 let entry = check_leader_epoch(entry, leader)?;
                 let stored = entry.snapshot.stored.clone();
                 let update = Update { batches: Vec::new(), ..stored.records };
                 let newer_leader = leader.filter(|leader| stored.leader_epoch < *leader);
-                (stored, newer_leader.map(|leader| self.update(now, entry, leader, update)))
+                (
+                    stored,
+                    newer_leader.map(|leader| self.change_for_update(now, entry, leader, update)),
+                )
             }
             StateRequest::Summarize => {
                 let mut stored = current.cloned().unwrap_or_default();
@@ -154,13 +160,16 @@ impl ShareShard {
                     (update.start, update.complete) =
                         (stored.records.start, stored.records.complete);
                 }
-                (Stored::default(), Some(self.update(now, entry, stored.leader_epoch, update)))
+                (
+                    PersistedState::default(),
+                    Some(self.change_for_update(now, entry, stored.leader_epoch, update)),
+                )
             }
-            StateRequest::Delete => (Stored::default(), entry.map(|_| Change::Deleted)),
+            StateRequest::Delete => (PersistedState::default(), entry.map(|_| Change::Deleted)),
         })
     }
 
-    fn update(
+    fn change_for_update(
         &self,
         now: Now,
         entry: &StateEntry,
@@ -171,13 +180,14 @@ impl ShareShard {
             let snapshot_epoch = entry.snapshot.epoch;
             return Change::Update { snapshot_epoch, leader_epoch: Some(leader_epoch), update };
         }
-        let mut stored = Stored { leader_epoch, ..entry.snapshot.stored.clone() };
+        let mut stored = PersistedState { leader_epoch, ..entry.snapshot.stored.clone() };
         stored.records.merge(&update);
-        snapshot(now, Some(entry), stored)
+        next_snapshot_change(now, Some(entry), stored)
     }
 
     fn append(&mut self, key: ShareKey, change: Change) {
-        let (record, before) = (records::write(&key, &change), self.entries.get(&key).cloned());
+        let (record, before) =
+            (records::encode_record(&key, &change), self.entries.get(&key).cloned());
         let replaces = self.apply(&key, change).map(|exists| (self.end, exists));
         let pending = PendingChange { key, before, replaces };
         self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
@@ -203,7 +213,7 @@ impl ShareShard {
         Some(self.entries.contains_key(key))
     }
 
-    fn commit(&mut self, key: ShareKey, replaces: Option<(Offset, bool)>) {
+    fn track_committed_snapshot(&mut self, key: ShareKey, replaces: Option<(Offset, bool)>) {
         match replaces {
             Some((at, true)) => self.snapshots.insert(key, at),
             Some((_, false)) => self.snapshots.remove(&key),
@@ -215,7 +225,7 @@ impl ShareShard {
         while let Some(committed) = self.journal.next_committed(self.high_watermark) {
             match committed {
                 Committed::Change(PendingChange { key, replaces, .. }) => {
-                    self.commit(key, replaces)
+                    self.track_committed_snapshot(key, replaces)
                 }
                 Committed::Waiting((token, response)) => self.reply(token, response),
             }
@@ -257,7 +267,7 @@ fn check_leader_epoch(
     }
 }
 
-fn snapshot(now: Now, before: Option<&StateEntry>, stored: Stored) -> Change {
+fn next_snapshot_change(now: Now, before: Option<&StateEntry>, stored: PersistedState) -> Change {
     let epoch = before.map_or(0, |entry| entry.snapshot.epoch.wrapping_add(1));
     Change::Snapshot(Snapshot { stored, epoch, created: now.wall, written: now.wall })
 }
@@ -279,10 +289,13 @@ impl Machine for ShareShard {
             let record = record?;
             // As in Kafka, records written by a newer release are skipped.
             if let Some(Ok(Some((key, change)))) =
-                record.key.map(|key| records::read(key, record.value))
+                record.key.map(|key| records::decode_record(key, record.value))
             {
                 let replaces = self.apply(&key, change);
-                self.commit(key, replaces.map(|exists| (batch.header().base_offset, exists)));
+                self.track_committed_snapshot(
+                    key,
+                    replaces.map(|exists| (batch.header().base_offset, exists)),
+                );
             }
         }
         Ok(())
@@ -333,12 +346,12 @@ impl Machine for ShareShard {
 
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.end = end;
-        self.journal.appended(id, end, now.mono, self.config.commit_timeout);
+        self.journal.mark_appended(id, end, now.mono, self.config.commit_timeout);
         self.complete_committed(now);
     }
 
     fn append_failed(&mut self, _: Now, id: AppendId, failure: AppendFailure) {
-        let failed = self.journal.failed_with_later(id);
+        let failed = self.journal.remove_failed_and_later(id);
         for PendingChange { key, before, .. } in failed.changes.into_iter().rev() {
             match before {
                 Some(before) => self.entries.insert(key, before),

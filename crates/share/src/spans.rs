@@ -105,7 +105,7 @@ impl Spans {
     }
 
     /// Moves the start offset to `start`, then past any acknowledged or archived records.
-    pub(crate) fn advance(&mut self, start: Offset) {
+    pub(crate) fn advance_start(&mut self, start: Offset) {
         self.grow(start);
         self.split(start);
         while let Some(first) = self.by_start.first_entry()

@@ -99,7 +99,7 @@ impl Update {
 
 /// The persisted state of a share-partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stored {
+pub struct PersistedState {
     /// The epoch of the last initialization.
     pub state_epoch: StateEpoch,
     /// The epoch of the last leader that read the state.

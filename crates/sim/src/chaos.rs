@@ -2,19 +2,19 @@
 //!
 //! The faults are crashes, torn writes, network partitions, slow disks, snapshots, voter changes and permanent disk
 //! loss. They never exceed what a quorum tolerates: at most one voter's disk is lost at a time, and only in a dynamic
-//! quorum, which can distinguish a new disk from the old one. Kafka takes over a directory ([`crate::kafka`]) only
-//! while its node is the sole voter.
+//! quorum, which can distinguish a new disk from the old one. Kafka takes over a directory ([`crate::kafka_takeover`])
+//! only while its node is the sole voter.
 
 use std::time::Duration;
 
 use ottla_quorum::{ReplicaKey, Voter, VoterChange};
-use ottla_replica::{Durability, Rules};
+use ottla_replica::{Durability, IsrRules};
 
 use crate::cluster::{Cluster, ClusterSettings, GroupSettings};
 use crate::controller_machine::ControllerMachine;
-use crate::machine::HashChain;
 use crate::network::NetworkConditions;
-use crate::world::{Action, RunPlan, Violation, VoterMode, World};
+use crate::state_machine::HashChain;
+use crate::world::{RunPlan, ScheduledAction, Violation, VoterMode, World};
 
 #[derive(Debug)]
 pub(crate) struct FaultState {
@@ -34,7 +34,7 @@ pub fn controller_plan(seed: u64) -> RunPlan {
 pub fn cluster_plan(seed: u64) -> RunPlan {
     let mut random = ottla_testkit::Random::new(seed ^ 0x3c3c_3c3c);
     let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
-    let rules = Rules { min_isr: 2, lag_max };
+    let rules = IsrRules { min_isr: 2, lag_max };
     let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
     // Syncs may be lazy only with `ottla.durability=os`, where neither followers nor producers wait for them.
     let syncs_lazily = durability == Durability::Os && seed.is_multiple_of(2);
@@ -116,7 +116,7 @@ pub fn quorum_plan(seed: u64) -> RunPlan {
 pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<(), Violation> {
     world.start()?;
     world.chaos = Some(FaultState { lost_voter: None, heal_at_step: 0 });
-    world.schedule(0, Action::InjectFault);
+    world.schedule(0, ScheduledAction::InjectFault);
     world.run(chaos_ms, until)?;
     if until.is_some_and(|until| world.steps() >= until) {
         return Ok(());
@@ -163,7 +163,7 @@ impl World {
         };
         let leader_end = self.log_end(leader);
         let voters = self.voters_at(leader).unwrap_or_default();
-        for node in (0..self.len()).filter(|node| voters.is_voter(self.key(*node))) {
+        for node in (0..self.len()).filter(|node| voters.is_voter(self.replica_key(*node))) {
             // Records that the leader has just committed may still be in flight.
             if self.log_end(node) + 200 < leader_end {
                 let (name, log_end) = (node + 1, self.log_end(node));
@@ -184,7 +184,7 @@ impl World {
         let result = self.inject_random_fault(&mut chaos);
         self.chaos = Some(chaos);
         let pause = 20 + self.random.below(if self.cluster.is_some() { 20_000 } else { 3_000 });
-        self.schedule(pause * 1_000_000, Action::InjectFault);
+        self.schedule(pause * 1_000_000, ScheduledAction::InjectFault);
         result
     }
 
@@ -225,7 +225,7 @@ impl World {
         if self.nodes[node_index].running.is_some() && !must_stay_up {
             self.crash(node_index);
             let downtime_ms = 1 + self.random.below(4_000);
-            self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
+            self.schedule(downtime_ms * 1_000_000, ScheduledAction::Restart { node: node_index });
         }
     }
 
@@ -235,7 +235,7 @@ impl World {
             self.stop_broker(node_index);
             self.stop_cleanly(node_index)?;
             let downtime_ms = 1 + self.random.below(4_000);
-            self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
+            self.schedule(downtime_ms * 1_000_000, ScheduledAction::Restart { node: node_index });
         }
         Ok(())
     }
@@ -249,7 +249,7 @@ impl World {
         if !self.nodes[leader].static_voters.is_empty() {
             return Ok(());
         }
-        let keys: Vec<_> = (0..self.nodes.len()).map(|node| self.key(node)).collect();
+        let keys: Vec<_> = (0..self.nodes.len()).map(|node| self.replica_key(node)).collect();
         let is_non_voter = |key: &&ReplicaKey| voters.get(key.node).is_none();
         let candidates: Vec<_> = keys.iter().filter(is_non_voter).copied().collect();
         let change = if let Some(lost_voter) = chaos.lost_voter {
@@ -271,7 +271,7 @@ impl World {
         let is_dynamic = self.nodes[node_index].static_voters.is_empty();
         let voter_sets: Vec<_> = (0..self.len()).filter_map(|node| self.voters_at(node)).collect();
         let all_running = voter_sets.len() == self.len();
-        let is_voter = voter_sets.iter().any(|set| set.is_voter(self.key(node_index)));
+        let is_voter = voter_sets.iter().any(|set| set.is_voter(self.replica_key(node_index)));
         let has_enough_voters = voter_sets.iter().all(|set| set.len() >= 3);
         let voter_sets_agree = voter_sets.windows(2).all(|pair| pair[0] == pair[1]);
         if !is_dynamic
@@ -283,10 +283,10 @@ impl World {
             return;
         }
         if is_voter {
-            chaos.lost_voter = Some(self.key(node_index));
+            chaos.lost_voter = Some(self.replica_key(node_index));
         }
         self.wipe_disk(node_index);
         let downtime_ms = 1 + self.random.below(4_000);
-        self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
+        self.schedule(downtime_ms * 1_000_000, ScheduledAction::Restart { node: node_index });
     }
 }

@@ -62,7 +62,7 @@ struct Arguments {
 ///
 /// # Errors
 /// Fails if a seed violates an invariant or panics. Invalid arguments exit the process.
-pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
+pub fn run_with_arguments(arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     let arguments = match Arguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),

@@ -12,14 +12,14 @@ use ottla_log::storage::CrashMode;
 use ottla_metadata::controller::{Response, Token};
 use ottla_metadata::{BrokerRegistration, ClusterImage, ImageDelta};
 use ottla_quorum::Now;
-use ottla_replica::{Durability, Rules};
+use ottla_replica::{Durability, IsrRules};
 use ottla_testkit::Random;
 use ottla_types::{IncarnationId, NodeId, Offset, WallTime};
 
 use crate::event::{Event, Partition};
 use crate::group_event::StreamsEvent;
 use crate::node::Effects;
-use crate::world::{Action, Violation, World};
+use crate::world::{ScheduledAction, Violation, World};
 
 mod broker;
 mod clients;
@@ -52,7 +52,7 @@ use message::{CallPurpose, ControllerCall, Message};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterSettings {
     /// `min.insync.replicas` and `replica.lag.time.max.ms`.
-    pub rules: Rules,
+    pub rules: IsrRules,
     /// `ottla.durability`.
     pub durability: Durability,
     /// Whether partitions are reassigned while they are in use.
@@ -448,7 +448,7 @@ impl World {
             let running = self.nodes[node_index].running.as_ref();
             if let Some(image) = running.and_then(|running| running.machine.image()) {
                 let (now, settings) = (cluster.now(node_index, now), cluster.settings);
-                cluster.brokers[node_index].publish(
+                cluster.brokers[node_index].publish_metadata(
                     image.stable().clone(),
                     now,
                     settings,
@@ -486,7 +486,7 @@ impl World {
         for (delay, step) in out.steps {
             self.schedule(
                 u64::try_from(delay.as_nanos()).expect("delay fits in u64"),
-                Action::Cluster(step),
+                ScheduledAction::Cluster(step),
             );
         }
         let syncs_lazily =
@@ -495,7 +495,7 @@ impl World {
             let max_micros = if self.slow_disk == Some(node_index) { 2_000_000 } else { 8_000 };
             let micros =
                 100 + self.random.below(if syncs_lazily { 20_000_000 } else { max_micros });
-            self.schedule(micros * 1_000, Action::Cluster(step));
+            self.schedule(micros * 1_000, ScheduledAction::Cluster(step));
         }
         out.events.iter().try_for_each(|event| self.observe(event))
     }
@@ -503,7 +503,7 @@ impl World {
     fn send(&mut self, from: usize, to: usize, message: Message) {
         for delay in self.network.delivery_delays(&mut self.random, from, to) {
             let message = Box::new(message.clone());
-            self.schedule(delay, Action::Cluster(Step::Deliver { to, message }));
+            self.schedule(delay, ScheduledAction::Cluster(Step::Deliver { to, message }));
         }
     }
 
@@ -580,7 +580,7 @@ impl World {
 
     pub(crate) fn crash_broker(&mut self, node_index: usize) {
         let Some(cluster) = &mut self.cluster else { return };
-        let (seed, killed) = (self.random.bits(), self.random.once_in(3));
+        let (seed, killed) = (self.random.next_u64(), self.random.once_in(3));
         let power_loss_mode = match seed % 4 {
             0 => CrashMode::Nothing,
             1 => CrashMode::Prefix(seed),
@@ -624,7 +624,7 @@ impl World {
         let Some(cluster) = &self.cluster else { return };
         for client in 0..cluster.clients.len() {
             let wait = self.random.below(2_000_000_000);
-            self.schedule(wait, Action::Cluster(Step::Client { client }));
+            self.schedule(wait, ScheduledAction::Cluster(Step::Client { client }));
         }
         self.start_group_clients();
     }

@@ -12,14 +12,14 @@ use ottla_metadata::controller::{
     Activation, Controller, ControllerConfig, Output, Proposal, Request, Response, Token,
 };
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigResource, ImageDelta, Record};
-use ottla_quorum::{Committed, Now, Snapshot, SnapshotId};
+use ottla_quorum::{CommittedBatch, Now, Snapshot, SnapshotId};
 use ottla_record::{Batch, BatchBuilder, Compression, DecompressLimits};
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 use crate::event::{AcknowledgedResult, ControllerView, MachineEvent};
-use crate::machine::StateMachine;
 use crate::random_requests::{self, SimConfigRules, TRACKED_CONFIG};
+use crate::state_machine::StateMachine;
 
 pub(crate) const CLUSTER_ID: &str = "sim";
 /// The broker session timeout: a broker that sends no heartbeat for this long is fenced.
@@ -89,7 +89,7 @@ impl ControllerMachine {
         self.controller.activate(now.mono, activation);
     }
 
-    fn drain(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(output) = self.controller.poll_output() {
             match output {
                 Output::Propose(proposal) => self.proposals.push_back(proposal),
@@ -111,7 +111,7 @@ impl ControllerMachine {
     fn stop(&mut self) {
         self.controller.resign();
         self.proposals.clear();
-        self.drain();
+        self.drain_outputs();
         self.pending.clear();
     }
 
@@ -147,7 +147,7 @@ impl StateMachine for ControllerMachine {
             let token = self.controller.handle(now.mono, generated.request);
             self.pending.insert(token, generated.check);
         }
-        self.drain();
+        self.drain_outputs();
         let proposal = self.proposals.pop_front()?;
         let mut batch = BatchBuilder::new(Compression::None)
             .base_offset(proposal.base_offset)
@@ -162,7 +162,7 @@ impl StateMachine for ControllerMachine {
         self.stop();
     }
 
-    fn apply(&mut self, committed: &Committed) {
+    fn apply(&mut self, committed: &CommittedBatch) {
         let before = self.image.clone();
         let batch = Batch::parse(committed.batch.clone()).expect("committed batches are valid");
         if batch.header().attributes.is_control() {
@@ -181,8 +181,8 @@ impl StateMachine for ControllerMachine {
         }
         if let Some(next) = self.controller.next_offset() {
             // The quorum's control batches are committed too, and may end beyond the controller's next offset.
-            self.controller.committed(committed.end.min(next));
-            self.drain();
+            self.controller.mark_committed(committed.end.min(next));
+            self.drain_outputs();
         }
     }
 
@@ -200,7 +200,7 @@ impl StateMachine for ControllerMachine {
 
     fn handle_request(&mut self, now: Now, request: Request) -> Option<Token> {
         let token = self.controller.handle(now.mono, request);
-        self.drain();
+        self.drain_outputs();
         Some(token)
     }
 
@@ -212,7 +212,7 @@ impl StateMachine for ControllerMachine {
         Some(&self.image)
     }
 
-    fn snapshot(&self) -> Vec<Vec<u8>> {
+    fn snapshot_records(&self) -> Vec<Vec<u8>> {
         assert!(!self.image.in_transaction(), "a metadata transaction never spans batches");
         let bytes = |record: &Record| {
             record.encode().expect("a decoded record can be encoded again").to_vec()
@@ -220,7 +220,7 @@ impl StateMachine for ControllerMachine {
         self.image.snapshot().iter().map(bytes).collect()
     }
 
-    fn install(&mut self, id: SnapshotId, snapshot: &Snapshot) {
+    fn install_snapshot(&mut self, id: SnapshotId, snapshot: &Snapshot) {
         let records: Vec<Record> = snapshot.batches.iter().flat_map(records).collect();
         let image = ClusterImage::from_snapshot(&records, id.end, id.epoch);
         self.image = image.expect("a snapshot that the simulation wrote can be read");

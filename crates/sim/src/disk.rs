@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_quorum::{
-    Committed, ControlState, Disk, FileWrite, KRaftVersion, LogEnds, Persist, Snapshot,
-    SnapshotBuilder, SnapshotId, VoterSet, choose_snapshots,
+    CommittedBatch, ControlState, DiskContents, FileWrite, KRaftVersion, LogEnds, PersistRequest,
+    Snapshot, SnapshotBuilder, SnapshotId, VoterSet, choose_snapshots,
 };
 use ottla_record::Batch;
 use ottla_testkit::Random;
 use ottla_types::{DirectoryId, Offset, Timestamp, WallTime};
 
 use crate::event::{BatchId, DiskId};
-use crate::machine::StateMachine;
+use crate::state_machine::StateMachine;
 
 /// One metadata directory.
 #[derive(Clone, Debug)]
@@ -90,10 +90,10 @@ impl SimDisk {
             return false;
         }
         if let Some(id) = snapshot {
-            machine.install(id, &self.snapshot(id));
+            machine.install_snapshot(id, &self.snapshot(id));
         }
         for bytes in &self.log {
-            let committed = committed(bytes);
+            let committed = to_committed_batch(bytes);
             if committed.base >= covered {
                 machine.apply(&committed);
             }
@@ -104,7 +104,7 @@ impl SimDisk {
     }
 
     /// The disk contents as a starting node reads them.
-    pub fn contents(&self) -> Disk {
+    pub fn contents(&self) -> DiskContents {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
         let mut control = snapshot.map(|id| self.snapshot(id).control).unwrap_or_default();
@@ -118,7 +118,7 @@ impl SimDisk {
             }
             log = LogEnds { end: header.next_offset(), last_epoch: header.leader_epoch };
         }
-        Disk {
+        DiskContents {
             state: self.state.clone(),
             wal: self.wal.clone(),
             quorum_state: self.quorum_state.clone(),
@@ -130,7 +130,7 @@ impl SimDisk {
     }
 
     /// Appends a batch without syncing it.
-    pub fn append(&mut self, committed: &Committed) {
+    pub fn append(&mut self, committed: &CommittedBatch) {
         assert_eq!(committed.base, self.log_end(), "the metadata log has no gaps");
         self.log.push(committed.batch.clone());
     }
@@ -156,7 +156,7 @@ impl SimDisk {
     }
 
     /// Clears the metadata log and restarts it at the end offset of a snapshot.
-    pub fn install(&mut self, id: SnapshotId) {
+    pub fn install_snapshot(&mut self, id: SnapshotId) {
         self.log.clear();
         self.synced = 0;
         self.log_start = id.end;
@@ -177,7 +177,7 @@ impl SimDisk {
     }
 
     /// Simulates a power loss while `writing` is in progress.
-    pub fn crash(&mut self, random: &mut Random, writing: Option<&Persist>) {
+    pub fn crash(&mut self, random: &mut Random, writing: Option<&PersistRequest>) {
         let unsynced = self.log.len() - self.synced;
         let surviving = if unsynced == 0 { 0 } else { random.index(unsynced + 1) };
         self.log.truncate(self.synced + surviving);
@@ -208,10 +208,10 @@ impl SimDisk {
 }
 
 /// Converts a metadata log batch to the `Committed` value that the quorum would emit for it.
-pub(crate) fn committed(bytes: &Bytes) -> Committed {
+pub(crate) fn to_committed_batch(bytes: &Bytes) -> CommittedBatch {
     let batch = batch(bytes);
     let header = batch.header();
-    Committed {
+    CommittedBatch {
         base: header.base_offset,
         end: header.next_offset(),
         epoch: header.leader_epoch.unwrap_or_default(),

@@ -163,7 +163,10 @@ pub(crate) mod testing {
     use crate::event::{BatchId, BrokerEvent, DiskId, Event, Partition};
 
     /// Feeds events to an invariant; returns the first violation, if any.
-    pub(crate) fn feed(mut invariant: impl Invariant, events: &[Event]) -> Option<String> {
+    pub(crate) fn first_violation(
+        mut invariant: impl Invariant,
+        events: &[Event],
+    ) -> Option<String> {
         events.iter().find_map(|event| invariant.observe(event).err())
     }
 
@@ -175,7 +178,7 @@ pub(crate) mod testing {
         BatchId { base, end, epoch, crc: 0 }
     }
 
-    pub(crate) fn started(n: u32, log: &[BatchId]) -> Event {
+    pub(crate) fn started_event(n: u32, log: &[BatchId]) -> Event {
         Event::Started { disk: disk(n), start: 0, log: log.to_vec(), snapshot: None }
     }
 
@@ -183,12 +186,12 @@ pub(crate) mod testing {
         Partition(TopicId::default(), PartitionIndex(0))
     }
 
-    pub(crate) fn replica(node: u32, broker_event: BrokerEvent) -> Event {
+    pub(crate) fn replica_event(node: u32, broker_event: BrokerEvent) -> Event {
         Event::Replica { node, partition: partition(), broker_event }
     }
 
     /// A metadata event with this leader, epoch and ISR.
-    pub(crate) fn metadata(leader: u32, epoch: u32, isr: &[u32]) -> Event {
+    pub(crate) fn metadata_event(leader: u32, epoch: u32, isr: &[u32]) -> Event {
         let isr: Vec<NodeId> = isr.iter().copied().map(NodeId).collect();
         let state = PartitionState {
             replicas: isr.clone(),
@@ -206,7 +209,7 @@ pub(crate) mod testing {
         Event::Metadata { partition: partition(), state: Arc::new(state), inactive: Vec::new() }
     }
 
-    pub(crate) fn appended(n: u32, batch: BatchId) -> Event {
+    pub(crate) fn appended_event(n: u32, batch: BatchId) -> Event {
         Event::Appended { disk: disk(n), batch, state: batch.end, voters: None }
     }
 }

@@ -17,11 +17,11 @@ mod disk;
 mod event;
 mod group_event;
 pub mod invariants;
-mod kafka;
-mod machine;
+mod kafka_takeover;
 mod network;
 mod node;
 mod random_requests;
+mod state_machine;
 mod trace;
 mod world;
 
@@ -29,7 +29,7 @@ pub use chaos::{
     adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan, run_seed,
     transaction_plan,
 };
-pub use cli::main_with;
+pub use cli::run_with_arguments;
 pub use cluster::{ClusterSettings, GroupSettings};
 pub use controller_machine::ControllerMachine;
 pub use disk::SimDisk;
@@ -38,7 +38,7 @@ pub use event::{
     DiskId, Event, MachineEvent, Partition, TxnBatch,
 };
 pub use group_event::{LeaderEvent, ShareEvent, StreamsEvent, TaskOwner};
-pub use machine::{HashChain, StateMachine, StateMachineFactory};
 pub use network::{Network, NetworkConditions};
+pub use state_machine::{HashChain, StateMachine, StateMachineFactory};
 pub use trace::{Trace, TraceDetail};
 pub use world::{RunPlan, Violation, VoterMode, World};

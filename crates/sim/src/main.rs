@@ -1,5 +1,5 @@
-//! The `sim` binary; see [`ottla_sim::main_with`].
+//! The `sim` binary; see [`ottla_sim::run_with_arguments`].
 
 fn main() -> anyhow::Result<()> {
-    ottla_sim::main_with(std::env::args_os())
+    ottla_sim::run_with_arguments(std::env::args_os())
 }

@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_quorum::{
-    Committed, FileWrite, Input, LogEntry, Now, OpenError, Output, Persist, Quorum, QuorumConfig,
-    ReplicaKey, SnapshotBuilder, SnapshotId, StateFile, VoterSet, read_wal, read_wal_append,
+    CommittedBatch, FileWrite, Input, LogEntry, Now, OpenError, Output, PersistRequest, Quorum,
+    QuorumConfig, ReplicaKey, SnapshotBuilder, SnapshotId, StateFile, VoterSet, read_wal,
+    read_wal_append,
 };
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 use crate::disk::SimDisk;
 use crate::event::{BatchId, DiskId, Event};
-use crate::machine::{StateMachine, StateMachineFactory};
+use crate::state_machine::{StateMachine, StateMachineFactory};
 
 /// A node operation that takes time.
 #[derive(Clone, Debug)]
@@ -55,7 +56,7 @@ impl Effects {
 pub(crate) struct NodeProcess {
     pub(crate) quorum: Quorum,
     pub(crate) machine: Box<dyn StateMachine>,
-    pub(crate) writing: Option<Persist>,
+    pub(crate) writing: Option<PersistRequest>,
     blocked: VecDeque<Output>,
     /// The epoch in which this process is the active leader.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
@@ -161,7 +162,11 @@ impl SimNode {
     }
 
     /// Executes the quorum's outputs, except those that must wait for the write in progress.
-    pub(crate) fn drain(&mut self, disks: &dyn Fn(ReplicaKey) -> DiskId, effects: &mut Effects) {
+    pub(crate) fn drain_outputs(
+        &mut self,
+        disks: &dyn Fn(ReplicaKey) -> DiskId,
+        effects: &mut Effects,
+    ) {
         loop {
             let Some(running) = &mut self.running else { return };
             let is_writing = running.writing.is_some();
@@ -196,7 +201,7 @@ impl SimNode {
                 running.writing = Some(persist);
                 effects.requests.push(IoRequest::Write);
             }
-            Output::Append(committed) => self.append(&committed, disks, effects),
+            Output::Append(committed) => self.append_and_apply(&committed, disks, effects),
             Output::Send { to, message } => effects.requests.push(IoRequest::Send { to, message }),
             Output::LeaderChanged { epoch, leader } => {
                 let leader = leader.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
@@ -234,13 +239,13 @@ impl SimNode {
                 effects.lines.push(format!("fetches snapshot {id}"));
                 effects.requests.push(IoRequest::Fetch { from, id });
             }
-            Output::InstallSnapshot(id) => self.install(id, effects),
+            Output::InstallSnapshot(id) => self.install_snapshot(id, effects),
         }
     }
 
-    fn append(
+    fn append_and_apply(
         &mut self,
-        committed: &Committed,
+        committed: &CommittedBatch,
         disks: &dyn Fn(ReplicaKey) -> DiskId,
         effects: &mut Effects,
     ) {
@@ -262,13 +267,13 @@ impl SimNode {
         effects.collect_machine_events(self.disk.id, &mut *running.machine);
     }
 
-    fn install(&mut self, id: SnapshotId, effects: &mut Effects) {
+    fn install_snapshot(&mut self, id: SnapshotId, effects: &mut Effects) {
         let running = self.running.as_mut().expect("only running nodes install snapshots");
         let snapshot = self.disk.snapshot(id);
-        running.machine.install(id, &snapshot);
+        running.machine.install_snapshot(id, &snapshot);
         let voters = running.quorum.voters().clone();
         running.voters = [voters.clone(), voters];
-        self.disk.install(id);
+        self.disk.install_snapshot(id);
         effects.lines.push(format!("installs snapshot {id}"));
         let (disk, state) = (self.disk.id, running.machine.digest());
         effects.events.push(Event::Installed { disk, end: id.end.0, state });
@@ -300,7 +305,7 @@ impl SimNode {
         let id = SnapshotId { end, epoch: LeaderEpoch(last.epoch) };
         let control = running.quorum.control().clone();
         let mut builder = SnapshotBuilder::new(id, now.wall, Timestamp(0), &control);
-        let records = running.machine.snapshot();
+        let records = running.machine.snapshot_records();
         if !records.is_empty() {
             builder.push(records.iter().map(Vec::as_slice)).expect("the records fit in a batch");
         }

@@ -41,7 +41,7 @@ pub(crate) enum ResponseCheck {
     Unchecked,
 }
 
-fn unchecked(request: Request) -> ClientRequest {
+fn unchecked_request(request: Request) -> ClientRequest {
     ClientRequest { request, check: ResponseCheck::Unchecked, destructive_requests: Vec::new() }
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn random_request(
         36 => assign_replicas_to_dirs(random, image)?,
         37 => toggle_elr(random),
         38 if random.once_in(4) => unregister_broker(random, image)?,
-        39 => reassign(random, image)?,
+        39 => reassign_partitions(random, image)?,
         _ => alter_quota(random),
     })
 }
@@ -86,7 +86,7 @@ fn random_topic<'a>(random: &mut Random, image: &'a ClusterImage) -> Option<&'a 
     (!topics.is_empty()).then(|| *random.choose(&topics))
 }
 
-fn directory(node: NodeId, number: u64) -> DirectoryId {
+fn directory_id(node: NodeId, number: u64) -> DirectoryId {
     DirectoryId(Uuid::from_parts(u64::from(node.0) + 100, number + 1))
 }
 
@@ -108,7 +108,7 @@ fn register_broker(random: &mut Random) -> ClientRequest {
         features: supported_features(),
         rack: None,
         migrating_zk: false,
-        log_dirs: vec![directory(node, 0), directory(node, 1)],
+        log_dirs: vec![directory_id(node, 0), directory_id(node, 1)],
         previous_epoch: clean.then(|| BrokerEpoch(random.below(200))),
         knows_clean_shutdown: true,
     });
@@ -121,13 +121,13 @@ fn register_broker(random: &mut Random) -> ClientRequest {
 
 fn heartbeat(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> {
     let (node, epoch) = random_registration(random, image)?;
-    Some(unchecked(Request::Heartbeat(Heartbeat {
+    Some(unchecked_request(Request::Heartbeat(Heartbeat {
         node,
         epoch,
         metadata_offset: Some(image.end()),
         want_fence: random.once_in(15),
         want_shut_down: random.once_in(25),
-        offline_dirs: if random.once_in(30) { vec![directory(node, 1)] } else { Vec::new() },
+        offline_dirs: if random.once_in(30) { vec![directory_id(node, 1)] } else { Vec::new() },
         cordoned_dirs: None,
     })))
 }
@@ -166,7 +166,7 @@ fn create_partitions(random: &mut Random, image: &ClusterImage) -> Option<Client
     };
     let request =
         CreatePartitions { topics: vec![new_partitions], validate_only: random.once_in(10) };
-    Some(unchecked(Request::CreatePartitions(request)))
+    Some(unchecked_request(Request::CreatePartitions(request)))
 }
 
 fn alter_partition(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> {
@@ -192,7 +192,11 @@ fn alter_partition(random: &mut Random, image: &ClusterImage) -> Option<ClientRe
         recovery: LeaderRecovery::Recovered,
     };
     let partitions = vec![(topic.id, change)];
-    Some(unchecked(Request::AlterPartition(AlterPartition { broker: leader, epoch, partitions })))
+    Some(unchecked_request(Request::AlterPartition(AlterPartition {
+        broker: leader,
+        epoch,
+        partitions,
+    })))
 }
 
 fn elect_leaders(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> {
@@ -200,11 +204,11 @@ fn elect_leaders(random: &mut Random, image: &ClusterImage) -> Option<ClientRequ
     let all = topic.partitions.keys().map(|partition| partition.to_wire()).collect();
     let partitions = (!random.once_in(3)).then(|| vec![(topic.name.to_string(), all)]);
     let kind = i8::from(random.once_in(3));
-    Some(unchecked(Request::ElectLeaders(ElectLeaders { kind, partitions })))
+    Some(unchecked_request(Request::ElectLeaders(ElectLeaders { kind, partitions })))
 }
 
 /// Reassigns partitions to random brokers, or cancels their reassignments.
-fn reassign(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> {
+fn reassign_partitions(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> {
     let topic = random_topic(random, image)?;
     let targets = topic.partitions.keys().map(|partition| {
         let mut brokers: Vec<i32> = (1..=BROKERS).filter_map(|id| id.try_into().ok()).collect();
@@ -217,7 +221,7 @@ fn reassign(random: &mut Random, image: &ClusterImage) -> Option<ClientRequest> 
     let topics = vec![(topic.name.to_string(), targets.collect())];
     let factor_may_change = !random.once_in(5);
     let request = AlterReassignments { topics, factor_may_change };
-    Some(unchecked(Request::AlterReassignments(request)))
+    Some(unchecked_request(Request::AlterReassignments(request)))
 }
 
 fn alter_config(random: &mut Random, now: Now, image: &ClusterImage) -> Option<ClientRequest> {
@@ -278,16 +282,20 @@ fn assign_replicas_to_dirs(random: &mut Random, image: &ClusterImage) -> Option<
     let replicas = topic
         .partitions
         .keys()
-        .map(|partition| (directory(broker, random.below(2)), topic.id, *partition))
+        .map(|partition| (directory_id(broker, random.below(2)), topic.id, *partition))
         .collect();
-    Some(unchecked(Request::AssignReplicasToDirs(AssignReplicasToDirs { broker, epoch, replicas })))
+    Some(unchecked_request(Request::AssignReplicasToDirs(AssignReplicasToDirs {
+        broker,
+        epoch,
+        replicas,
+    })))
 }
 
 fn toggle_elr(random: &mut Random) -> ClientRequest {
     let name = "eligible.leader.replicas.version".to_owned();
     let (level, kind) = if random.once_in(2) { (1, 1) } else { (0, 2) };
     let updates = vec![(name, level, kind)];
-    unchecked(Request::UpdateFeatures(UpdateFeatures {
+    unchecked_request(Request::UpdateFeatures(UpdateFeatures {
         updates,
         validate_only: random.once_in(10),
     }))
@@ -311,7 +319,10 @@ fn alter_quota(random: &mut Random) -> ClientRequest {
         entity: vec![("user".to_owned(), Some(name))],
         ops: vec![("producer_byte_rate".to_owned(), value)],
     };
-    unchecked(Request::AlterQuotas(AlterQuotas { entries: vec![change], validate_only: false }))
+    unchecked_request(Request::AlterQuotas(AlterQuotas {
+        entries: vec![change],
+        validate_only: false,
+    }))
 }
 
 /// Minimal config rules for the simulated controller.

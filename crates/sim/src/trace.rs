@@ -33,15 +33,15 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub(crate) fn line(&mut self, step: u64, micros: u64, text: &str) {
+    pub(crate) fn record_line(&mut self, step: u64, micros: u64, text: &str) {
         let mut line = String::new();
         let _ = write!(line, "{step:6} {:5}.{:06} {text}", micros / 1_000_000, micros % 1_000_000);
-        self.hash(line.as_bytes());
+        self.update_digest(line.as_bytes());
         self.push_line(line);
     }
 
-    pub(crate) fn message(&mut self, step: u64, from: usize, to: usize, message: &Bytes) {
-        self.hash(message);
+    pub(crate) fn record_message(&mut self, step: u64, from: usize, to: usize, message: &Bytes) {
+        self.update_digest(message);
         if self.detail == TraceDetail::Messages
             && let Ok(parsed) = PeerMessage::parse(message.clone())
         {
@@ -56,13 +56,13 @@ impl Trace {
 
     /// Logs an event if the detail is `Messages`. Share and streams group events are added to the digest at every
     /// detail level, because no other log line covers them.
-    pub(crate) fn event(&mut self, step: u64, event: &Event) {
+    pub(crate) fn record_event(&mut self, step: u64, event: &Event) {
         let group_line = match event {
             Event::Share { key, event, .. } => Some(format!("{step:6}   {key} {event:?}")),
             Event::Streams(event) => Some(format!("{step:6}   streams {event:?}")),
             _ => None,
         };
-        group_line.iter().for_each(|line| self.hash(line.as_bytes()));
+        group_line.iter().for_each(|line| self.update_digest(line.as_bytes()));
         if self.detail != TraceDetail::Messages {
             return;
         }
@@ -95,7 +95,7 @@ impl Trace {
     }
 
     // FNV-1a.
-    fn hash(&mut self, bytes: &[u8]) {
+    fn update_digest(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }

@@ -20,9 +20,9 @@ use crate::cluster::{Cluster, ClusterSettings, Step};
 use crate::disk::SimDisk;
 use crate::event::{BrokerEvent, DiskId, Event};
 use crate::invariants::{self, Invariant};
-use crate::machine::{StateMachine, StateMachineFactory};
 use crate::network::{Network, NetworkConditions};
 use crate::node::{Effects, IoRequest, SimNode};
+use crate::state_machine::{StateMachine, StateMachineFactory};
 use crate::trace::Trace;
 
 /// How the voter set is configured.
@@ -78,7 +78,7 @@ impl fmt::Display for Violation {
 impl std::error::Error for Violation {}
 
 #[derive(Debug)]
-pub(crate) enum Action {
+pub(crate) enum ScheduledAction {
     Deliver { to: usize, message: Bytes },
     WriteCompleted { node: usize, incarnation: u64 },
     LogSynced { node: usize, incarnation: u64, end: Offset },
@@ -98,7 +98,7 @@ pub struct World {
     now_ns: u64,
     step: u64,
     next_sequence: u64,
-    queue: BTreeMap<(u64, u64), Action>,
+    queue: BTreeMap<(u64, u64), ScheduledAction>,
     pub(crate) nodes: Vec<SimNode>,
     pub(crate) network: Network,
     disks: BTreeMap<ReplicaKey, DiskId>,
@@ -145,7 +145,8 @@ impl World {
             world.invariants.extend(invariants::broker_invariants(settings));
         }
         let ids = |count: usize| (1..=u32::try_from(count).unwrap_or(u32::MAX)).map(NodeId);
-        let keys: Vec<_> = ids(plan.voters + spares).map(|node| world.new_disk(node)).collect();
+        let keys: Vec<_> =
+            ids(plan.voters + spares).map(|node| world.register_disk(node)).collect();
         let voter = |key: &ReplicaKey| Voter::new(*key, Vec::new());
         let dynamic = VoterSet::new(keys.iter().take(plan.voters).map(voter));
         let by_node = ids(plan.voters).map(ReplicaKey::of_node);
@@ -166,9 +167,10 @@ impl World {
     }
 
     // Registers a new disk for a node; returns the replica key with the disk's new directory id.
-    fn new_disk(&mut self, node: NodeId) -> ReplicaKey {
+    fn register_disk(&mut self, node: NodeId) -> ReplicaKey {
         let number = u32::try_from(self.disks.len()).expect("the number of disks is small") + 1;
-        let directory = DirectoryId(Uuid::from_parts(u64::from(number) << 32, self.random.bits()));
+        let directory =
+            DirectoryId(Uuid::from_parts(u64::from(number) << 32, self.random.next_u64()));
         let key = ReplicaKey::new(node, directory);
         self.disks.insert(key, DiskId(number));
         key
@@ -186,7 +188,7 @@ impl World {
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
         }
-        self.schedule(0, Action::PollClients);
+        self.schedule(0, ScheduledAction::PollClients);
         self.start_clients();
         Ok(())
     }
@@ -222,7 +224,7 @@ impl World {
         leaders.max().map(|(_, node)| node)
     }
 
-    pub(crate) fn schedule(&mut self, delay_ns: u64, action: Action) {
+    pub(crate) fn schedule(&mut self, delay_ns: u64, action: ScheduledAction) {
         self.next_sequence += 1;
         self.queue.insert((self.now_ns + delay_ns, self.next_sequence), action);
     }
@@ -262,57 +264,57 @@ impl World {
 
     fn tick(&mut self, node: usize) -> Result<(), Violation> {
         let now = self.now();
-        if let Some(running) = self.running(node) {
+        if let Some(running) = self.running_process(node) {
             running.quorum.handle_timeout(now);
         }
         self.process_effects(node, Effects::default())
     }
 
-    fn running(&mut self, node: usize) -> Option<&mut crate::node::NodeProcess> {
+    fn running_process(&mut self, node: usize) -> Option<&mut crate::node::NodeProcess> {
         self.nodes.get_mut(node)?.running.as_mut()
     }
 
-    fn execute(&mut self, action: Action) -> Result<(), Violation> {
+    fn execute(&mut self, action: ScheduledAction) -> Result<(), Violation> {
         let now = self.now();
         let mut effects = Effects::default();
         let node = match action {
-            Action::Deliver { to, message } => {
+            ScheduledAction::Deliver { to, message } => {
                 self.nodes[to].handle_input(now, Input::Message(message), &mut effects);
                 to
             }
-            Action::WriteCompleted { node, incarnation } => {
+            ScheduledAction::WriteCompleted { node, incarnation } => {
                 if self.is_current(node, incarnation) {
                     self.nodes[node].complete_write(now, &mut effects);
                 }
                 node
             }
-            Action::LogSynced { node, incarnation, end } => {
+            ScheduledAction::LogSynced { node, incarnation, end } => {
                 if self.is_current(node, incarnation) {
                     self.nodes[node].disk.sync_log(end);
                     self.nodes[node].handle_input(now, Input::LogSynced(end), &mut effects);
                 }
                 node
             }
-            Action::TakeSnapshot { node, incarnation } => {
+            ScheduledAction::TakeSnapshot { node, incarnation } => {
                 if self.is_current(node, incarnation) {
                     self.nodes[node].take_snapshot(now, &mut effects);
                 }
                 node
             }
-            Action::SnapshotFetched { node, incarnation, from, id } => {
+            ScheduledAction::SnapshotFetched { node, incarnation, from, id } => {
                 if self.is_current(node, incarnation) {
                     self.complete_snapshot_fetch(node, from, id, &mut effects);
                 }
                 node
             }
-            Action::Restart { node } => return self.start_node(node),
-            Action::Crash { node } => {
+            ScheduledAction::Restart { node } => return self.start_node(node),
+            ScheduledAction::Crash { node } => {
                 self.crash_and_schedule_restart(node);
                 return Ok(());
             }
-            Action::PollClients => return self.poll_clients(),
-            Action::Cluster(step) => return self.run_cluster_step(step),
-            Action::InjectFault => return self.run_fault_step(),
+            ScheduledAction::PollClients => return self.poll_clients(),
+            ScheduledAction::Cluster(step) => return self.run_cluster_step(step),
+            ScheduledAction::InjectFault => return self.run_fault_step(),
         };
         self.process_effects(node, effects)
     }
@@ -354,10 +356,10 @@ impl World {
         mut effects: Effects,
     ) -> Result<(), Violation> {
         let disks = &self.disks;
-        self.nodes[node_index].drain(&|key| find_disk(disks, key), &mut effects);
+        self.nodes[node_index].drain_outputs(&|key| find_disk(disks, key), &mut effects);
         let name = self.nodes[node_index].node;
         for line in effects.lines {
-            self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
+            self.trace.record_line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
         }
         let incarnation = self.nodes[node_index].incarnation;
         for request in effects.requests {
@@ -374,30 +376,36 @@ impl World {
             IoRequest::Write => {
                 let slow = self.slow_disk == Some(node);
                 let micros = 100 + self.random.below(if slow { 2_000_000 } else { 8_000 });
-                self.schedule(micros * 1_000, Action::WriteCompleted { node, incarnation });
+                self.schedule(
+                    micros * 1_000,
+                    ScheduledAction::WriteCompleted { node, incarnation },
+                );
             }
             IoRequest::SyncLog(end) => {
                 let micros = 100 + self.random.below(20_000);
-                self.schedule(micros * 1_000, Action::LogSynced { node, incarnation, end });
+                self.schedule(
+                    micros * 1_000,
+                    ScheduledAction::LogSynced { node, incarnation, end },
+                );
             }
             IoRequest::TakeSnapshot => {
                 let micros = self.random.below(50_000);
-                self.schedule(micros * 1_000, Action::TakeSnapshot { node, incarnation });
+                self.schedule(micros * 1_000, ScheduledAction::TakeSnapshot { node, incarnation });
             }
             IoRequest::Fetch { from, id } => {
                 let micros = 1_000 + self.random.below(200_000);
                 self.schedule(
                     micros * 1_000,
-                    Action::SnapshotFetched { node, incarnation, from, id },
+                    ScheduledAction::SnapshotFetched { node, incarnation, from, id },
                 );
             }
             IoRequest::Send { to, message } => {
                 let Some(to) = self.nodes.iter().position(|other| other.node == to.node) else {
                     return;
                 };
-                self.trace.message(self.step, node, to, &message);
+                self.trace.record_message(self.step, node, to, &message);
                 for delay in self.network.delivery_delays(&mut self.random, node, to) {
-                    self.schedule(delay, Action::Deliver { to, message: message.clone() });
+                    self.schedule(delay, ScheduledAction::Deliver { to, message: message.clone() });
                 }
             }
         }
@@ -414,7 +422,7 @@ impl World {
             }
             _ => {}
         }
-        self.trace.event(self.step, event);
+        self.trace.record_event(self.step, event);
         for invariant in &mut self.invariants {
             invariant.observe(event).map_err(|description| Violation {
                 seed: self.seed,
@@ -434,9 +442,9 @@ impl World {
         if self.nodes[node_index].running.is_some() {
             return Ok(());
         }
-        let (now, seed, factory) = (self.now(), self.random.bits(), self.plan.machine);
+        let (now, seed, factory) = (self.now(), self.random.next_u64(), self.plan.machine);
         let name = self.nodes[node_index].node;
-        self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
+        self.trace.record_line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
         let fetch_timeout = Duration::from_secs(if self.cluster.is_some() { 4 } else { 2 });
         let started = self.nodes[node_index].start(now, seed, factory, fetch_timeout);
         let effects = started
@@ -464,7 +472,7 @@ impl World {
         let (now, exited) = (self.now(), self.nodes[node_index].node);
         for other in (0..self.nodes.len()).filter(|other| *other != node_index) {
             if let Some(running) = &mut self.nodes[other].running {
-                running.quorum.peer_ended(now, exited);
+                running.quorum.on_peer_exited(now, exited);
                 self.process_effects(other, Effects::default())?;
             }
         }
@@ -474,7 +482,7 @@ impl World {
     /// Shuts down a running node after its write in progress has completed.
     pub(crate) fn stop_cleanly(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now();
-        while self.running(node_index).is_some_and(|running| running.writing.is_some()) {
+        while self.running_process(node_index).is_some_and(|running| running.writing.is_some()) {
             let mut effects = Effects::default();
             self.nodes[node_index].complete_write(now, &mut effects);
             self.process_effects(node_index, effects)?;
@@ -493,7 +501,7 @@ impl World {
     pub fn wipe_disk(&mut self, node_index: usize) {
         self.log(node_index, "loses its disk");
         self.nodes[node_index].crash(&mut self.random);
-        let key = self.new_disk(self.nodes[node_index].node);
+        let key = self.register_disk(self.nodes[node_index].node);
         let directory = key.directory.expect("every disk has an id");
         self.nodes[node_index].disk = SimDisk::format(self.disk_of(key), directory, None);
     }
@@ -506,7 +514,7 @@ impl World {
         let Some(leader) = self.leader() else { return Ok(false) };
         let now = self.now();
         let line = format!("receives voter change {change:?}");
-        let outcome = self.running(leader).map(|r| r.quorum.change_voters(now, change));
+        let outcome = self.running_process(leader).map(|r| r.quorum.change_voters(now, change));
         let result = outcome.expect("the leader is running");
         self.log(leader, &format!("{line}: {result:?}"));
         self.process_effects(leader, Effects::default())?;
@@ -519,17 +527,17 @@ impl World {
     /// Fails if an invariant is violated.
     pub fn send_handshake(&mut self, node_index: usize) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
-        let (now, voter) = (self.now(), Voter::new(self.key(node_index), Vec::new()));
+        let (now, voter) = (self.now(), Voter::new(self.replica_key(node_index), Vec::new()));
         let handshake = PeerHello::new("sim", &voter).encode();
         let result =
-            self.running(leader).map(|running| running.quorum.handle_hello(now, handshake));
+            self.running_process(leader).map(|running| running.quorum.handle_hello(now, handshake));
         assert!(result.is_some_and(|result| result.is_ok()), "the leader rejected the handshake");
         self.process_effects(leader, Effects::default())
     }
 
     /// Sends node `to` a vote request from `candidate` for `term`. The request claims a log longer than any other.
     pub fn send_vote_request(&mut self, to: usize, candidate: usize, term: u64) {
-        let key = self.key(candidate);
+        let key = self.replica_key(candidate);
         let directory = key.directory.expect("every disk has an id");
         let raft_id = |node: NodeId| u64::from(node.0) + 1;
         let request = PeerMessage {
@@ -537,7 +545,7 @@ impl World {
             from: raft_id(key.node),
             from_node: key.node.0,
             from_directory: Bytes::copy_from_slice(&directory.0.bytes()),
-            to: raft_id(self.key(to).node),
+            to: raft_id(self.replica_key(to).node),
             // Raft's MsgRequestVote.
             kind: 5,
             term,
@@ -545,7 +553,7 @@ impl World {
             index: u64::from(u32::MAX),
             ..PeerMessage::default()
         };
-        self.schedule(0, Action::Deliver { to, message: request.encode() });
+        self.schedule(0, ScheduledAction::Deliver { to, message: request.encode() });
     }
 
     /// Makes a node take a snapshot and delete the log prefix that it covers.
@@ -574,7 +582,7 @@ impl World {
     }
 
     /// A node's id and the directory id of its current disk.
-    pub fn key(&self, node_index: usize) -> ReplicaKey {
+    pub fn replica_key(&self, node_index: usize) -> ReplicaKey {
         self.nodes[node_index].key()
     }
 
@@ -600,13 +608,13 @@ impl World {
 
     pub(crate) fn log(&mut self, node_index: usize, line: &str) {
         let name = self.nodes[node_index].node;
-        self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
+        self.trace.record_line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
     }
 
     fn poll_clients(&mut self) -> Result<(), Violation> {
         if self.cluster.is_some() {
             // Brokers send requests on their own timers; this tick drives the controller's timers.
-            self.schedule(250_000_000, Action::PollClients);
+            self.schedule(250_000_000, ScheduledAction::PollClients);
             return (0..self.nodes.len()).try_for_each(|node_index| self.propose_all(node_index));
         }
         let now = self.now();
@@ -618,7 +626,7 @@ impl World {
             self.process_effects(node_index, effects)?;
         }
         let pause = 1 + self.random.below(40);
-        self.schedule(pause * 1_000_000, Action::PollClients);
+        self.schedule(pause * 1_000_000, ScheduledAction::PollClients);
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use ottla_metadata::{Bootstrap, ClusterImage, ConfigKind, ConfigResource, Record
 use ottla_node_context::{Clock, SharedImage};
 use ottla_types::{BrokerEpoch, LeaderEpoch, NodeId};
 
-use crate::scheduler::random;
+use crate::scheduler::with_random;
 
 pub(crate) const CLUSTER_ID: &str = "simulated";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ pub(crate) struct ActiveController {
 
 impl ActiveController {
     pub(crate) fn new() -> Self {
-        let seed = [(); 4].map(|()| random(|random| random.bits()));
+        let seed = [(); 4].map(|()| with_random(|random| random.next_u64()));
         let mut config = ControllerConfig::new(NodeId(0), CLUSTER_ID, seed);
         config.session_timeout = SESSION_TIMEOUT;
         config.idle_interval = None;
@@ -59,12 +59,12 @@ impl ActiveController {
             dead: Vec::new(),
         };
         self.core.activate(self.clock.now(), activation);
-        self.commit();
+        self.commit_proposals();
     }
 
     pub(crate) fn handle(&mut self, request: Request) -> Response {
         self.core.handle(self.clock.now(), request);
-        self.commit().expect("every request gets a response")
+        self.commit_proposals().expect("every request gets a response")
     }
 
     pub(crate) fn report_logs(&mut self, broker: (NodeId, BrokerEpoch), logs: Vec<ReplicaLog>) {
@@ -74,11 +74,11 @@ impl ActiveController {
     pub(crate) fn tick(&mut self) {
         if self.core.poll_timeout().is_some_and(|due| due <= self.clock.now()) {
             self.core.handle_timeout(self.clock.now());
-            self.commit();
+            self.commit_proposals();
         }
     }
 
-    fn commit(&mut self) -> Option<Response> {
+    fn commit_proposals(&mut self) -> Option<Response> {
         let mut last = None;
         while let Some(output) = self.core.poll_output() {
             match output {
@@ -89,7 +89,7 @@ impl ActiveController {
                     let image = Arc::make_mut(&mut self.image);
                     let applied = image.apply_batch(proposal.base_offset, proposal.epoch, &records);
                     applied.expect("the controller's records apply to the metadata image");
-                    self.core.committed(image.end());
+                    self.core.mark_committed(image.end());
                 }
                 Output::Respond { response, .. } => last = Some(response),
             }

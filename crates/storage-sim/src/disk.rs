@@ -9,11 +9,11 @@ use std::time::Duration;
 use ottla_log::storage::{DirEntry, DiskSpace, SimFile, SimStorage};
 use ottla_log::{Storage, StorageFile};
 
-use crate::scheduler::{Signal, pause, preempt, random};
+use crate::scheduler::{Signal, preempt, sleep, with_random};
 
 /// Times a fault to strike just before a chosen disk call of a broker; a random delay would rarely hit that moment.
 #[derive(Debug)]
-pub(crate) struct Tripwire {
+pub(crate) struct FaultTrigger {
     /// Number of mutating disk calls until it trips; 0 if it is not armed.
     calls_left: AtomicU64,
     /// Whether only structural calls count towards `calls_left`: directory creation, renames, removals and `set_len`.
@@ -21,7 +21,7 @@ pub(crate) struct Tripwire {
     tripped: Signal,
 }
 
-impl Tripwire {
+impl FaultTrigger {
     pub(crate) fn new() -> Self {
         Self {
             calls_left: AtomicU64::new(0),
@@ -32,9 +32,10 @@ impl Tripwire {
 
     /// Blocks until the broker is about to make a randomly chosen upcoming call, or until `timeout` elapses.
     pub(crate) fn wait(&self, timeout: Duration) {
-        let structural = random(|random| random.once_in(2));
+        let structural = with_random(|random| random.once_in(2));
         self.structural.store(structural, Relaxed);
-        self.calls_left.store(1 + random(|it| it.below(if structural { 12 } else { 60 })), Relaxed);
+        self.calls_left
+            .store(1 + with_random(|it| it.below(if structural { 12 } else { 60 })), Relaxed);
         self.tripped.wait(timeout);
         self.calls_left.store(0, Relaxed);
     }
@@ -48,7 +49,7 @@ impl Tripwire {
         {
             self.tripped.notify();
             // Let the waiting thread inject its fault first: this pause ends only once all other threads are blocked.
-            pause(Duration::from_micros(1));
+            sleep(Duration::from_micros(1));
         }
     }
 }
@@ -56,7 +57,7 @@ impl Tripwire {
 /// State shared by all files of a disk.
 #[derive(Debug)]
 pub(crate) struct Device {
-    pub(crate) tripwire: Arc<Tripwire>,
+    pub(crate) tripwire: Arc<FaultTrigger>,
     /// Upper bound on the typical duration of a sync, in microseconds.
     pub(crate) sync_micros: u64,
     /// The reported size of the file system. Unlike `Volume::capacity`, it does not shrink during a `FullDisk` fault.
@@ -68,12 +69,12 @@ impl Device {
     fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.tripwire.on_disk_call(false);
         let max_micros =
-            self.sync_micros * if random(|random| random.once_in(200)) { 50 } else { 1 };
+            self.sync_micros * if with_random(|random| random.once_in(200)) { 50 } else { 1 };
         let [before, after] =
-            [(); 2].map(|()| Duration::from_micros(random(|it| it.below(max_micros / 2))));
-        pause(before);
+            [(); 2].map(|()| Duration::from_micros(with_random(|it| it.below(max_micros / 2))));
+        sleep(before);
         let synced = sync();
-        pause(after);
+        sleep(after);
         synced
     }
 }
@@ -92,7 +93,7 @@ pub(crate) struct File {
 }
 
 impl Disk {
-    fn file(&self, file: SimFile, path: &Path) -> File {
+    fn wrap_file(&self, file: SimFile, path: &Path) -> File {
         File { file, path: path.to_owned(), device: self.device.clone() }
     }
 }
@@ -113,13 +114,13 @@ impl Storage for Disk {
 
     fn open(&self, path: &Path) -> io::Result<File> {
         preempt();
-        self.storage.open(path).map(|file| self.file(file, path))
+        self.storage.open(path).map(|file| self.wrap_file(file, path))
     }
 
     fn create(&self, path: &Path) -> io::Result<File> {
         self.device.tripwire.on_disk_call(false);
         log_call(format_args!("create"), path, self.storage.create(path))
-            .map(|file| self.file(file, path))
+            .map(|file| self.wrap_file(file, path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {

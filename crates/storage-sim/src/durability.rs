@@ -28,15 +28,15 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
         if log.is_failed() || flushed == Offset::ZERO || !broker.process.is_alive() {
             return None;
         }
-        let mut disks: Vec<_> = world.with(|state| {
+        let mut disks: Vec<_> = world.with_state(|state| {
             let shared = |it: &Volume| (it.path.clone(), it.storage.clone());
             state.host(id).volumes.iter().map(shared).collect()
         });
         disks.sort_by_key(|(path, _)| !log.dir().starts_with(path));
-        world.count("power cuts on disk copies", 1);
+        world.count_event("power cuts on disk copies", 1);
         // Try the log's own disk first, then the others: startup would complete an interrupted move to another disk.
         let end = disks.iter().find_map(|(path, disk)| {
-            recovered_end(disk.crash(crash_mode()), Path::new(path), log, now).transpose()
+            recover_log_end(disk.crash(crash_mode()), Path::new(path), log, now).transpose()
         });
         match end.unwrap_or(Ok(Offset::ZERO)) {
             Ok(end) if flushed <= end => None,
@@ -54,7 +54,7 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
     };
     // Skip a replica that awaits repair: with its lowered recovery point, recovery may stop at a compaction gap.
     let awaits_repair = world
-        .with(|it| it.partition(partition.id()))
+        .with_state(|it| it.partition(partition.id()))
         .is_some_and(|state| broker.replicas.directories.awaits_repair(partition.id(), &state));
     if let Some(problem) =
         partition.with_log(check).flatten().filter(|_| is_served() && !awaits_repair)
@@ -65,7 +65,7 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
 }
 
 /// The end offset of the partition's log or future log on a disk, or `None` if there is neither.
-fn recovered_end(
+fn recover_log_end(
     disk: SimStorage,
     path: &Path,
     log: &PartitionLog<Disk>,
@@ -112,9 +112,10 @@ pub(crate) fn check_clean_shutdown_markers(world: &World, id: NodeId) {
             it.storage.crash(CrashMode::Nothing),
         )
     };
-    let volumes: Vec<_> = world.with(|state| state.host(id).volumes.iter().map(copy).collect());
+    let volumes: Vec<_> =
+        world.with_state(|state| state.host(id).volumes.iter().map(copy).collect());
     for (path, written, synced) in volumes {
-        match unsynced_segment(Path::new(&path), written, &synced) {
+        match find_unsynced_segment(Path::new(&path), written, &synced) {
             Ok(None) => {}
             Ok(Some(segment)) => world.report_violation(format_args!(
                 "broker {id} wrote a clean-shutdown marker, but {segment} is not synced"
@@ -126,7 +127,7 @@ pub(crate) fn check_clean_shutdown_markers(world: &World, id: NodeId) {
     }
 }
 
-fn unsynced_segment(
+fn find_unsynced_segment(
     path: &Path,
     written: SimStorage,
     synced: &SimStorage,

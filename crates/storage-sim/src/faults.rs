@@ -12,25 +12,25 @@ use ottla_types::{NodeId, Offset};
 
 use crate::host::Host;
 use crate::plan::FaultKind;
-use crate::scheduler::{millis_below, now, random};
+use crate::scheduler::{now, random_millis_below, with_random};
 use crate::world::{Stage, World};
 
 /// Injects faults until the fault stage is over, then waits for the active faults to end.
 pub(crate) fn run_fault_injector(world: &Arc<World>) {
     let (kinds, mut running) = (&world.plan.faults, Vec::new());
     while !kinds.is_empty()
-        && world.sleep_in_stage(Stage::Faults, millis_below(world.plan.fault_millis))
+        && world.sleep_in_stage(Stage::Faults, random_millis_below(world.plan.fault_millis))
     {
         let (kind, id) =
-            random(|random| (*random.choose(kinds), *random.choose(&world.broker_ids())));
+            with_random(|random| (*random.choose(kinds), *random.choose(&world.broker_ids())));
         running.push(world.spawn(format!("fault-{id}"), move |world| {
-            if random(|random| random.once_in(2)) {
+            if with_random(|random| random.once_in(2)) {
                 world
-                    .with(|state| state.host(id).device.tripwire.clone())
+                    .with_state(|state| state.host(id).device.tripwire.clone())
                     .wait(Duration::from_secs(2));
             }
             tracing::warn!("injecting {kind:?} on broker {id}");
-            world.count(&format!("fault {kind:?}"), 1);
+            world.count_event(&format!("fault {kind:?}"), 1);
             inject(world, kind, id);
         }));
     }
@@ -38,9 +38,12 @@ pub(crate) fn run_fault_injector(world: &Arc<World>) {
 }
 
 fn inject(world: &World, kind: FaultKind, id: NodeId) {
-    let host = |change: &dyn Fn(&mut Host)| world.with(|state| change(state.host(id)));
+    let host = |change: &dyn Fn(&mut Host)| world.with_state(|state| change(state.host(id)));
     let hold_fault = |bounds: &[u64]| {
-        world.sleep_in_stage(Stage::Faults, millis_below(random(|it| *it.choose(bounds))))
+        world.sleep_in_stage(
+            Stage::Faults,
+            random_millis_below(with_random(|it| *it.choose(bounds))),
+        )
     };
     match kind {
         FaultKind::Kill | FaultKind::PowerCut => crash(world, id, kind == FaultKind::PowerCut),
@@ -57,21 +60,21 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
             host(&|host| host.isolated = false);
         }
         FaultKind::FullDisk => {
-            let at = random(|random| random.index(world.plan.directories));
-            let bounds = random(|random| *random.choose(&[1, 5_000, 50_000]));
-            let free = random(|random| random.index(bounds));
+            let at = with_random(|random| random.index(world.plan.directories));
+            let bounds = with_random(|random| *random.choose(&[1, 5_000, 50_000]));
+            let free = with_random(|random| random.index(bounds));
             host(&|host| set_capacity(host, at, |used| used + free));
             hold_fault(&[50, 2_000, 20_000]);
             host(&|host| set_capacity(host, at, |_| world.plan.disk_bytes));
         }
-        FaultKind::NoDescriptors if random(|random| random.once_in(2)) => host(&|host| {
+        FaultKind::NoDescriptors if with_random(|random| random.once_in(2)) => host(&|host| {
             // The failing call may occur at any time until the faults stop.
             host.lacked_descriptors_until = Duration::MAX;
-            any_disk(host)
-                .inject(Fault::any().out_of_descriptors().nth(1 + random(|it| it.index(20))));
+            random_disk(host)
+                .inject(Fault::any().out_of_descriptors().nth(1 + with_random(|it| it.index(20))));
         }),
         FaultKind::NoDescriptors => {
-            host(&|host| limit_descriptors(host, Some(random(|it| it.index(8)))));
+            host(&|host| limit_descriptors(host, Some(with_random(|it| it.index(8)))));
             hold_fault(&[20, 1_000, 6_000]);
             host(&|host| limit_descriptors(host, None));
         }
@@ -79,18 +82,18 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
             host(&|host| {
                 let [read, write, sync] =
                     [Operation::Read, Operation::Write, Operation::Sync].map(Fault::on);
-                let fault = random(|it| {
+                let fault = with_random(|it| {
                     it.choose(&[read.clone(), read, write, sync, Fault::any()]).clone()
                 });
                 host.has_io_error = true;
-                any_disk(host).inject(fault.nth(1 + random(|random| random.index(10))));
+                random_disk(host).inject(fault.nth(1 + with_random(|random| random.index(10))));
             });
             // Sometimes cut the power soon afterwards: an ignored I/O error loses data only if no later sync succeeds.
-            if random(|random| random.once_in(2)) && hold_fault(&[300, 1_000]) {
+            if with_random(|random| random.once_in(2)) && hold_fault(&[300, 1_000]) {
                 crash(world, id, true);
             }
         }
-        FaultKind::RemoveDirectory => _ = remove_directory(world, id),
+        FaultKind::RemoveDirectory => _ = damage_replica_directory(world, id),
         FaultKind::OffloadSegments => _ = offload_segments(world, id),
         FaultKind::ScrubFinding => _ = report_corruption(world, id),
         FaultKind::ControllerFailover => world.with_controller(|controller| controller.fail_over()),
@@ -98,16 +101,16 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
 }
 
 fn crash(world: &World, id: NodeId, cuts_power: bool) {
-    let down = millis_below(random(|random| *random.choose(&[1, 1, 1_000, 5_000])));
-    world.with(|state| {
+    let down = random_millis_below(with_random(|random| *random.choose(&[1, 1, 1_000, 5_000])));
+    world.with_state(|state| {
         let host = state.host(id);
         host.kill(cuts_power);
         host.down_until = now() + down;
     });
 }
 
-fn any_disk(host: &Host) -> &SimStorage {
-    &random(|random| random.choose(&host.volumes)).storage
+fn random_disk(host: &Host) -> &SimStorage {
+    &with_random(|random| random.choose(&host.volumes)).storage
 }
 
 fn set_capacity(host: &mut Host, at: usize, capacity: impl Fn(usize) -> usize) {
@@ -131,7 +134,7 @@ fn stable_replicas(
     fits: impl Fn(usize, &str) -> bool,
 ) -> Vec<(PartitionId, String)> {
     let (image, mut partitions) = (world.image(), world.partitions());
-    random(|random| random.shuffle(&mut partitions));
+    with_random(|random| random.shuffle(&mut partitions));
     let found = partitions.into_iter().filter_map(|(partition, state)| {
         let name = &image.topic_by_id(partition.0)?.name;
         let min_isr =
@@ -155,11 +158,11 @@ fn report_corruption(world: &World, id: NodeId) -> Option<()> {
     for (partition, name) in stable_replicas(world, id, is_redundant) {
         let Some(replica) = broker.replicas.partitions.by_id(partition) else { continue };
         let end = replica.stats().log_end;
-        let offset = Offset(random(|random| random.below(end.0 + 1)));
+        let offset = Offset(with_random(|random| random.below(end.0 + 1)));
         let Some(from) = replica.with_log(|log| log.segment_base_of(offset)).flatten() else {
             continue;
         };
-        let is_only_loss = world.with(|state| {
+        let is_only_loss = world.with_state(|state| {
             let history = state.history.partition_mut(partition);
             let is_only_loss = *history.lost_on.get_or_insert(id) == id;
             history.is_repaired |= is_only_loss;
@@ -181,7 +184,7 @@ fn kill_and_choose_replica(
 ) -> Option<(PartitionId, SimStorage, PathBuf)> {
     let (partition, name) = stable_replicas(world, id, fits).into_iter().next()?;
     crash(world, id, false);
-    world.with(|state| {
+    world.with_state(|state| {
         let history = state.history.partition_mut(partition);
         (history.lost_on.is_none() && history.offloaded.is_none()).then_some(())?;
         state.host(id).volumes.iter().find_map(|volume| {
@@ -195,7 +198,7 @@ fn kill_and_choose_replica(
 
 /// Shuts all brokers down cleanly, so that they stay eligible for leadership, and returns before they restart.
 fn shut_down_all(world: &World) {
-    world.with(|state| {
+    world.with_state(|state| {
         for host in &mut state.hosts {
             host.down_until = now() + Duration::from_secs(3);
             host.process.iter().for_each(|process| process.terminate());
@@ -205,13 +208,13 @@ fn shut_down_all(world: &World) {
 }
 
 /// Removes, empties or shortens one replica of a partition whose committed records all exist on another replica.
-fn remove_directory(world: &World, id: NodeId) -> Option<()> {
-    if random(|random| random.once_in(2)) {
+fn damage_replica_directory(world: &World, id: NodeId) -> Option<()> {
+    if with_random(|random| random.once_in(2)) {
         shut_down_all(world);
     }
     let (partition, disk, path) = kill_and_choose_replica(world, id, is_redundant)?;
     tracing::warn!(path = %path.display(), "removing or shortening a replica");
-    world.with(|state| {
+    world.with_state(|state| {
         let history = state.history.partition_mut(partition);
         history.lost_on = Some(id);
         history.reported_durable.remove(&id);
@@ -221,14 +224,15 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     let is_clean =
         matches!(disk.read_small(&path.with_file_name(".kafka_cleanshutdown")), Ok(Some(_)));
     // Shorten only one of two replicas: that may force an unclean election, which with three could elect a lagging one.
-    let is_pair =
-        world.with(|state| state.partition(partition)).is_some_and(|it| it.replicas.len() == 2);
-    if has_sizes && is_clean && is_pair && random(|random| random.once_in(2)) {
-        world.with(|state| state.history.partition_mut(partition).is_shortened = true);
+    let is_pair = world
+        .with_state(|state| state.partition(partition))
+        .is_some_and(|it| it.replicas.len() == 2);
+    if has_sizes && is_clean && is_pair && with_random(|random| random.once_in(2)) {
+        world.with_state(|state| state.history.partition_mut(partition).is_shortened = true);
         return shorten_segment(&disk, &path);
     }
     disk.remove_dir_all(&path).ok()?;
-    if random(|random| random.once_in(3)) {
+    if with_random(|random| random.once_in(3)) {
         disk.create_dir(&path).ok()?;
     }
     disk.sync_dir(path.parent()?).ok()
@@ -238,8 +242,9 @@ fn shorten_segment(disk: &SimStorage, partition: &Path) -> Option<()> {
     let mut segments = disk.list(partition).ok()?;
     segments.retain(|file| file.name.ends_with(".log") && 0 < file.len);
     segments.sort_by(|one, other| one.name.cmp(&other.name));
-    let segment = segments.get(random(|random| random.index(segments.len().max(1))))?;
-    let (file, len) = (disk.open(&segment.path).ok()?, random(|it| it.below(2)) * segment.len / 2);
+    let segment = segments.get(with_random(|random| random.index(segments.len().max(1))))?;
+    let (file, len) =
+        (disk.open(&segment.path).ok()?, with_random(|it| it.below(2)) * segment.len / 2);
     tracing::warn!(path = %segment.path.display(), len, "shortening a segment");
     file.set_len(len).and_then(|()| file.sync()).ok()
 }
@@ -254,10 +259,10 @@ fn offload_segments(world: &World, id: NodeId) -> Option<()> {
     let (first, second) = (bases.next()?, Offset(bases.next()?.parse().ok()?));
     // The remaining files must be durable, as they are after a broker has shut down.
     files.iter().try_for_each(|file| disk.open(&file.path)?.sync()).ok()?;
-    (second < world.with(|state| state.history.partition_mut(partition).committed_end()))
+    (second < world.with_state(|state| state.history.partition_mut(partition).committed_end()))
         .then_some(())?;
     tracing::warn!(path = %path.display(), %second, "offloading the first segment");
-    world.with(|state| state.history.partition_mut(partition).offloaded = Some((id, second)));
+    world.with_state(|state| state.history.partition_mut(partition).offloaded = Some((id, second)));
     files
         .iter()
         .filter(|file| file.name.starts_with(first))

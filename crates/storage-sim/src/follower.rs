@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_log::ReadBuffers;
 use ottla_partitions::{
-    FetchIsolation, OffsetSpec, Partition, ReadOutcome, ReadSpec, Reader, Truncation,
+    FetchIsolation, OffsetSpec, Partition, ReadOutcome, ReadSpec, ReaderKind, Truncation,
     wait_until_durable,
 };
 use ottla_replica::{EpochEnd, FollowError, FollowerFetch, LeaderFetchResponse, Position};
@@ -16,7 +16,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use crate::disk::Disk;
 use crate::invariants;
 use crate::process::Broker;
-use crate::scheduler::{millis_below, pause, random};
+use crate::scheduler::{random_millis_below, sleep, with_random};
 use crate::world::World;
 
 /// How long a fetch waits for records.
@@ -26,7 +26,7 @@ type FollowedPartition = (Arc<Partition<Disk>>, Position);
 
 pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     let buffers = Arc::new(ReadBuffers::new(4));
-    let appended = world.with(|state| state.host(leader).appended);
+    let appended = world.with_state(|state| state.host(leader).appended);
     while broker.process.is_serving() {
         let position = |partition: Arc<Partition<Disk>>| {
             let (image, (topic, index)) = (broker.replicas.node.image.load_full(), partition.id());
@@ -102,7 +102,7 @@ impl Fetch<'_> {
         });
         let responses: Vec<_> =
             followed.iter().map(|(partition, at)| self.read(partition, at)).collect();
-        pause(millis_below(if random(|random| random.once_in(50)) { 200 } else { 1 }));
+        sleep(random_millis_below(if with_random(|random| random.once_in(50)) { 200 } else { 1 }));
         if !self.source.process.is_alive() || !self.broker.process.is_serving() {
             return false;
         }
@@ -148,7 +148,10 @@ impl Fetch<'_> {
             isolation: FetchIsolation::LogEnd,
             current_leader_epoch: at.leader_epoch.to_wire(),
             last_fetched_epoch: LeaderEpoch::option_to_wire(at.last_epoch),
-            reader: Reader::Replica(local_node.id(), Some((fetched, replicas.node.clock.now()))),
+            reader: ReaderKind::Replica(
+                local_node.id(),
+                Some((fetched, replicas.node.clock.now())),
+            ),
             avoids_disk: false,
         };
         let read = leader.read(&spec, self.buffers)?;
@@ -210,7 +213,7 @@ impl Fetch<'_> {
     ) -> bool {
         tracing::info!(partition = %partition.topic_partition(), from = %sent.offset, cut = ?truncation, "truncating");
         invariants::record_truncation(self.world, self.broker, partition, truncation);
-        self.world.count("truncations", 1);
+        self.world.count_event("truncations", 1);
         self.broker
             .replicas
             .directories

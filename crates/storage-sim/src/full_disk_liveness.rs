@@ -15,7 +15,7 @@ use crate::world::{Stage, World};
 /// Number of consecutive checks, one per second, after which a pending action is overdue.
 const MAX_CHECKS: u32 = 6;
 
-pub(crate) fn run_overdue_checker(world: &World) {
+pub(crate) fn run_full_disk_checker(world: &World) {
     let mut ages: BTreeMap<String, u32> = BTreeMap::new();
     while world.sleep_in_stage(Stage::Faults, Duration::from_secs(1)) {
         let brokers = world.broker_ids().into_iter().filter_map(|id| world.broker(id));
@@ -36,7 +36,7 @@ fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimS
     let is_active = broker.replicas.node.image.load().is_active(broker.id())
         && world.image().is_active(broker.id());
     let shortages = broker.replicas.directories.shortages();
-    world.with(|state| {
+    world.with_state(|state| {
         let host = state.host(broker.id());
         let volumes = host.volumes.iter().enumerate();
         let full = volumes.filter(|(_, it)| {
@@ -55,7 +55,7 @@ fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
     // Pending actions are tracked by their text, so including the broker epoch resets their age after a restart.
     let broker_label = format!("broker {id} (epoch {})", node.registration.raw_epoch());
     for (dir_index, path, disk) in full_disks(world, broker).unwrap_or_default() {
-        world.count("seconds with a full disk", 1);
+        world.count_event("seconds with a full disk", 1);
         let image = node.image.load_full();
         for entry in disk.list(Path::new(&path)).unwrap_or_default() {
             let is_deleted = |name: TopicPartition| {
@@ -74,7 +74,7 @@ fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
             }
         }
         for partition in
-            broker.replicas.partitions.all().iter().filter(|it| it.directory() == dir_index)
+            broker.replicas.partitions.all().iter().filter(|it| it.dir_index() == dir_index)
         {
             let name = partition.topic_partition();
             let expired = partition.with_log(|log| {
@@ -91,7 +91,7 @@ fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
                     .flatten()
                     .map(|base| format!("{broker_label} has not deleted segment {base} of {name}")),
             );
-            let (state, rejection) = world.with(|it| {
+            let (state, rejection) = world.with_state(|it| {
                 (
                     it.partition(partition.id()),
                     it.history.partition_mut(partition.id()).last_rejection,

@@ -100,7 +100,7 @@ impl History {
     }
 
     /// Registers a record; returns its serial and value. A key must have one producer, with one batch in flight.
-    pub(crate) fn send(
+    pub(crate) fn register_sent(
         &mut self,
         partition: PartitionId,
         key: Bytes,
@@ -110,14 +110,14 @@ impl History {
         let serial = self.sent.len();
         self.partition_mut(partition).by_key.entry(key.clone()).or_default().push(serial);
         self.sent.push(SentRecord { partition, key, len, sent_at: at, rejected: false });
-        (serial, value(serial, len))
+        (serial, record_value(serial, len))
     }
 
-    pub(crate) fn reject(&mut self, serial: Serial) {
+    pub(crate) fn mark_rejected(&mut self, serial: Serial) {
         self.sent.get_mut(serial).expect("the record was sent").rejected = true;
     }
 
-    pub(crate) fn commit(
+    pub(crate) fn mark_committed(
         &mut self,
         partition: PartitionId,
         offset: Offset,
@@ -146,7 +146,7 @@ impl History {
             for record in batch.records(&DecompressLimits::default()).map_err(corrupt)? {
                 let record = record.map_err(corrupt)?;
                 let (offset, key) = (record.offset, record.key.unwrap_or_default());
-                let serial = self.identify(id, &key, &record.value.unwrap_or_default());
+                let serial = self.identify_record(id, &key, &record.value.unwrap_or_default());
                 let serial = serial.map_err(|problem| format!("offset {offset} has {problem}"))?;
                 if found.last_key_value().is_some_and(|(last, _)| offset <= *last) {
                     return Err(format!("offset {offset} is out of order"));
@@ -156,11 +156,11 @@ impl History {
         }
         let committed = log.start..log.high_watermark.max(log.start);
         for (offset, serial) in found.range(committed.clone()) {
-            self.commit(id, *offset, *serial)?;
+            self.mark_committed(id, *offset, *serial)?;
         }
         let offloaded = self.partition_mut(id).offloaded.map_or(Offset::ZERO, |(_, to)| to);
         if offloaded < log.start {
-            self.check_start(id, log.start, now)?;
+            self.check_log_start_offset(id, log.start, now)?;
         }
         let Some(partition) = self.partitions.get(&id) else { return Ok(()) };
         let mut missing =
@@ -184,7 +184,7 @@ impl History {
     }
 
     /// Checks that retention, compaction or DeleteRecords justify a log start offset.
-    pub(crate) fn check_start(
+    pub(crate) fn check_log_start_offset(
         &self,
         id: PartitionId,
         start: Offset,
@@ -209,7 +209,7 @@ impl History {
         Err(format!("the log starts at {start}, but nothing allowed deleting offset {offset}"))
     }
 
-    fn identify(
+    fn identify_record(
         &self,
         id: PartitionId,
         key: &Bytes,
@@ -224,7 +224,7 @@ impl History {
             }
             Some((_, sent)) if sent.partition != id => Err("a record from another partition"),
             Some((_, sent)) if sent.rejected => Err("a record that was rejected"),
-            Some((serial, sent)) if sent.key == key && value(serial, sent.len) == *found => {
+            Some((serial, sent)) if sent.key == key && record_value(serial, sent.len) == *found => {
                 Ok(serial)
             }
             Some(_) => Err("a record whose bytes differ from those sent"),
@@ -232,12 +232,12 @@ impl History {
     }
 }
 
-fn value(serial: Serial, len: usize) -> Vec<u8> {
+fn record_value(serial: Serial, len: usize) -> Vec<u8> {
     let serial = serial as u64;
     let mut random = Random::new(serial);
     let mut value = serial.to_be_bytes().to_vec();
     while value.len() < len {
-        value.extend(random.bits().to_be_bytes());
+        value.extend(random.next_u64().to_be_bytes());
     }
     value
 }
@@ -260,10 +260,10 @@ mod tests {
         });
         history.policies.entry(ID.0).or_default();
         for (offset, key) in (0..).zip(["a", "b", "a"]) {
-            let (serial, _) = history.send(ID, key.into(), 20, Duration::ZERO);
-            history.commit(ID, Offset(offset), serial).unwrap();
+            let (serial, _) = history.register_sent(ID, key.into(), 20, Duration::ZERO);
+            history.mark_committed(ID, Offset(offset), serial).unwrap();
         }
-        history.send(OTHER, "a".into(), 20, Duration::ZERO);
+        history.register_sent(OTHER, "a".into(), 20, Duration::ZERO);
         history
     }
 
@@ -282,12 +282,12 @@ mod tests {
     #[test]
     fn detects_lost_changed_and_misplaced_records() {
         let [a, b, c] =
-            [(0, "a"), (1, "b"), (2, "a")].map(|(at, key)| (at as u64, key, value(at, 20)));
+            [(0, "a"), (1, "b"), (2, "a")].map(|(at, key)| (at as u64, key, record_value(at, 20)));
         let with = |second| verify(history(&[]), 0, &[a.clone(), second, c.clone()]);
         assert_eq!(with(b.clone()), "");
-        assert!(with((1, "b", value(1, 30))).contains("bytes differ"));
-        assert!(with((1, "a", value(3, 20))).contains("deleted or different topic"));
-        assert!(with((1, "a", value(0, 20))).contains("had committed record 1"));
+        assert!(with((1, "b", record_value(1, 30))).contains("bytes differ"));
+        assert!(with((1, "a", record_value(3, 20))).contains("deleted or different topic"));
+        assert!(with((1, "a", record_value(0, 20))).contains("had committed record 1"));
         assert!(verify(history(&[]), 0, &[b.clone(), c.clone()]).contains("offset 0 is missing"));
 
         let compacted = || history(&[("cleanup.policy", "compact")]);

@@ -10,10 +10,10 @@ use ottla_log::{LogDirectory, MetaProperties};
 use ottla_types::{DirectoryId, NodeId, Uuid};
 
 use crate::controller::CLUSTER_ID;
-use crate::disk::{Device, Disk, Tripwire};
+use crate::disk::{Device, Disk, FaultTrigger};
 use crate::plan::Plan;
 use crate::process::Process;
-use crate::scheduler::{Signal, now, random};
+use crate::scheduler::{Signal, now, with_random};
 
 /// A disk with one log directory.
 pub(crate) struct Volume {
@@ -63,7 +63,7 @@ impl Host {
                 .expect("an empty disk can be formatted");
             Volume { path, storage, capacity: plan.disk_bytes }
         };
-        let tripwire = Arc::new(Tripwire::new());
+        let tripwire = Arc::new(FaultTrigger::new());
         let device =
             Device { tripwire, sync_micros: plan.sync_micros, total_bytes: plan.disk_bytes as u64 };
         let host = Self {
@@ -95,7 +95,7 @@ impl Host {
         for Volume { storage, capacity, .. } in &self.volumes {
             storage.set_block_size(self.block_bytes);
             storage.set_capacity(Some(*capacity));
-            storage.set_descriptors(self.descriptors_max);
+            storage.set_descriptor_limit(self.descriptors_max);
         }
     }
 
@@ -119,7 +119,7 @@ impl Host {
 }
 
 pub(crate) fn crash_mode() -> CrashMode {
-    let seed = random(|random| random.bits());
+    let seed = with_random(|random| random.next_u64());
     let modes = [
         CrashMode::Nothing,
         CrashMode::Nothing,
@@ -129,5 +129,5 @@ pub(crate) fn crash_mode() -> CrashMode {
         CrashMode::Names,
         CrashMode::Content,
     ];
-    random(|random| *random.choose(&modes))
+    with_random(|random| *random.choose(&modes))
 }

@@ -13,19 +13,19 @@ use crate::durability::check_flushed;
 use crate::history::LogContent;
 use crate::process::Broker;
 use crate::producer::MAX_BATCH_RECORDS;
-use crate::scheduler::{millis_below, now, random};
+use crate::scheduler::{now, random_millis_below, with_random};
 use crate::world::{Stage, World};
 
 /// Periodically verifies a random replica.
 pub(crate) fn run_verifier(world: &World) {
-    while world.sleep_in_stage(Stage::Faults, millis_below(1_000)) {
-        let Some(broker) = world.broker(random(|random| *random.choose(&world.broker_ids())))
+    while world.sleep_in_stage(Stage::Faults, random_millis_below(1_000)) {
+        let Some(broker) = world.broker(with_random(|random| *random.choose(&world.broker_ids())))
         else {
             continue;
         };
         let partitions = broker.replicas.partitions.all();
         if !partitions.is_empty() {
-            verify_replica(world, &broker, random(|random| random.choose(&partitions)));
+            verify_replica(world, &broker, with_random(|random| random.choose(&partitions)));
         }
         partitions.iter().for_each(|partition| check_flushed(world, &broker, partition));
         check_broker(world, &broker);
@@ -41,12 +41,12 @@ pub(crate) fn verify_replica(
 ) -> bool {
     let (id, node) = (partition.id(), broker.id());
     let Some(_request) = broker.process.begin_request() else { return false };
-    let (committed, before) =
-        world.with(|state| (state.history.partition_mut(id).committed_end(), state.partition(id)));
+    let (committed, before) = world
+        .with_state(|state| (state.history.partition_mut(id).committed_end(), state.partition(id)));
     let read = partition
         .with_log(|log| (!log.is_failed()).then(|| read_log(log, partition.high_watermark())));
     let (Some(read), true) = (read.flatten(), broker.process.is_alive()) else { return false };
-    let verified = world.with(|state| {
+    let verified = world.with_state(|state| {
         let log = match read {
             // Skip a deleted topic: its log may have been cleaned with the configs of a new topic of the same name.
             _ if state.partition(id).is_none() => return Ok(false),
@@ -66,7 +66,7 @@ pub(crate) fn verify_replica(
         }
         state.history.verify(id, &log, now()).map(|()| true)
     });
-    world.count("replicas verified", 1);
+    world.count_event("replicas verified", 1);
     verified.unwrap_or_else(|problem| {
         world.report_violation(format_args!(
             "{} on broker {node}: {problem}",
@@ -95,7 +95,7 @@ fn read_log(log: &mut PartitionLog<Disk>, high_watermark: Offset) -> Result<LogC
 pub(crate) fn check_broker(world: &World, broker: &Broker) {
     let id = broker.id();
     let (has_io_error, has_lost_replicas) =
-        world.with(|it| (it.host(id).has_io_error, it.history.has_lost_replicas));
+        world.with_state(|it| (it.host(id).has_io_error, it.history.has_lost_replicas));
     let warnings = broker.replicas.node.metrics.counter(&table::LEADERS_WITH_LOSSES, &[]).get();
     if !broker.process.is_alive() {
         return;
@@ -116,7 +116,7 @@ pub(crate) fn check_broker(world: &World, broker: &Broker) {
 pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[Assignment]) {
     let (id, image) = (broker.id(), world.image());
     for online in assignments.iter().filter(|it| it.directory != DirectoryId::LOST) {
-        check_repaired(world, broker, (online.topic, online.partition));
+        check_repaired_replica(world, broker, (online.topic, online.partition));
     }
     let lost = assignments
         .iter()
@@ -125,7 +125,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
         let name = TopicPartition::new(topic.name.clone(), index);
         let is_trusted = (topic.partitions.get(&index))
             .is_none_or(|it| it.is_leader_or_in_isr_or_elr(id) || it.last_known_elr.contains(&id));
-        let excused = world.with(|state| {
+        let excused = world.with_state(|state| {
             state.history.has_lost_replicas = true;
             let history = state.history.partition_mut((topic.id, index));
             // The broker may have stopped before it had durably created the replica.
@@ -138,7 +138,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
                 && history.reported_durable.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
         });
-        world.count("replicas reported as lost", 1);
+        world.count_event("replicas reported as lost", 1);
         if !excused {
             world.report_violation(format_args!("broker {id} wrongly reported {name} as lost"));
         }
@@ -146,9 +146,9 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
 }
 
 /// Checks that a repaired replica that is about to become electable has all committed records.
-fn check_repaired(world: &World, broker: &Broker, partition: PartitionId) -> Option<()> {
+fn check_repaired_replica(world: &World, broker: &Broker, partition: PartitionId) -> Option<()> {
     let (id, _request) = (broker.id(), broker.process.begin_request()?);
-    let committed = world.with(|it| {
+    let committed = world.with_state(|it| {
         let state = it.partition(partition)?;
         let is_at_risk = state.isr.contains(&id) && state.directory(id) == Some(DirectoryId::LOST);
         let history = it.history.partition_mut(partition);
@@ -169,7 +169,7 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
             path.display()
         ));
     }
-    world.count(
+    world.count_event(
         "bytes restored from journals",
         directory.replay_summary().map_or(0, |it| usize::try_from(it.bytes).unwrap_or(usize::MAX)),
     );
@@ -180,13 +180,14 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
         else {
             continue;
         };
-        let checked = world.with(|state| match state.history.partition_mut(partition).offloaded {
-            // Check only an entry that equals the offloaded offset; any other may belong to a deleted topic.
-            Some((node, to)) if (node, to) == (id, start) => {
-                state.history.check_start(partition, start, now())
-            }
-            _ => Ok(()),
-        });
+        let checked =
+            world.with_state(|state| match state.history.partition_mut(partition).offloaded {
+                // Check only an entry that equals the offloaded offset; any other may belong to a deleted topic.
+                Some((node, to)) if (node, to) == (id, start) => {
+                    state.history.check_log_start_offset(partition, start, now())
+                }
+                _ => Ok(()),
+            });
         if let Err(problem) = checked {
             world.report_violation(format_args!(
                 "the checkpoint of {name} on broker {id}: {problem}"
@@ -208,7 +209,7 @@ pub(crate) fn check_fetch_offset(
     if !served.is_some_and(|served| std::ptr::eq(&*served, partition)) {
         return;
     }
-    let earlier = world.with(|state| {
+    let earlier = world.with_state(|state| {
         let history = state.history.partition_mut(partition.id());
         let is_current = history.unassigned_at.get(&id).is_none_or(|at| *at <= applied);
         // A fetch from a former leader may arrive late.
@@ -233,7 +234,7 @@ pub(crate) fn record_truncation(
     partition: &Partition<Disk>,
     truncation: Truncation,
 ) {
-    world.with(|state| {
+    world.with_state(|state| {
         let Some((_, durable)) =
             state.history.partition_mut(partition.id()).reported_durable.get_mut(&broker.id())
         else {

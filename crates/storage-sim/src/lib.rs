@@ -25,5 +25,5 @@ mod trace;
 mod world;
 
 pub use run::{Report, run_seed};
-pub use trace::print_log;
-pub use world::Counts;
+pub use trace::enable_log_printing;
+pub use world::EventCounts;

@@ -20,7 +20,7 @@ use crate::controller::CLUSTER_ID;
 use crate::disk::Disk;
 use crate::invariants;
 use crate::process::Broker;
-use crate::scheduler::{millis_below, now, pause, random};
+use crate::scheduler::{now, random_millis_below, sleep, with_random};
 use crate::world::World;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
@@ -29,10 +29,10 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn send(world: &World, broker: &Broker, request: Request) -> Option<Response> {
-    pause(millis_below(2));
-    let response = broker.is_connected(world).then(|| world.request(request))?;
-    pause(millis_below(if random(|random| random.once_in(30)) { 200 } else { 2 }));
-    (broker.is_connected(world) && !random(|random| random.once_in(100))).then_some(response)
+    sleep(random_millis_below(2));
+    let response = broker.is_connected(world).then(|| world.send_to_controller(request))?;
+    sleep(random_millis_below(if with_random(|random| random.once_in(30)) { 200 } else { 2 }));
+    (broker.is_connected(world) && !with_random(|random| random.once_in(100))).then_some(response)
 }
 
 /// Registers the broker and sends heartbeats. Returns when the broker is killed, hits a fatal error, or may shut down.
@@ -56,7 +56,7 @@ pub(crate) fn run_lifecycle(world: &World, broker: &Broker) {
         }
         let is_steady = reply.is_some_and(|reply| !reply.fenced) && !process.is_stopping();
         let (mut heartbeat_due, mut assignments_ready) =
-            (pin!(directories.heartbeat_soon.notified()), pin!(directories.assignments_ready()));
+            (pin!(directories.heartbeat_soon.notified()), pin!(directories.wait_for_assignments()));
         let event = poll_fn(|context| match assignments_ready.as_mut().poll(context) {
             Poll::Ready(()) => Poll::Ready(true),
             Poll::Pending => heartbeat_due.as_mut().poll(context).map(|()| false),
@@ -81,12 +81,12 @@ fn register(world: &World, broker: &Broker) {
         rack: None,
         migrating_zk: false,
         log_dirs: directories.online_directories(),
-        previous_epoch: directories.previous_epoch(),
+        previous_epoch: directories.clean_shutdown_epoch(),
         knows_clean_shutdown: true,
     };
     match send(world, broker, Request::RegisterBroker(registration)) {
         Some(Response::BrokerRegistered(epoch)) => node.registration.set_epoch(epoch.to_wire()),
-        _ => _ = broker.process.pause(2 * BACKOFF),
+        _ => _ = broker.process.sleep_while_serving(2 * BACKOFF),
     }
 }
 
@@ -133,7 +133,7 @@ fn send_assignments(world: &World, broker: &Broker, epoch: BrokerEpoch) {
             directories.on_assignments_accepted(&accepted.collect::<Vec<_>>());
         }
         _ => {
-            broker.process.pause(BACKOFF);
+            broker.process.sleep_while_serving(BACKOFF);
             directories.requeue_assignments(assignments);
         }
     }
@@ -143,14 +143,14 @@ fn send_assignments(world: &World, broker: &Broker, epoch: BrokerEpoch) {
 pub(crate) fn run_isr_changes(world: &World, broker: &Broker) {
     let changes = &broker.replicas.isr_changes;
     while broker.process.is_serving() {
-        let batch = broker.process.wait_for(Duration::from_secs(60), changes.next());
+        let batch = broker.process.wait_for(Duration::from_secs(60), changes.next_batch());
         for (_, partition, request) in batch.into_iter().flatten() {
             match send_isr_change(world, broker, &partition, &request) {
                 Some(response) if !partition.on_isr_response(&request, response.clone()) => {}
                 Some(_) => changes.enqueue(&partition),
                 None => {
                     changes.enqueue(&partition);
-                    broker.process.pause(BACKOFF);
+                    broker.process.sleep_while_serving(BACKOFF);
                 }
             }
         }

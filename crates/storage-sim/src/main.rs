@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::Parser;
-use ottla_storage_sim::{Counts, Report, print_log, run_seed};
+use ottla_storage_sim::{EventCounts, Report, enable_log_printing, run_seed};
 use parking_lot::Mutex;
 
 /// Simulate broker storage threads on disks that fill up and lose power.
@@ -39,7 +39,7 @@ struct Totals {
     seeds: u64,
     time: Duration,
     turns: u64,
-    counts: Counts,
+    counts: EventCounts,
     failed: Vec<u64>,
 }
 
@@ -66,7 +66,7 @@ impl Totals {
 fn main() -> Result<()> {
     let Arguments { seed, seeds, jobs, failures, log, calls } = Arguments::parse();
     if log {
-        print_log(calls);
+        enable_log_printing(calls);
     }
     let (next, stop, totals) =
         (AtomicU64::new(seed), AtomicBool::new(false), Mutex::new(Totals::default()));

@@ -69,7 +69,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn draw(random: &mut Random) -> Self {
+    pub(crate) fn generate(random: &mut Random) -> Self {
         use FaultKind::*;
         use Operation::*;
         let operations = [
@@ -109,10 +109,10 @@ impl Plan {
             produce_millis: *random.choose(&[100, 300, 1_000]),
             operation_millis: *random.choose(&[300, 1_000, 4_000]),
             fault_millis: *random.choose(&[2_000, 5_000, 10_000]),
-            single_partition_periods: if random.once_in(2) { random.bits() } else { 0 },
+            single_partition_periods: if random.once_in(2) { random.next_u64() } else { 0 },
             operations: operations.into_iter().filter(|_| random.once_in(2)).collect(),
             faults: faults.into_iter().filter(|_| random.once_in(3)).collect(),
-            settings: draw_settings(random),
+            settings: random_settings(random),
         }
     }
 
@@ -123,7 +123,7 @@ impl Plan {
 
     /// Whether recovery may wrongly report a log as incomplete in this run: a power cut may leave a gap in unsynced
     /// records, and a crash may leave the checkpoint entries of a deleted log with the same name.
-    pub(crate) fn may_mislead_recovery(&self) -> bool {
+    pub(crate) fn may_report_false_data_loss(&self) -> bool {
         let deletes =
             |operation: &_| matches!(operation, Operation::RecreateTopic | Operation::Reassign);
         self.cuts_power() || self.operations.iter().any(deletes)
@@ -136,7 +136,7 @@ impl Plan {
     }
 }
 
-fn draw_settings(random: &mut Random) -> BTreeMap<String, String> {
+fn random_settings(random: &mut Random) -> BTreeMap<String, String> {
     let choices: [(&str, &[&str]); 19] = [
         ("process.roles", &["broker"]),
         ("controller.listener.names", &["CONTROLLER"]),

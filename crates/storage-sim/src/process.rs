@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::controller::CLUSTER_ID;
 use crate::disk::Disk;
-use crate::scheduler::{Signal, millis_below, now, pause, random};
+use crate::scheduler::{Signal, now, random_millis_below, sleep, with_random};
 use crate::world::{Stage, World};
 use crate::{durability, follower, invariants, lifecycle};
 
@@ -69,7 +69,7 @@ impl Process {
     }
 
     /// Sleeps for `time`, or until the process closes. Returns whether it is still serving.
-    pub(crate) fn pause(&self, time: Duration) -> bool {
+    pub(crate) fn sleep_while_serving(&self, time: Duration) -> bool {
         if self.is_serving() {
             self.interrupted.wait(time);
         }
@@ -108,14 +108,14 @@ impl Broker {
 
     /// Whether this broker can reach the controller and other brokers.
     pub(crate) fn is_connected(&self, world: &World) -> bool {
-        self.process.is_alive() && !world.with(|state| state.host(self.id()).isolated)
+        self.process.is_alive() && !world.with_state(|state| state.host(self.id()).isolated)
     }
 }
 
 /// Starts a broker whenever it is down, as a service manager does.
 pub(crate) fn supervise(world: &Arc<World>, id: NodeId) {
     while world.stage() < Stage::Finished {
-        let process = world.with(|state| {
+        let process = world.with_state(|state| {
             let host = state.host(id);
             (host.process.is_none() && host.down_until <= now()).then(|| {
                 let (killed, terminated, closing, broker, requests) = Default::default();
@@ -137,12 +137,12 @@ pub(crate) fn supervise(world: &Arc<World>, id: NodeId) {
         }
         world.sleep_in_stage(Stage::Recovery, Duration::from_millis(250));
     }
-    world.with(|state| state.host(id).kill(false));
+    world.with_state(|state| state.host(id).kill(false));
 }
 
 fn run(world: &Arc<World>, process: &Arc<Process>, disks: Vec<(String, Arc<Disk>)>, boot: u32) {
     tracing::info!("starting");
-    match open(world, process, disks, boot) {
+    match open_replica_manager(world, process, disks, boot) {
         Ok(replicas) => serve(world, &Arc::new(Broker { process: process.clone(), replicas })),
         Err(error) => exit(world, process, Some(format!("{error:#}"))),
     }
@@ -154,14 +154,15 @@ fn exit(world: &World, process: &Process, failure: Option<String>) {
         return;
     }
     tracing::info!(failure, "process exiting");
-    if let Some(failure) = failure.filter(|_| !world.with(|it| it.host(process.id).is_unreliable()))
+    if let Some(failure) =
+        failure.filter(|_| !world.with_state(|it| it.host(process.id).is_unreliable()))
     {
         world.report_violation(format_args!("broker {} exited: {failure}", process.id));
     }
-    world.with(|state| state.host(process.id).kill(false));
+    world.with_state(|state| state.host(process.id).kill(false));
 }
 
-fn open(
+fn open_replica_manager(
     world: &World,
     process: &Process,
     disks: Vec<(String, Arc<Disk>)>,
@@ -214,12 +215,12 @@ fn open(
 }
 
 /// The body of a broker thread.
-type Work = Box<dyn FnOnce(&World, &Broker) + Send>;
+type ThreadBody = Box<dyn FnOnce(&World, &Broker) + Send>;
 
 /// Runs the broker until it is killed, has shut down, or hits a fatal error.
 fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     let Broker { process, replicas } = &**broker;
-    let spawn = |name: &str, work: Work| -> Thread {
+    let spawn = |name: &str, work: ThreadBody| -> Thread {
         let broker = broker.clone();
         world.spawn(format!("{}:{name}", process.id), move |world| work(world, &broker))
     };
@@ -227,7 +228,7 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
         *process.broker.lock() = Some(broker.clone());
     }
     let mut workers = vec![
-        spawn("publisher", Box::new(publish)),
+        spawn("publisher", Box::new(run_metadata_publisher)),
         spawn("housekeeping", Box::new(|_, broker| run_housekeeping(broker))),
         spawn("isr", Box::new(lifecycle::run_isr_changes)),
         spawn("leader-checks", Box::new(follower::run_leader_checks)),
@@ -247,7 +248,7 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     world.published.notify();
     workers.into_iter().for_each(|worker| _ = worker.join());
     while 1 < Arc::strong_count(&process.requests) {
-        pause(Duration::from_millis(10));
+        sleep(Duration::from_millis(10));
     }
     mover.expect("simulated threads always start").stop();
     replicas.cleaner.stop();
@@ -260,15 +261,19 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
 }
 
 /// The metadata publisher: applies new images, sometimes late, and retries operations that ran out of resources.
-fn publish(world: &World, broker: &Broker) {
+fn run_metadata_publisher(world: &World, broker: &Broker) {
     let Broker { process, replicas } = broker;
     let (node, mut last) = (&replicas.node, Arc::new(ClusterImage::new()));
     while process.is_serving() {
         let image = if broker.is_connected(world) { world.image() } else { last.clone() };
         if last.end() == image.end() {
-            let retry = replicas.directories.retry_due();
+            let retry = replicas.directories.wait_for_due_retries();
             if world.published.block_on(Duration::from_secs(1), retry).is_none() {
-                pause(millis_below(if random(|random| random.once_in(20)) { 500 } else { 5 }));
+                sleep(random_millis_below(if with_random(|random| random.once_in(20)) {
+                    500
+                } else {
+                    5
+                }));
                 continue;
             }
         }
@@ -283,12 +288,12 @@ fn publish(world: &World, broker: &Broker) {
         replicas.directories.add_retries(&mut delta, &image);
         if !delta.is_empty() {
             replicas.apply_configs(&delta, &image, false);
-            replicas.apply(&delta, &image);
+            replicas.apply_metadata(&delta, &image);
         }
         let may_be_incomplete = replicas.directories.has_incomplete_replicas()
             || 0 < replicas.directories.offline_count();
-        if world.plan.may_mislead_recovery() && may_be_incomplete {
-            world.with(|state| state.history.has_lost_replicas = true);
+        if world.plan.may_report_false_data_loss() && may_be_incomplete {
+            world.with_state(|state| state.history.has_lost_replicas = true);
         }
         node.image.store(image.clone());
         node.published.send_replace(image.end());

@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, Sequence
 use crate::disk::Disk;
 use crate::history::Serial;
 use crate::process::Broker;
-use crate::scheduler::{millis_below, now, random};
+use crate::scheduler::{now, random_millis_below, with_random};
 use crate::world::{Stage, World};
 
 pub(crate) const MAX_BATCH_RECORDS: u64 = 3;
@@ -20,17 +20,19 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends requests until the faults stop.
 pub(crate) fn run_producer(world: &World, producer: u8) {
-    while world.sleep_in_stage(Stage::Faults, millis_below(world.plan.produce_millis)) {
-        let id = random(|random| *random.choose(&world.broker_ids()));
-        let acks = random(|random| *random.choose(&[Acks::All, Acks::All, Acks::Leader]));
-        for _ in 0..random(|random| *random.choose(&[1, 1, 1, 5])) {
+    while world.sleep_in_stage(Stage::Faults, random_millis_below(world.plan.produce_millis)) {
+        let id = with_random(|random| *random.choose(&world.broker_ids()));
+        let acks = with_random(|random| *random.choose(&[Acks::All, Acks::All, Acks::Leader]));
+        for _ in 0..with_random(|random| *random.choose(&[1, 1, 1, 5])) {
             let single_partition = world.plan.is_single_partition_at(now()).then(|| {
                 let partitions = world.partitions();
-                partitions.get(random(|it| it.index(partitions.len().max(1)))).map(|(id, _)| *id)
+                partitions
+                    .get(with_random(|it| it.index(partitions.len().max(1))))
+                    .map(|(id, _)| *id)
             });
             produce(world, (producer, acks), id, |partition| match single_partition {
                 Some(single_partition) => single_partition == Some(partition),
-                None => !random(|random| random.once_in(3)),
+                None => !with_random(|random| random.once_in(3)),
             });
         }
     }
@@ -56,7 +58,7 @@ pub(crate) fn produce(
     let appended: Vec<_> = chosen
         .filter_map(|it| append(world, &broker, &it, (producer, acks)).map(|sent| (it, sent)))
         .collect();
-    world.with(|state| state.host(id).appended).notify();
+    world.with_state(|state| state.host(id).appended).notify();
     let (deadline, mut acknowledged) = (now() + REQUEST_TIMEOUT, Vec::new());
     for (partition, (appended, serials)) in appended.into_iter().filter(|_| acks == Acks::All) {
         let committed = partition.wait_until_committed(&appended);
@@ -64,11 +66,11 @@ pub(crate) fn produce(
         if committed != Some(Ok(())) || !broker.process.is_alive() {
             continue;
         }
-        world.count("records acknowledged", serials.len());
+        world.count_event("records acknowledged", serials.len());
         acknowledged.push(partition.id());
         for (offset, serial) in (appended.base_offset.0..).map(Offset).zip(serials) {
-            if let Err(problem) =
-                world.with(|state| state.history.commit(partition.id(), offset, serial))
+            if let Err(problem) = world
+                .with_state(|state| state.history.mark_committed(partition.id(), offset, serial))
             {
                 world.report_violation(format_args!(
                     "{} on broker {id}: {problem}",
@@ -90,33 +92,36 @@ fn append(
     let _request = broker.process.begin_request()?;
     let wall = broker.replicas.node.clock.wall();
     let mut batch = BatchBuilder::new(Compression::None);
-    if random(|random| random.once_in(8)) {
-        let id = ProducerId(random(|random| random.below(1 << 40)));
+    if with_random(|random| random.once_in(8)) {
+        let id = ProducerId(with_random(|random| random.below(1 << 40)));
         batch = batch.producer(id, ProducerEpoch(0), Sequence(0));
     }
     let record = |_| {
         // Most keys are overwritten soon; some never are.
-        let key = random(|it| if it.once_in(6) { it.bits() } else { it.below(4) });
+        let key = with_random(|it| if it.once_in(6) { it.next_u64() } else { it.below(4) });
         let key = Bytes::from(format!("{producer}-{key}"));
-        let len = random(|random| *random.choose(&[8, 40, 40, 150, 600]));
-        let (serial, value) =
-            world.with(|it| it.history.send(partition.id(), key.clone(), len, now()));
+        let len = with_random(|random| *random.choose(&[8, 40, 40, 150, 600]));
+        let (serial, value) = world
+            .with_state(|it| it.history.register_sent(partition.id(), key.clone(), len, now()));
         batch.push_pair(wall.timestamp(), Some(&key), Some(&value));
         serial
     };
     let serials: Vec<_> =
-        (0..=random(|random| random.below(MAX_BATCH_RECORDS))).map(record).collect();
+        (0..=with_random(|random| random.below(MAX_BATCH_RECORDS))).map(record).collect();
     let records = batch.build().expect("the batch is small");
     let request = ClientBatch { records, version: 13, acks, admission: Admission::default() };
     let code = match partition.append_from_client(std::iter::once(request), wall).pop()? {
         Ok(appended) => return Some((appended, serials)),
         Err(rejection) => rejection.code,
     };
-    if broker.process.is_alive() && !world.with(|state| state.host(broker.id()).has_io_error) {
-        world.with(|state| serials.iter().for_each(|serial| state.history.reject(*serial)));
+    if broker.process.is_alive() && !world.with_state(|state| state.host(broker.id()).has_io_error)
+    {
+        world.with_state(|state| {
+            serials.iter().for_each(|serial| state.history.mark_rejected(*serial))
+        });
         if code == ErrorCode::KafkaStorageError {
-            world.count("batches rejected by a shortage", 1);
-            world.with(|it| {
+            world.count_event("batches rejected by a shortage", 1);
+            world.with_state(|it| {
                 it.history.partition_mut(partition.id()).last_rejection = Some((broker.id(), now()))
             });
         } else if !code.retriable() {

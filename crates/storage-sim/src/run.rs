@@ -8,8 +8,8 @@ use ottla_partitions::Acks;
 use parking_lot::Mutex;
 
 use crate::plan::Plan;
-use crate::scheduler::{self, now, random};
-use crate::world::{Counts, Findings, Stage, World};
+use crate::scheduler::{self, now, with_random};
+use crate::world::{EventCounts, RunResults, Stage, World};
 use crate::{faults, full_disk_liveness, invariants, operator, process, producer};
 
 /// How long a cluster may take to become healthy once the faults have stopped.
@@ -22,7 +22,7 @@ pub struct Report {
     /// The first invariant that was violated, and when.
     pub violation: Option<String>,
     /// Event counts.
-    pub counts: Counts,
+    pub counts: EventCounts,
     /// Simulated time.
     pub time: Duration,
     /// Number of times a thread was scheduled.
@@ -41,12 +41,12 @@ pub fn run_seed(seed: u64) -> Report {
         .build()
         .expect("building a runtime without drivers cannot fail");
     let _entered = runtime.enter();
-    let findings = Arc::new(Mutex::new(Findings::default()));
+    let findings = Arc::new(Mutex::new(RunResults::default()));
     let world_findings = findings.clone();
     let outcome = scheduler::simulate(seed, move || {
-        run_stages(&World::new(random(Plan::draw), world_findings))
+        run_stages(&World::new(with_random(Plan::generate), world_findings))
     });
-    let Findings { violation, counts } = std::mem::take(&mut *findings.lock());
+    let RunResults { violation, counts } = std::mem::take(&mut *findings.lock());
     let (time, turns, digest) = (outcome.time, outcome.turns, outcome.digest);
     Report { violation: violation.or(outcome.failure), counts, time, turns, digest }
 }
@@ -67,7 +67,7 @@ fn run_stages(world: &Arc<World>) {
         world.spawn("producer-0".to_owned(), |world| producer::run_producer(world, 0)),
         world.spawn("producer-1".to_owned(), |world| producer::run_producer(world, 1)),
         world.spawn("verifier".to_owned(), |world| invariants::run_verifier(world)),
-        world.spawn("overdue".to_owned(), |world| full_disk_liveness::run_overdue_checker(world)),
+        world.spawn("overdue".to_owned(), |world| full_disk_liveness::run_full_disk_checker(world)),
         world.spawn("faults".to_owned(), faults::run_fault_injector),
     ];
     world.sleep_in_stage(Stage::Faults, world.plan.duration);
@@ -77,14 +77,16 @@ fn run_stages(world: &Arc<World>) {
     repair_hosts(world);
     wait_until_healthy(world);
     tracing::warn!("crashing all brokers");
-    world.with(|state| state.hosts.iter_mut().for_each(|host| host.kill(world.plan.cuts_power())));
+    world.with_state(|state| {
+        state.hosts.iter_mut().for_each(|host| host.kill(world.plan.cuts_power()))
+    });
     wait_until_healthy(world);
     world.enter_stage(Stage::Finished);
 }
 
 /// Clears the disk faults and enlarges all disks. Only machines with an I/O error are restarted.
 fn repair_hosts(world: &World) {
-    world.with(|state| {
+    world.with_state(|state| {
         for host in &mut state.hosts {
             for volume in &mut host.volumes {
                 volume.capacity = 100 * world.plan.disk_bytes;

@@ -103,7 +103,12 @@ pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> Simul
     let mut state = executor.state.borrow_mut();
     // Dropping a suspended coroutine would run destructors that wait for other threads.
     state.threads.drain(..).filter_map(|thread| thread.coroutine).for_each(std::mem::forget);
-    SimulationOutcome { time: state.now, turns: state.turns, digest: state.random.bits(), failure }
+    SimulationOutcome {
+        time: state.now,
+        turns: state.turns,
+        digest: state.random.next_u64(),
+        failure,
+    }
 }
 
 impl Executor {
@@ -202,7 +207,7 @@ impl Scheduler for Executor {
         }
     }
 
-    fn contend(&self) {
+    fn yield_on_contention(&self) {
         self.suspend(|state, id| state.contending.push(id));
     }
 
@@ -232,12 +237,12 @@ impl Scheduler for Executor {
         self.origin + self.state.borrow().now
     }
 
-    fn wall(&self) -> SystemTime {
+    fn wall_time(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + EPOCH + self.state.borrow().now
     }
 
     fn random_byte(&self) -> u8 {
-        self.state.borrow_mut().random.bits().to_be_bytes()[0]
+        self.state.borrow_mut().random.next_u64().to_be_bytes()[0]
     }
 }
 
@@ -251,20 +256,20 @@ pub(crate) fn now() -> Duration {
 }
 
 /// The time and the running thread's name, for a log line. Returns `None` outside a simulated thread.
-pub(crate) fn context() -> Option<(Duration, String)> {
+pub(crate) fn time_and_thread_name() -> Option<(Duration, String)> {
     let executor = CURRENT.with_borrow(Clone::clone)?;
     let state = executor.state.try_borrow().ok()?;
     Some((state.now, state.threads.get(state.running?)?.name.clone()))
 }
 
 /// Draws from the run's random number generator.
-pub(crate) fn random<T>(draw: impl FnOnce(&mut Random) -> T) -> T {
+pub(crate) fn with_random<T>(draw: impl FnOnce(&mut Random) -> T) -> T {
     draw(&mut executor().state.borrow_mut().random)
 }
 
 /// A random duration below `limit` milliseconds.
-pub(crate) fn millis_below(limit: u64) -> Duration {
-    Duration::from_micros(random(|random| random.below(limit * 1_000)))
+pub(crate) fn random_millis_below(limit: u64) -> Duration {
+    Duration::from_micros(with_random(|random| random.below(limit * 1_000)))
 }
 
 /// May let other threads run.
@@ -272,7 +277,7 @@ pub(crate) fn preempt() {
     executor().preempt();
 }
 
-pub(crate) fn pause(time: Duration) {
+pub(crate) fn sleep(time: Duration) {
     executor().block(SLEEP, Some(time));
 }
 

@@ -20,7 +20,7 @@ use crate::process::{Broker, Process};
 use crate::scheduler::{Signal, now};
 
 /// Event counts, by name.
-pub type Counts = BTreeMap<String, u64>;
+pub type EventCounts = BTreeMap<String, u64>;
 
 /// The stages of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,15 +32,15 @@ pub(crate) enum Stage {
 
 /// Results that outlive a run.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct RunResults {
     pub(crate) violation: Option<String>,
-    pub(crate) counts: Counts,
+    pub(crate) counts: EventCounts,
 }
 
 pub(crate) struct World {
     pub(crate) plan: Plan,
     state: Mutex<State>,
-    findings: Arc<Mutex<Findings>>,
+    findings: Arc<Mutex<RunResults>>,
     /// Notified when the metadata changes.
     pub(crate) published: Signal,
     stage_changed: Signal,
@@ -65,7 +65,7 @@ impl State {
 }
 
 impl World {
-    pub(crate) fn new(plan: Plan, findings: Arc<Mutex<Findings>>) -> Arc<Self> {
+    pub(crate) fn new(plan: Plan, findings: Arc<Mutex<RunResults>>) -> Arc<Self> {
         let hosts = (1..=plan.brokers).map(|id| Host::new(NodeId(id), &plan)).collect();
         let (controller, history) = (ActiveController::new(), History::default());
         let state = Mutex::new(State { stage: Stage::Faults, controller, hosts, history });
@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Accesses the shared state without yielding to another thread.
-    pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         work(&mut self.state.try_lock().expect("no thread yields while holding the state lock"))
     }
 
@@ -93,11 +93,11 @@ impl World {
     }
 
     pub(crate) fn stage(&self) -> Stage {
-        self.with(|state| state.stage)
+        self.with_state(|state| state.stage)
     }
 
     pub(crate) fn enter_stage(&self, stage: Stage) {
-        self.with(|state| state.stage = state.stage.max(stage));
+        self.with_state(|state| state.stage = state.stage.max(stage));
         self.stage_changed.notify();
     }
 
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    pub(crate) fn count(&self, event: &str, times: usize) {
+    pub(crate) fn count_event(&self, event: &str, times: usize) {
         let counts = &mut self.findings.lock().counts;
         match counts.get_mut(event) {
             Some(count) => *count += times as u64,
@@ -127,7 +127,7 @@ impl World {
     }
 
     pub(crate) fn image(&self) -> SharedImage {
-        self.with(|state| state.controller.image.clone())
+        self.with_state(|state| state.controller.image.clone())
     }
 
     /// All partitions in the committed metadata.
@@ -148,16 +148,16 @@ impl World {
 
     /// The broker with this id, if it has opened its directories and is not shutting down.
     pub(crate) fn broker(&self, id: NodeId) -> Option<Arc<Broker>> {
-        self.with(|state| state.host(id).process.as_deref().and_then(Process::broker))
+        self.with_state(|state| state.host(id).process.as_deref().and_then(Process::broker))
     }
 
-    pub(crate) fn request(&self, request: Request) -> Response {
+    pub(crate) fn send_to_controller(&self, request: Request) -> Response {
         self.with_controller(|controller| controller.handle(request))
     }
 
     /// Calls the controller and publishes the resulting metadata.
     pub(crate) fn with_controller<T>(&self, call: impl FnOnce(&mut ActiveController) -> T) -> T {
-        self.with(|State { controller, history, .. }| {
+        self.with_state(|State { controller, history, .. }| {
             let before = controller.image.clone();
             let result = call(controller);
             if before.end() == controller.image.end() {

@@ -42,7 +42,7 @@ pub fn send_signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
 ///
 /// # Errors
 /// `parent` is not this process's parent, or the operating system does not support this.
-pub fn end_with_parent(parent: u32) -> io::Result<()> {
+pub fn kill_on_parent_exit(parent: u32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     let current_parent = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get());
@@ -71,6 +71,6 @@ mod tests {
     fn invalid_pids_are_rejected() {
         assert!(send_signal(0, ProcessSignal::Kill).is_err());
         assert!(send_signal(u32::MAX, ProcessSignal::Kill).is_err());
-        assert!(end_with_parent(u32::MAX).is_err());
+        assert!(kill_on_parent_exit(u32::MAX).is_err());
     }
 }

@@ -28,7 +28,7 @@ const DIRECT_IO: OFlags = OFlags::empty();
 ///
 /// # Errors
 /// Same as `open`.
-pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+pub fn open_without_atime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     open_with_optional_flags(options, NO_ATIME, path)
 }
 
@@ -37,7 +37,7 @@ pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File
 ///
 /// # Errors
 /// Same as `open`.
-pub fn open_for_blocks(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+pub fn open_for_direct_io(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     open_with_optional_flags(options, DIRECT_IO, path)
 }
 
@@ -179,10 +179,10 @@ mod tests {
         let path = dir.join("file");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true);
-        let file = open_for_blocks(&mut options, &path).unwrap();
+        let file = open_for_direct_io(&mut options, &path).unwrap();
         write_all_at(&file, &[b"ab", b"c"], 1).unwrap();
         drop(file);
-        let file = open_for_reads(&mut options, &path).unwrap();
+        let file = open_without_atime(&mut options, &path).unwrap();
         write_all_at(&file, &[b"d"], 4).unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"\0abcd");
         std::fs::remove_dir_all(&dir).unwrap();

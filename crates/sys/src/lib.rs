@@ -1,8 +1,8 @@
 //! Safe interfaces to the Linux features that Ottla needs and the standard library lacks.
 //!
 //! All OS-specific code is in this crate, with simple fallbacks for other systems, so that no other crate needs a
-//! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `map.rs`, `lock.rs` and `gss/`, with
-//! a justification at each call.
+//! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs` and
+//! `gss/`, with a justification at each call.
 //!
 //! This crate contains no policy. Its only state is the addresses of mapped files and, in a simulation, the scheduler.
 
@@ -14,7 +14,7 @@ mod child;
 mod file;
 mod gss;
 mod lock;
-mod map;
+mod mapped_file;
 mod memory;
 mod port;
 mod process;
@@ -22,16 +22,16 @@ mod random;
 mod service;
 mod space;
 
-pub use child::{ProcessSignal, end_with_parent, send_signal};
+pub use child::{ProcessSignal, kill_on_parent_exit, send_signal};
 pub use file::{
-    is_resident, is_writable, make_resident, open_for_blocks, open_for_reads, sendfile,
+    is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,
 };
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use lock::lock_exclusive;
-pub use map::MappedFile;
+pub use mapped_file::MappedFile;
 pub use memory::{memory_max, release_free_memory};
-pub use port::{ConnectionOwner, PortHolder, connected_process, port_holder};
+pub use port::{ConnectionOwner, PortHolder, find_connection_owner, port_holder};
 pub use process::{
     OpenFiles, ProcessUsage, is_near_open_files_max, open_files, open_files_max, process_usage,
     raise_open_files_max,
@@ -40,10 +40,22 @@ pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};
 pub use space::{DiskSpace, allocate, disk_space, writable_space};
 
-/// Deprecated alias of [`ProcessSignal`]; a re-export, so that its variants can still be imported.
 #[deprecated(since = "0.1.2", note = "renamed to `ProcessSignal`")]
 #[doc(hidden)]
 pub use ProcessSignal as Notice;
+/// Deprecated alias of [`ProcessSignal`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `find_connection_owner`")]
+#[doc(hidden)]
+pub use find_connection_owner as connected_process;
+#[deprecated(since = "0.1.2", note = "renamed to `kill_on_parent_exit`")]
+#[doc(hidden)]
+pub use kill_on_parent_exit as end_with_parent;
+#[deprecated(since = "0.1.2", note = "renamed to `open_for_direct_io`")]
+#[doc(hidden)]
+pub use open_for_direct_io as open_for_blocks;
+#[deprecated(since = "0.1.2", note = "renamed to `open_without_atime`")]
+#[doc(hidden)]
+pub use open_without_atime as open_for_reads;
 
 /// Deprecated alias of [`send_signal`].
 #[deprecated(since = "0.1.2", note = "renamed to `send_signal`")]

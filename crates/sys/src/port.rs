@@ -46,7 +46,7 @@ pub enum ConnectionOwner {
 ///
 /// # Errors
 /// `/proc` is not available, as on systems other than Linux.
-pub fn connected_process(
+pub fn find_connection_owner(
     near: SocketAddrV4,
     far: SocketAddrV4,
     candidates: &[u32],
@@ -123,14 +123,14 @@ mod tests {
         let (from, to) = (v4(near.local_addr().unwrap()), v4(near.peer_addr().unwrap()));
         let own_pid = std::process::id();
         assert_eq!(
-            connected_process(from, to, &[1, own_pid]).unwrap(),
+            find_connection_owner(from, to, &[1, own_pid]).unwrap(),
             ConnectionOwner::Of(own_pid)
         );
-        assert_eq!(connected_process(from, to, &[]).unwrap(), ConnectionOwner::Foreign);
+        assert_eq!(find_connection_owner(from, to, &[]).unwrap(), ConnectionOwner::Foreign);
         // Another connection may have the same local port, to another address.
         let elsewhere = SocketAddrV4::new(*to.ip(), 1);
         assert_eq!(
-            connected_process(from, elsewhere, &[own_pid]).unwrap(),
+            find_connection_owner(from, elsewhere, &[own_pid]).unwrap(),
             ConnectionOwner::Unlisted
         );
     }

@@ -6,7 +6,7 @@
 /// If the operating system cannot provide random bytes, without which no id can be generated.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     #[cfg(feature = "simulation")]
-    if let Some(scheduler) = crate::threads::installed() {
+    if let Some(scheduler) = crate::threads::current_scheduler() {
         return [(); N].map(|()| scheduler.random_byte());
     }
     let mut bytes = [0; N];

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ottla_metrics::{label, table as names};
-use ottla_partitions::{LastPass, Partition};
+use ottla_partitions::{CleanerPassMetrics, Partition};
 
-use crate::gauges::{count, number};
+use crate::gauges::{u64_to_f64, usize_to_f64};
 use crate::overview::PartitionOverview;
 use crate::{Telemetry, register_gauge};
 
-type PassMetric = fn(&LastPass) -> f64;
+type PassMetric = fn(&CleanerPassMetrics) -> f64;
 
 /// Registers the cleaner's gauges. As in Kafka, percentages and seconds are truncated to integers.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
@@ -27,10 +27,10 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let passes = s.replicas.cleaner.last_passes();
         let written = passes.iter().map(|pass| pass.stats.written_bytes).sum();
         let read = passes.iter().map(|pass| pass.stats.read_bytes).sum::<u64>().max(1);
-        (100.0 * number(written) / number(read)).trunc()
+        (100.0 * u64_to_f64(written) / u64_to_f64(read)).trunc()
     });
     register_gauge(telemetry, &names::CLEANER_DEAD_THREADS, &[], |s| {
-        count(s.replicas.cleaner.dead_threads())
+        usize_to_f64(s.replicas.cleaner.dead_threads())
     });
     register_gauge(telemetry, &names::CLEANER_DIRTIEST, &[], |s| {
         (100.0 * s.replicas.cleaner.max_dirty_ratio()).trunc()
@@ -39,20 +39,29 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let since = s.replicas.cleaner.last_scan_time().map(|at| s.node.clock.now().since(at));
         since.map_or(0.0, |since| (1000.0 * since.as_secs_f64()).trunc())
     });
-    register_gauge(telemetry, &names::SCRUB_BYTES, &[], |s| number(s.replicas.scrub.bytes()));
-    register_gauge(telemetry, &names::SCRUB_PASSES, &[], |s| number(s.replicas.scrub.passes()));
-    register_gauge(telemetry, &names::SCRUB_DAMAGED, &[], |s| number(s.replicas.scrub.corrupt()));
+    register_gauge(telemetry, &names::SCRUB_BYTES, &[], |s| {
+        u64_to_f64(s.replicas.scrub.bytes_verified())
+    });
+    register_gauge(telemetry, &names::SCRUB_PASSES, &[], |s| {
+        u64_to_f64(s.replicas.scrub.completed_passes())
+    });
+    register_gauge(telemetry, &names::SCRUB_DAMAGED, &[], |s| {
+        u64_to_f64(s.replicas.scrub.corrupt_partition_count())
+    });
     for (dir_index, path) in telemetry.replicas.directories.paths().enumerate() {
         let labels = label::Directory { path }.pairs();
         register_gauge(telemetry, &names::UNCLEANABLE_PARTITIONS, &labels, move |s| {
-            count(uncleanable_partitions(s, dir_index).len())
+            usize_to_f64(uncleanable_partitions(s, dir_index).len())
         });
         register_gauge(telemetry, &names::UNCLEANABLE_BYTES, &labels, move |s| {
             let now = s.node.clock.wall();
             let bytes = uncleanable_partitions(s, dir_index).into_iter().map(|partition| {
-                partition.cleanable(now).and_then(Result::ok).map_or(0, |found| found.dirty_bytes)
+                partition
+                    .cleanable_range(now)
+                    .and_then(Result::ok)
+                    .map_or(0, |found| found.dirty_bytes)
             });
-            number(bytes.sum())
+            u64_to_f64(bytes.sum())
         });
     }
 }
@@ -60,5 +69,5 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 fn uncleanable_partitions(telemetry: &Telemetry, dir_index: usize) -> Vec<Arc<Partition>> {
     let overview = PartitionOverview::current(telemetry);
     let all = overview.partitions.iter().filter(|row| row.stats.uncleanable);
-    all.map(|row| row.partition.clone()).filter(|it| it.directory() == dir_index).collect()
+    all.map(|row| row.partition.clone()).filter(|it| it.dir_index() == dir_index).collect()
 }

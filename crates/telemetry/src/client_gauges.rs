@@ -6,14 +6,14 @@ use std::sync::Arc;
 use ottla_metrics::{Labels, label, table as names};
 
 use crate::client_metrics::TelemetryCounts;
-use crate::gauges::{count, number};
-use crate::{Telemetry, register_gauge, register_table};
+use crate::gauges::{u64_to_f64, usize_to_f64};
+use crate::{Telemetry, register_gauge, register_gauge_table};
 
 type CounterMetric = fn(&TelemetryCounts) -> u64;
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::CLIENT_INSTANCES, &[], |s| {
-        count(s.client_metrics.counts().clients)
+        usize_to_f64(s.client_metrics.counts().clients)
     });
     let counters: [(_, CounterMetric); 4] = [
         (&names::CLIENT_THROTTLES, |counts| counts.throttled),
@@ -23,10 +23,10 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, counter) in counters {
         register_gauge(telemetry, definition, &[], move |s| {
-            number(counter(&s.client_metrics.counts()))
+            u64_to_f64(counter(&s.client_metrics.counts()))
         });
     }
-    register_table(telemetry, &[&names::CLIENT_SOFTWARE], |s| {
+    register_gauge_table(telemetry, &[&names::CLIENT_SOFTWARE], |s| {
         let mut software: BTreeMap<Labels, usize> = BTreeMap::new();
         for client in s.clients.all() {
             let reported =
@@ -41,6 +41,6 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             };
             *software.entry(labels.pairs().into()).or_default() += 1;
         }
-        software.into_iter().map(|(labels, open)| (labels, vec![count(open)])).collect()
+        software.into_iter().map(|(labels, open)| (labels, vec![usize_to_f64(open)])).collect()
     });
 }

@@ -151,7 +151,7 @@ impl ClientMetrics {
     }
 
     /// Rejects a push with an unsupported compression type; the client's next subscription request is not throttled.
-    pub fn reject_codec(&self, id: Uuid) -> ErrorCode {
+    pub fn reject_unsupported_compression(&self, id: Uuid) -> ErrorCode {
         if let Some(client) = self.state.lock().clients.get_mut(&id) {
             client.may_resubscribe = true;
         }
@@ -385,7 +385,7 @@ mod tests {
         image
     }
 
-    fn java() -> ClientAttributes {
+    fn java_client_attributes() -> ClientAttributes {
         vec![
             ("client_software_name", "apache-kafka-java".to_owned()),
             ("client_software_version", "4.3.1".to_owned()),
@@ -401,7 +401,7 @@ mod tests {
         let check = |subscriptions: &[(&str, &str)], expected: &str| {
             let effective = ClientMetrics::default();
             let effective = effective
-                .get_subscription(&image(subscriptions), Uuid::ONE, java(), at(0))
+                .get_subscription(&image(subscriptions), Uuid::ONE, java_client_attributes(), at(0))
                 .unwrap();
             let actual = format!("{} every {:?}", effective.metrics.join(","), effective.interval);
             assert_eq!(actual, expected, "{subscriptions:?}");
@@ -427,11 +427,17 @@ mod tests {
         let initial = image(&[("a", "metrics=*; interval.ms=10000")]);
         let get = |image: &ClusterImage, seconds| {
             clients
-                .get_subscription(image, Uuid::ONE, java(), at(seconds))
+                .get_subscription(image, Uuid::ONE, java_client_attributes(), at(seconds))
                 .map(|initial| initial.subscription)
         };
         let push = |id, terminating, seconds| {
-            clients.validate_push(&initial, (Uuid::ONE, java()), id, terminating, at(seconds))
+            clients.validate_push(
+                &initial,
+                (Uuid::ONE, java_client_attributes()),
+                id,
+                terminating,
+                at(seconds),
+            )
         };
         let id = get(&initial, 0).unwrap();
         assert_eq!(get(&initial, 1), Err(ErrorCode::ThrottlingQuotaExceeded));
@@ -446,7 +452,7 @@ mod tests {
         let other = image(&[("a", "metrics=a.; interval.ms=10000")]);
         assert_ne!(get(&other, 17).unwrap(), id, "the subscription has changed");
         assert!(get(&other, 17).is_err());
-        clients.reject_codec(Uuid::ONE);
+        clients.reject_unsupported_compression(Uuid::ONE);
         assert!(get(&other, 17).is_ok(), "the error permits an immediate subscription request");
         assert_eq!(push(id, true, 18), Ok(()));
         assert_eq!(
@@ -462,7 +468,7 @@ mod tests {
     fn inactive_clients_are_evicted() {
         let clients = ClientMetrics::default();
         let image = image(&[("a", "metrics=*; interval.ms=30000")]);
-        clients.get_subscription(&image, Uuid::ONE, java(), at(0)).unwrap();
+        clients.get_subscription(&image, Uuid::ONE, java_client_attributes(), at(0)).unwrap();
         clients.store(Uuid::ONE, &[]).unwrap();
         assert_eq!(clients.store(Uuid::ONE, b"no metrics"), Err(ErrorCode::InvalidRecord));
         clients.render(Format::Prometheus, at(90));

@@ -8,9 +8,11 @@ use ottla_metadata_service::quorum::RequestTimes;
 use ottla_metrics::{Columns, Row, label, table as names};
 use ottla_types::Offset;
 
-use crate::gauges::{count, from_bool, number};
-use crate::quorum::{last_applied, last_timestamp, metadata_lag_ms, quorum_thread_idle_ratio};
-use crate::{Telemetry, register_gauge, register_table};
+use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
+use crate::quorum::{
+    last_applied_offset, last_timestamp, metadata_lag_ms, quorum_thread_idle_ratio,
+};
+use crate::{Telemetry, register_gauge, register_gauge_table};
 
 type ImageMetric = fn(&ImageStats) -> usize;
 type CounterMetric = fn(&Stats) -> u64;
@@ -31,10 +33,10 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, metric) in metrics {
         register_gauge(telemetry, definition, &[], move |s| {
-            count(metric(&s.node.image.load().stats()))
+            usize_to_f64(metric(&s.node.image.load().stats()))
         });
     }
-    register_gauge(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied);
+    register_gauge(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied_offset);
     register_gauge(telemetry, &names::LAST_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::LAST_APPLIED_LAG, &[], |s| match stats(s).active {
         true => 0.0,
@@ -42,19 +44,19 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     });
     register_gauge(telemetry, &names::LAST_COMMITTED_OFFSET, &[], |s| {
         let end = s.quorum.status().high_watermark;
-        number(end.max(Offset(1)).0 - 1)
+        u64_to_f64(end.max(Offset(1)).0 - 1)
     });
-    register_gauge(telemetry, &names::ACTIVE_CONTROLLERS, &[], |s| from_bool(stats(s).active));
+    register_gauge(telemetry, &names::ACTIVE_CONTROLLERS, &[], |s| bool_to_f64(stats(s).active));
     register_gauge(telemetry, &names::NEW_CONTROLLERS, &[], |s| {
-        number(s.quorum.metrics().leader_changes.get())
+        u64_to_f64(s.quorum.metrics().leader_changes.get())
     });
-    register_gauge(telemetry, &names::IGNORED_STATIC_VOTERS, &[], ignores_voters);
+    register_gauge(telemetry, &names::IGNORED_STATIC_VOTERS, &[], static_voters_ignored_gauge);
     register_request_metrics(telemetry);
-    register_table(telemetry, &[&names::BROKER_REGISTRATION_STATE], |s| {
+    register_gauge_table(telemetry, &[&names::BROKER_REGISTRATION_STATE], |s| {
         let image = s.node.image.load();
-        image.brokers().values().map(|it| row(it, registration_state(it))).collect()
+        image.brokers().values().map(|it| broker_row(it, registration_state(it))).collect()
     });
-    register_table(telemetry, &[&names::SINCE_HEARTBEAT], time_since_heartbeat);
+    register_gauge_table(telemetry, &[&names::SINCE_HEARTBEAT], time_since_heartbeat);
 }
 
 fn stats(telemetry: &Telemetry) -> Stats {
@@ -62,9 +64,9 @@ fn stats(telemetry: &Telemetry) -> Stats {
 }
 
 /// 1 if `controller.quorum.voters` is set but ignored because the quorum is dynamic (KIP-853); otherwise 0.
-pub(super) fn ignores_voters(telemetry: &Telemetry) -> f64 {
+pub(super) fn static_voters_ignored_gauge(telemetry: &Telemetry) -> f64 {
     let is_dynamic = 0 < telemetry.quorum.kraft_version();
-    from_bool(is_dynamic && !telemetry.node.config.load().quorum.voters.is_empty())
+    bool_to_f64(is_dynamic && !telemetry.node.config.load().quorum.voters.is_empty())
 }
 
 fn register_request_metrics(telemetry: &Arc<Telemetry>) {
@@ -73,7 +75,7 @@ fn register_request_metrics(telemetry: &Arc<Telemetry>) {
         (&names::EXPIRED_SESSIONS, |stats| stats.expired_sessions),
     ];
     for (definition, counter) in counters {
-        register_gauge(telemetry, definition, &[], move |s| number(counter(&stats(s))));
+        register_gauge(telemetry, definition, &[], move |s| u64_to_f64(counter(&stats(s))));
     }
     let registry = &telemetry.node.metrics;
     // Register eagerly so that dashboards show zero before the first election.
@@ -87,7 +89,7 @@ fn register_request_metrics(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::CONTROLLER_IDLE, &[], quorum_thread_idle_ratio());
 }
 
-fn row(broker: &BrokerRegistration, value: f64) -> Row {
+fn broker_row(broker: &BrokerRegistration, value: f64) -> Row {
     let labels = label::Broker { broker: Arc::from(broker.id.to_string()) };
     (labels.pairs().into(), vec![value])
 }
@@ -113,7 +115,7 @@ fn time_since_heartbeat(telemetry: &Telemetry) -> Columns {
         let since = heartbeats
             .get(&broker.id)
             .map_or(session_timeout, |last| now.since(*last).min(session_timeout));
-        row(broker, number(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+        broker_row(broker, u64_to_f64(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
     };
     image.brokers().values().map(since).collect()
 }

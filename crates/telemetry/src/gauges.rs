@@ -8,7 +8,7 @@ use ottla_partitions::{MoveView, PartitionStats, QuotaSide};
 use ottla_types::{Offset, TopicPartition};
 
 use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
-use crate::{Telemetry, register_gauge, register_table};
+use crate::{Telemetry, register_gauge, register_gauge_table};
 
 type LeaderPredicate = fn(&LeaderSnapshot) -> bool;
 
@@ -28,20 +28,20 @@ pub fn register(telemetry: &Arc<Telemetry>) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
-pub(crate) fn number(value: u64) -> f64 {
+pub(crate) fn u64_to_f64(value: u64) -> f64 {
     value as f64
 }
 
-pub(crate) fn from_bool(value: bool) -> f64 {
+pub(crate) fn bool_to_f64(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
 
-pub(crate) fn count(value: usize) -> f64 {
-    number(u64::try_from(value).unwrap_or(u64::MAX))
+pub(crate) fn usize_to_f64(value: usize) -> f64 {
+    u64_to_f64(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
 fn sum_over_partitions(telemetry: &Telemetry, metric: impl Fn(&PartitionStats) -> usize) -> f64 {
-    count(
+    usize_to_f64(
         PartitionOverview::current(telemetry)
             .partitions
             .iter()
@@ -52,13 +52,13 @@ fn sum_over_partitions(telemetry: &Telemetry, metric: impl Fn(&PartitionStats) -
 
 fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::PARTITION_COUNT, &[], |s| {
-        count(PartitionOverview::current(s).partitions.len())
+        usize_to_f64(PartitionOverview::current(s).partitions.len())
     });
     register_gauge(telemetry, &names::LEADER_COUNT, &[], |s| {
         sum_over_partitions(s, |stats| stats.is_leader.into())
     });
     register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
-        count(crate::storage::offline_replica_count(s))
+        usize_to_f64(crate::storage::offline_replica_count(s))
     });
     let leader: [(_, LeaderPredicate); 4] = [
         (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),
@@ -68,7 +68,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, predicate) in leader {
         register_gauge(telemetry, definition, &[], move |s| {
-            count(
+            usize_to_f64(
                 PartitionOverview::current(s)
                     .led_partitions()
                     .filter(|(_, leader)| predicate(leader))
@@ -92,7 +92,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         &label::Fetcher { client: "ReplicaAlterLogDirs" }.pairs(),
         |s| {
             let lag = |view: MoveView| view.partition.stats().log_end.0.saturating_sub(view.end.0);
-            number(
+            u64_to_f64(
                 s.replicas.directories.move_views().into_iter().map(lag).max().unwrap_or_default(),
             )
         },
@@ -103,7 +103,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     }
     let fetchers = label::Fetcher { client: "Replica" }.pairs();
     register_gauge(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
-        number(
+        u64_to_f64(
             PartitionOverview::current(s)
                 .partitions
                 .iter()
@@ -119,13 +119,13 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         s.replicas.fetchers.min_fetch_rate(s.node.clock.now())
     });
     register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
-        count(s.replicas.fetchers.dead_fetcher_count())
+        usize_to_f64(s.replicas.fetchers.dead_fetcher_count())
     });
     let definitions = PARTITION_METRICS.map(|(definition, _)| definition);
-    register_table(telemetry, &definitions, |s| {
+    register_gauge_table(telemetry, &definitions, |s| {
         PartitionOverview::current(s).columns(&PARTITION_METRICS.map(|(_, metric)| metric))
     });
-    register_table(telemetry, &[&names::FETCHER_LAG], fetcher_lags);
+    register_gauge_table(telemetry, &[&names::FETCHER_LAG], fetcher_lags);
     let rates = [
         (&names::LEADER_REPLICATION_RATE, QuotaSide::Leader),
         (&names::FOLLOWER_REPLICATION_RATE, QuotaSide::Follower),
@@ -141,10 +141,10 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         sum_over_partitions(s, |stats| stats.producers)
     });
     register_gauge(telemetry, &names::FETCH_SESSIONS, &[], |s| {
-        count(s.server.fetch_sessions().open)
+        usize_to_f64(s.server.fetch_sessions().open)
     });
     register_gauge(telemetry, &names::FETCH_SESSION_PARTITIONS, &[], |s| {
-        count(s.server.fetch_sessions().partitions)
+        usize_to_f64(s.server.fetch_sessions().partitions)
     });
 }
 
@@ -153,12 +153,12 @@ type PartitionMetric = fn(&PartitionSnapshot) -> f64;
 /// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven have the names that
 /// Kafka Exporter uses, for compatibility.
 const PARTITION_METRICS: [(&Definition, PartitionMetric); 19] = [
-    (&names::LOG_SIZE, |snapshot| number(snapshot.stats.bytes)),
-    (&names::LOG_START_OFFSET, |snapshot| number(snapshot.stats.log_start.0)),
-    (&names::LOG_END_OFFSET, |snapshot| number(snapshot.stats.log_end.0)),
-    (&names::LOG_SEGMENTS, |snapshot| count(snapshot.stats.segments)),
-    (&names::LOG_RETENTION_SHARE, |snapshot| number(snapshot.stats.retention_percent)),
-    (&names::PARTITION_STABLE_LAG, |snapshot| number(snapshot.stats.unstable)),
+    (&names::LOG_SIZE, |snapshot| u64_to_f64(snapshot.stats.bytes)),
+    (&names::LOG_START_OFFSET, |snapshot| u64_to_f64(snapshot.stats.log_start.0)),
+    (&names::LOG_END_OFFSET, |snapshot| u64_to_f64(snapshot.stats.log_end.0)),
+    (&names::LOG_SEGMENTS, |snapshot| usize_to_f64(snapshot.stats.segments)),
+    (&names::LOG_RETENTION_SHARE, |snapshot| u64_to_f64(snapshot.stats.retention_percent)),
+    (&names::PARTITION_STABLE_LAG, |snapshot| u64_to_f64(snapshot.stats.unstable)),
     (&names::PARTITION_UNDER_REPLICATED, |snapshot| {
         leader_flag(snapshot, |leader| leader.isr < leader.replicas)
     }),
@@ -168,36 +168,40 @@ const PARTITION_METRICS: [(&Definition, PartitionMetric); 19] = [
     (&names::PARTITION_AT_MIN_ISR, |snapshot| {
         leader_flag(snapshot, |leader| leader.isr == leader.min_isr)
     }),
-    (&names::PARTITION_ISR, |snapshot| count(snapshot.leader.unwrap_or_default().isr)),
-    (&names::PARTITION_REPLICAS, |snapshot| count(snapshot.leader.unwrap_or_default().replicas)),
+    (&names::PARTITION_ISR, |snapshot| usize_to_f64(snapshot.leader.unwrap_or_default().isr)),
+    (&names::PARTITION_REPLICAS, |snapshot| {
+        usize_to_f64(snapshot.leader.unwrap_or_default().replicas)
+    }),
     (&names::REPLICA_LAG_SECONDS, |snapshot| {
         snapshot.replica_lag.map_or(f64::NAN, |lag| lag.as_secs_f64())
     }),
     (&names::EXPORTED_LEADER, |snapshot| {
         leader_value(snapshot, |leader| f64::from(leader.id.to_wire()))
     }),
-    (&names::EXPORTED_REPLICAS, |snapshot| leader_value(snapshot, |leader| count(leader.replicas))),
-    (&names::EXPORTED_ISR, |snapshot| leader_value(snapshot, |leader| count(leader.isr))),
+    (&names::EXPORTED_REPLICAS, |snapshot| {
+        leader_value(snapshot, |leader| usize_to_f64(leader.replicas))
+    }),
+    (&names::EXPORTED_ISR, |snapshot| leader_value(snapshot, |leader| usize_to_f64(leader.isr))),
     (&names::EXPORTED_UNDER_REPLICATED, |snapshot| {
-        leader_value(snapshot, |leader| from_bool(leader.isr < leader.replicas))
+        leader_value(snapshot, |leader| bool_to_f64(leader.isr < leader.replicas))
     }),
     (&names::EXPORTED_PREFERRED, |snapshot| {
-        leader_value(snapshot, |leader| from_bool(leader.preferred))
+        leader_value(snapshot, |leader| bool_to_f64(leader.preferred))
     }),
-    (&names::CURRENT_OFFSET, |snapshot| leader_offset(snapshot, snapshot.stats.high_watermark)),
-    (&names::OLDEST_OFFSET, |snapshot| leader_offset(snapshot, snapshot.stats.log_start)),
+    (&names::CURRENT_OFFSET, |snapshot| offset_if_leader(snapshot, snapshot.stats.high_watermark)),
+    (&names::OLDEST_OFFSET, |snapshot| offset_if_leader(snapshot, snapshot.stats.log_start)),
 ];
 
 fn leader_flag(snapshot: &PartitionSnapshot, predicate: LeaderPredicate) -> f64 {
-    from_bool(snapshot.leader.as_ref().is_some_and(predicate))
+    bool_to_f64(snapshot.leader.as_ref().is_some_and(predicate))
 }
 
 fn leader_value(snapshot: &PartitionSnapshot, metric: fn(&LeaderSnapshot) -> f64) -> f64 {
     snapshot.leader.as_ref().map_or(f64::NAN, metric)
 }
 
-fn leader_offset(snapshot: &PartitionSnapshot, offset: Offset) -> f64 {
-    if snapshot.stats.is_leader { number(offset.0) } else { f64::NAN }
+fn offset_if_leader(snapshot: &PartitionSnapshot, offset: Offset) -> f64 {
+    if snapshot.stats.is_leader { u64_to_f64(offset.0) } else { f64::NAN }
 }
 
 /// For each partition that this broker follows, how many records it lags behind the leader.
@@ -214,7 +218,7 @@ fn fetcher_lags(telemetry: &Telemetry) -> Columns {
             topic: Arc::from(topic.as_str()),
             partition: Arc::from(partition.to_string()),
         };
-        Some((labels.pairs().into(), vec![number(stats.lag)]))
+        Some((labels.pairs().into(), vec![u64_to_f64(stats.lag)]))
     };
     PartitionOverview::current(telemetry).partitions.iter().filter_map(row).collect()
 }

@@ -6,7 +6,7 @@ use ottla_coordinator_service::GroupMetrics;
 use ottla_group::{Counters, Stats};
 use ottla_metrics::{label, table as names};
 
-use crate::gauges::{count, number};
+use crate::gauges::{u64_to_f64, usize_to_f64};
 use crate::{Telemetry, register_gauge};
 
 type GroupMetric = fn(&GroupMetrics) -> usize;
@@ -22,7 +22,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (state, metric) in partitions {
         let labels = label::State { state }.pairs();
         register_gauge(telemetry, &names::COORDINATOR_PARTITIONS, &labels, move |s| {
-            count(metric(&group_metrics(s)))
+            usize_to_f64(metric(&group_metrics(s)))
         });
     }
     let groups: [(_, GroupMetric); 4] = [
@@ -34,14 +34,14 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (state, metric) in groups {
         let labels = label::State { state }.pairs();
         register_gauge(telemetry, &names::CLASSIC_GROUP_COUNT, &labels, move |s| {
-            count(metric(&group_metrics(s)))
+            usize_to_f64(metric(&group_metrics(s)))
         });
     }
     register_gauge(
         telemetry,
         &names::GROUP_COUNT,
         &label::Protocol { protocol: "classic" }.pairs(),
-        move |s| count(group_metrics(s).classic()),
+        move |s| usize_to_f64(group_metrics(s).classic_group_count()),
     );
     let groups: [(_, GroupMetric); 4] = [
         ("Empty", |metrics| metrics.consumer_empty),
@@ -52,19 +52,21 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (state, metric) in groups {
         let labels = label::State { state }.pairs();
         register_gauge(telemetry, &names::CONSUMER_GROUP_COUNT, &labels, move |s| {
-            count(metric(&group_metrics(s)))
+            usize_to_f64(metric(&group_metrics(s)))
         });
     }
     register_gauge(
         telemetry,
         &names::GROUP_COUNT,
         &label::Protocol { protocol: "consumer" }.pairs(),
-        move |s| count(group_metrics(s).consumer()),
+        move |s| usize_to_f64(group_metrics(s).consumer_group_count()),
     );
     register_share_groups(telemetry);
     register_streams_groups(telemetry);
     crate::shares::register(telemetry);
-    register_gauge(telemetry, &names::OFFSET_COUNT, &[], move |s| count(group_metrics(s).offsets));
+    register_gauge(telemetry, &names::OFFSET_COUNT, &[], move |s| {
+        usize_to_f64(group_metrics(s).offsets)
+    });
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
     // Kafka reports NaN if no coordinator partition was loaded recently.
     register_gauge(telemetry, &names::COORDINATOR_LOAD_AVG, &[], move |s| {
@@ -82,7 +84,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, counter) in counters {
         register_gauge(telemetry, definition, &[], move |s| {
-            number(counter(&group_metrics(s).counters))
+            u64_to_f64(counter(&group_metrics(s).counters))
         });
     }
 }
@@ -93,7 +95,7 @@ fn register_share_groups(telemetry: &Arc<Telemetry>) {
     for (state, metric) in groups {
         let labels = label::State { state }.pairs();
         register_gauge(telemetry, &names::SHARE_GROUP_COUNT, &labels, move |s| {
-            count(metric(&group_metrics(s)))
+            usize_to_f64(metric(&group_metrics(s)))
         });
     }
     register_gauge(
@@ -102,11 +104,11 @@ fn register_share_groups(telemetry: &Arc<Telemetry>) {
         &label::Protocol { protocol: "share" }.pairs(),
         |s| {
             let metrics = group_metrics(s);
-            count(metrics.share_empty + metrics.share_stable)
+            usize_to_f64(metrics.share_empty + metrics.share_stable)
         },
     );
     register_gauge(telemetry, &names::SHARE_GROUP_REBALANCES, &[], |s| {
-        number(group_metrics(s).share_rebalances)
+        u64_to_f64(group_metrics(s).share_rebalances)
     });
 }
 
@@ -116,15 +118,15 @@ fn register_streams_groups(telemetry: &Arc<Telemetry>) {
             telemetry,
             &names::STREAMS_GROUP_COUNT,
             &label::State { state }.pairs(),
-            move |s| count(group_metrics(s).streams.get(index).copied().unwrap_or(0)),
+            move |s| usize_to_f64(group_metrics(s).streams.get(index).copied().unwrap_or(0)),
         );
     }
     let labels = label::Protocol { protocol: "streams" }.pairs();
     register_gauge(telemetry, &names::GROUP_COUNT, &labels, |s| {
-        count(group_metrics(s).streams.iter().sum())
+        usize_to_f64(group_metrics(s).streams.iter().sum())
     });
     register_gauge(telemetry, &names::STREAMS_GROUP_REBALANCES, &[], |s| {
-        number(group_metrics(s).streams_rebalances)
+        u64_to_f64(group_metrics(s).streams_rebalances)
     });
 }
 
@@ -135,7 +137,7 @@ fn group_metrics(telemetry: &Telemetry) -> GroupMetrics {
 /// Registers the classic group metrics a second time, under the names that Kafka used before KIP-848.
 fn register_legacy_names(telemetry: &Arc<Telemetry>) {
     let legacy: [(_, GroupMetric); 6] = [
-        (&names::OLD_GROUPS, GroupMetrics::classic),
+        (&names::OLD_GROUPS, GroupMetrics::classic_group_count),
         (&names::OLD_GROUPS_EMPTY, |metrics| metrics.empty),
         (&names::OLD_GROUPS_PREPARING, |metrics| metrics.preparing_rebalance),
         (&names::OLD_GROUPS_COMPLETING, |metrics| metrics.completing_rebalance),
@@ -143,6 +145,8 @@ fn register_legacy_names(telemetry: &Arc<Telemetry>) {
         (&names::OLD_OFFSETS, |metrics| metrics.offsets),
     ];
     for (definition, metric) in legacy {
-        register_gauge(telemetry, definition, &[], move |s| count(metric(&group_metrics(s))));
+        register_gauge(telemetry, definition, &[], move |s| {
+            usize_to_f64(metric(&group_metrics(s)))
+        });
     }
 }

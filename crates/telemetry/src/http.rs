@@ -72,7 +72,7 @@ pub enum HttpError {
 }
 
 /// An HTTP port that is bound but not yet serving.
-pub struct BoundHttp {
+pub struct BoundHttpPort {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,
     credentials: Option<HttpCredentials>,
@@ -86,7 +86,7 @@ pub struct HttpServer {
     task: JoinHandle<()>,
 }
 
-impl BoundHttp {
+impl BoundHttpPort {
     /// Binds `ottla.http.listener`; returns `None` if it is disabled. If `optional` is set, a bind failure logs a
     /// warning and also returns `None`. With `tls`, the listener serves HTTPS.
     ///
@@ -126,18 +126,18 @@ const BACKLOG: u32 = 1024;
 
 impl HttpServer {
     /// Starts serving on a bound port.
-    pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttp) -> Self {
-        let BoundHttp { listener, tls, credentials, rules } = bound;
+    pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttpPort) -> Self {
+        let BoundHttpPort { listener, tls, credentials, rules } = bound;
         let address = listener.address();
         let mut routes = Router::new()
-            .route("/metrics", metrics(rules))
-            .route("/metrics/raw", metrics(Some(MetricsRules::default())))
+            .route("/metrics", metrics_route(rules))
+            .route("/metrics/raw", metrics_route(Some(MetricsRules::default())))
             .route("/jolokia", get(jolokia_version).post(jolokia_post))
             .route("/jolokia/", get(jolokia_version).post(jolokia_post))
             .route("/jolokia/{*path}", get(jolokia_get).post(jolokia_post))
-            .route("/scrub", get(scrub))
-            .route("/clients", get(clients))
-            .route("/quotas", get(quotas))
+            .route("/scrub", get(get_scrub_results))
+            .route("/clients", get(get_clients))
+            .route("/quotas", get(get_quota_usage))
             .route("/groups/history", get(group_history));
         if let Some(credentials) = credentials {
             let credentials = Arc::new(credentials);
@@ -146,11 +146,11 @@ impl HttpServer {
         }
         // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
         let routes = routes
-            .route("/startupz", get(started))
+            .route("/startupz", get(startup_probe))
             .route("/livez", get(|| async { "ok\n" }))
-            .route("/readyz", get(ready))
-            .route("/healthz", get(healthy))
-            .route("/readyz/in-sync", get(in_sync))
+            .route("/readyz", get(readiness_probe))
+            .route("/healthz", get(health_probe))
+            .route("/readyz/in-sync", get(in_sync_probe))
             .with_state(telemetry.clone());
         let (stop, mut stopped) = watch::channel(false);
         let task = tokio::spawn(async move {
@@ -192,7 +192,7 @@ fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
 
 /// A route that renders all metrics in the format of the `Accept` header. Broker metrics are named by `rules` or,
 /// without rules, as in Strimzi. Metrics pushed by Kafka clients are never renamed.
-fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
+fn metrics_route(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
     let rules = Arc::new(rules);
     get(async move |State(telemetry): State<Arc<Telemetry>>, headers: HeaderMap| {
         let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
@@ -244,8 +244,10 @@ async fn jolokia_get(
     Path(path): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Response {
-    jolokia(telemetry, move |jolokia, registry, now| jolokia.get(registry, now, &path, &query))
-        .await
+    run_jolokia_handler(telemetry, move |jolokia, registry, now| {
+        jolokia.get(registry, now, &path, &query)
+    })
+    .await
 }
 
 async fn jolokia_post(
@@ -253,14 +255,14 @@ async fn jolokia_post(
     Query(query): Query<Parameters>,
     body: Bytes,
 ) -> Response {
-    jolokia(telemetry, move |jolokia, registry, now| {
+    run_jolokia_handler(telemetry, move |jolokia, registry, now| {
         jolokia.post_with(registry, now, &query, &body)
     })
     .await
 }
 
 /// Handles Jolokia requests on a blocking thread, because bulk requests over many partitions are slow.
-async fn jolokia(
+async fn run_jolokia_handler(
     telemetry: Arc<Telemetry>,
     handler: impl FnOnce(&Jolokia, &Registry, (Duration, Duration)) -> JolokiaReply + Send + 'static,
 ) -> Response {
@@ -279,7 +281,7 @@ async fn jolokia(
 }
 
 /// The last scrub result of each partition.
-async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+async fn get_scrub_results(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let results = telemetry.replicas.scrub.results();
     let partitions = results.iter().map(|(partition, (at, result))| {
         let findings: Vec<_> = result.findings.iter().map(ToString::to_string).collect();
@@ -294,17 +296,17 @@ async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
         })
     });
     let report = json!({
-        "passes": telemetry.replicas.scrub.passes(),
+        "passes": telemetry.replicas.scrub.completed_passes(),
         "partitions": partitions.collect::<Vec<_>>(),
     });
-    json(&report)
+    json_response(&report)
 }
 
-async fn clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
-    json(&telemetry.clients.to_json(telemetry.node.clock.now()))
+async fn get_clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+    json_response(&telemetry.clients.to_json(telemetry.node.clock.now()))
 }
 
-async fn quotas(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+async fn get_quota_usage(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let usages = telemetry.server.quota_usage();
     let entries = usages.into_iter().map(|usage| {
         json!({
@@ -316,16 +318,16 @@ async fn quotas(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
             "throttledMs": usage.throttled_ms,
         })
     });
-    json(&entries.collect())
+    json_response(&entries.collect())
 }
 
 /// The recent history of the groups that this broker coordinates.
 async fn group_history(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let events = telemetry.coordinators.groups.history();
-    json(&events.iter().map(event).collect())
+    json_response(&events.iter().map(group_event_to_json).collect())
 }
 
-fn event(event: &GroupEvent) -> Value {
+fn group_event_to_json(event: &GroupEvent) -> Value {
     let (change, member, why) = match &event.what {
         GroupChange::Joined { member, client_id, client_host } => {
             ("joined", Some(member), Some(format!("{client_id} at {client_host}")))
@@ -357,13 +359,13 @@ fn event(event: &GroupEvent) -> Value {
     })
 }
 
-fn json(value: &Value) -> impl IntoResponse + use<> {
+fn json_response(value: &Value) -> impl IntoResponse + use<> {
     ([(header::CONTENT_TYPE, "application/json")], format!("{value}\n"))
 }
 
 /// The startup probe: succeeds once log recovery and metadata loading have finished. Restarting the node before then
 /// would only make the recovery start over.
-async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+async fn startup_probe(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     match telemetry.node.phase() {
         Some(BrokerPhase::Starting) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -375,17 +377,19 @@ async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
 
 /// The readiness probe. A node that rejects writes stays ready: consumers still read from it, and operators must reach
 /// it to free disk space.
-async fn ready(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
+async fn readiness_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     let (status, text) = readiness(&telemetry);
     (
         status,
-        storage::shortages(&telemetry).iter().fold(text.to_owned(), |all, line| all + line + "\n"),
+        storage::describe_resource_shortages(&telemetry)
+            .iter()
+            .fold(text.to_owned(), |all, line| all + line + "\n"),
     )
 }
 
 /// The health probe: succeeds if the node is ready and can read and write all of its replicas.
-async fn healthy(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
-    match (readiness(&telemetry), storage::problems(&telemetry)) {
+async fn health_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
+    match (readiness(&telemetry), storage::describe_storage_problems(&telemetry)) {
         ((StatusCode::OK, _), problems) if problems.is_empty() => {
             (StatusCode::OK, "healthy\n".to_owned())
         }
@@ -418,7 +422,7 @@ fn readiness(telemetry: &Telemetry) -> (StatusCode, &'static str) {
 }
 
 /// Whether the node is ready and caught up, so that a rolling restart can proceed to the next node.
-async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'static str) {
+async fn in_sync_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'static str) {
     let ready = readiness(&telemetry);
     if ready.0 != StatusCode::OK {
         return ready;
@@ -426,7 +430,7 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
     let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
     // A controller-only node is caught up once it has replayed the registration record of its current incarnation.
     let supports_registration =
-        image.metadata_version().is_none_or(|version| version.controller_registration());
+        image.metadata_version().is_none_or(|version| version.supports_controller_registration());
     let registration = image.controllers().get(&id).map(|registration| registration.incarnation);
     if telemetry.node.phase().is_none()
         && supports_registration

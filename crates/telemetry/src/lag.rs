@@ -15,39 +15,39 @@ use ottla_metrics::{Columns, Labels, Row, label, table as names};
 use ottla_partitions::Partition;
 use ottla_types::{Offset, PartitionIndex, TopicName, TopicPartition};
 
-use crate::gauges::{count, number};
+use crate::gauges::{u64_to_f64, usize_to_f64};
 use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
-use crate::{Telemetry, register_table};
+use crate::{Telemetry, register_gauge_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    register_table(telemetry, &[&names::GROUP_OFFSET], |s| {
+    register_gauge_table(telemetry, &[&names::GROUP_OFFSET], |s| {
         rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed_to_f64(offset.0)])))
     });
-    register_table(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
+    register_gauge_table(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
         rows_per_offset(s, |labels, partition, offset| {
             let partition = partition?;
             let lag = lag(&partition, offset);
             let offset = Offset::from_wire(offset.0).unwrap_or_default();
-            let age = if lag == 0 { Duration::ZERO } else { age_at(s, &partition, offset) };
-            Some((labels, vec![number(lag), age.as_secs_f64()]))
+            let age = if lag == 0 { Duration::ZERO } else { record_age_at(s, &partition, offset) };
+            Some((labels, vec![u64_to_f64(lag), age.as_secs_f64()]))
         })
     });
-    register_table(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
+    register_gauge_table(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
         sum_by_topic(s, |_, offset| Some(signed_to_f64(offset.0)))
     });
-    register_table(telemetry, &[&names::GROUP_LAG_SUM], |s| {
-        sum_by_topic(s, |partition, offset| Some(number(lag(partition?, offset))))
+    register_gauge_table(telemetry, &[&names::GROUP_LAG_SUM], |s| {
+        sum_by_topic(s, |partition, offset| Some(u64_to_f64(lag(partition?, offset))))
     });
-    register_table(telemetry, &[&names::GROUP_MEMBERS], |s| {
-        let sizes = s.coordinators.groups.sizes();
+    register_gauge_table(telemetry, &[&names::GROUP_MEMBERS], |s| {
+        let sizes = s.coordinators.groups.member_counts();
         let row = |(group, members): (GroupId, usize)| {
-            (label::Group { group: Arc::from(&*group) }.pairs().into(), vec![count(members)])
+            (label::Group { group: Arc::from(&*group) }.pairs().into(), vec![usize_to_f64(members)])
         };
         sizes.into_iter().map(row).collect()
     });
-    register_table(telemetry, &[&names::EXPORTED_PARTITIONS], partition_counts);
-    register_table(telemetry, &[&names::BROKERS], active_broker_count);
-    register_table(telemetry, &[&names::BROKER_INFO], broker_info);
+    register_gauge_table(telemetry, &[&names::EXPORTED_PARTITIONS], partition_counts);
+    register_gauge_table(telemetry, &[&names::BROKERS], active_broker_count);
+    register_gauge_table(telemetry, &[&names::BROKER_INFO], broker_info);
 }
 
 /// Number of active brokers, reported only by the active broker with the lowest id.
@@ -55,7 +55,10 @@ fn active_broker_count(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let active = || image.brokers().values().filter(|broker| broker.is_active());
     let first = active().next().filter(|first| first.id == telemetry.node.id());
-    first.map(|_| -> Row { (Vec::new(), vec![count(active().count())]) }).into_iter().collect()
+    first
+        .map(|_| -> Row { (Vec::new(), vec![usize_to_f64(active().count())]) })
+        .into_iter()
+        .collect()
 }
 
 /// This broker's id and the address of its first listener, reported only while the broker is active.
@@ -81,7 +84,7 @@ fn partition_counts(telemetry: &Telemetry) -> Columns {
         let name = entry.partition.topic_partition();
         let topic = image.topic(&name.topic).filter(|_| name.partition == PartitionIndex(0))?;
         let labels = label::Topic { topic: Arc::from(name.topic.as_str()) };
-        Some((labels.pairs().into(), vec![count(topic.partitions.len())]))
+        Some((labels.pairs().into(), vec![usize_to_f64(topic.partitions.len())]))
     };
     PartitionOverview::current(telemetry).led_partitions().filter_map(row).collect()
 }
@@ -143,7 +146,7 @@ fn signed_to_f64(value: i64) -> f64 {
 }
 
 /// The age of the record at an offset, based on its timestamp.
-fn age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
+fn record_age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
     // If the record has been deleted, use the oldest remaining one.
     let at = partition.with_log(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
     let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);

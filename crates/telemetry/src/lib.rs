@@ -42,7 +42,7 @@ pub use client_metrics::{ClientAttributes, ClientMetrics, ClientSubscription, ch
 pub use clients::{ClientConnection, ClientConnections};
 use gauges::prepare_render;
 pub use gauges::register;
-pub use http::{BoundHttp, HttpError, HttpServer};
+pub use http::{BoundHttpPort, HttpError, HttpServer};
 pub use otlp_push::start as push;
 pub use requests::{ExpiredOperation, RequestSender, RequestStats};
 pub use traces::{RequestSpan, RequestTracer, TracedRequest};
@@ -175,11 +175,12 @@ fn register_gauge(
 ) {
     let weak = Arc::downgrade(telemetry);
     let registry = &telemetry.node.metrics;
-    registry.computed(definition, labels, move || weak.upgrade().map_or(0.0, |s| value(&s)));
+    registry
+        .register_computed(definition, labels, move || weak.upgrade().map_or(0.0, |s| value(&s)));
 }
 
 /// Registers gauges with a dynamic set of rows, such as one per partition.
-fn register_table(
+fn register_gauge_table(
     telemetry: &Arc<Telemetry>,
     definitions: &[&'static Definition],
     read: impl Fn(&Telemetry) -> Columns + Send + Sync + 'static,

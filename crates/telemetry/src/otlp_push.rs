@@ -27,7 +27,7 @@ const MIN_PART_BYTES: usize = 64 << 10;
 const SPANS_PER_PART: usize = 2_500;
 
 /// One request to the collector.
-pub(crate) struct Part {
+pub(crate) struct ExportRequest {
     /// The OTLP signal, which ends the URL path: `metrics` or `traces`.
     signal: &'static str,
     body: Vec<u8>,
@@ -50,7 +50,7 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
     loop {
         ticks.tick().await;
         // The collector may have requested a backoff longer than the interval.
-        tokio::time::sleep_until(collector.not_before()).await;
+        tokio::time::sleep_until(collector.earliest_retry_time()).await;
         let Some(telemetry) = telemetry.upgrade() else { return };
         // The sampling rate is a dynamic config.
         let every = telemetry.node.config.load().trace_every;
@@ -84,7 +84,7 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
 }
 
 /// Encodes all metrics and the collected traces.
-fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<Part> {
+fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<ExportRequest> {
     let ((now, time), _overview) = crate::prepare_render(telemetry);
     let started = ottla_sys::process_usage().map_or(time, |usage| usage.started);
     let instance = telemetry.node.identity.instance_id();
@@ -96,13 +96,13 @@ fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> V
     ];
     let registry = &telemetry.node.metrics;
     let metrics = write_otlp_parts(registry, &resource, now, (started, time), part_bytes);
-    let spans = telemetry.requests.traces.take();
+    let spans = telemetry.requests.traces.take_spans();
     let traces = spans.chunks(SPANS_PER_PART).map(|spans| write_spans(&resource, spans));
-    let metrics = metrics.map(|body| Part::new("metrics", body, compressed));
-    metrics.chain(traces.map(|body| Part::new("traces", body, compressed))).collect()
+    let metrics = metrics.map(|body| ExportRequest::new("metrics", body, compressed));
+    metrics.chain(traces.map(|body| ExportRequest::new("traces", body, compressed))).collect()
 }
 
-impl Part {
+impl ExportRequest {
     fn new(signal: &'static str, body: Vec<u8>, compressed: bool) -> Self {
         let gzip = CompressionSettings::from(Compression::Gzip);
         match compressed.then(|| compress(gzip, &body)) {

@@ -11,7 +11,7 @@ use ottla_types::MonoTime;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::gauges::{count, number};
+use crate::gauges::{u64_to_f64, usize_to_f64};
 use crate::{Telemetry, VERSION, register_gauge};
 
 type ProcessMetric = fn(&ProcessUsage) -> f64;
@@ -31,25 +31,25 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         None => 0.0,
     });
     let registry = &telemetry.node.metrics;
-    registry.state(&names::APP_INFO, &[], || VERSION.to_owned());
+    registry.register_state(&names::APP_INFO, &[], || VERSION.to_owned());
     let cluster = telemetry.node.cluster_id().to_owned();
-    registry.state(&names::CLUSTER_ID, &[], move || cluster.clone());
+    registry.register_state(&names::CLUSTER_ID, &[], move || cluster.clone());
     register_gauge(telemetry, &names::APP_START, &[], |_| {
         let started = ottla_sys::process_usage().map(|usage| usage.started);
-        started.map_or(0.0, |started| number(started.as_secs()) * 1000.0)
+        started.map_or(0.0, |started| u64_to_f64(started.as_secs()) * 1000.0)
     });
 }
 
 fn register_usage_metrics(telemetry: &Arc<Telemetry>) {
     let metrics: [(_, ProcessMetric); 9] = [
         (&names::PROCESS_CPU, |usage| usage.cpu.as_secs_f64()),
-        (&names::PROCESS_MEMORY, |usage| number(usage.resident_bytes)),
-        (&names::PROCESS_VIRTUAL_MEMORY, |usage| number(usage.virtual_bytes)),
-        (&names::PROCESS_THREADS, |usage| number(usage.threads)),
-        (&names::PROCESS_OPEN_FDS, |usage| number(usage.open_files)),
-        (&names::PROCESS_MAX_FDS, |usage| usage.open_files_max.map_or(f64::INFINITY, number)),
-        (&names::DISK_READ_BYTES, |usage| number(usage.disk_read_bytes)),
-        (&names::DISK_WRITE_BYTES, |usage| number(usage.disk_written_bytes)),
+        (&names::PROCESS_MEMORY, |usage| u64_to_f64(usage.resident_bytes)),
+        (&names::PROCESS_VIRTUAL_MEMORY, |usage| u64_to_f64(usage.virtual_bytes)),
+        (&names::PROCESS_THREADS, |usage| u64_to_f64(usage.threads)),
+        (&names::PROCESS_OPEN_FDS, |usage| u64_to_f64(usage.open_files)),
+        (&names::PROCESS_MAX_FDS, |usage| usage.open_files_max.map_or(f64::INFINITY, u64_to_f64)),
+        (&names::DISK_READ_BYTES, |usage| u64_to_f64(usage.disk_read_bytes)),
+        (&names::DISK_WRITE_BYTES, |usage| u64_to_f64(usage.disk_written_bytes)),
         (&names::PROCESS_START_TIME, |usage| usage.started.as_secs_f64()),
     ];
     for (definition, metric) in metrics {
@@ -73,18 +73,20 @@ fn register_socket_metrics(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, metric) in metrics {
         register_gauge(telemetry, definition, &labels, move |s| {
-            number(metric(&s.requests.net.snapshot()))
+            u64_to_f64(metric(&s.requests.net.snapshot()))
         });
     }
     register_gauge(telemetry, &names::EXPIRED_CONNECTIONS, &[], |s| {
-        number(s.requests.net.snapshot().expired)
+        u64_to_f64(s.requests.net.snapshot().expired)
     });
     let pool: [(_, PoolMetric); 2] = [
         (&names::MEMORY_POOL_AVAILABLE, |pool| pool.total().saturating_sub(pool.used())),
         (&names::MEMORY_POOL_USED, MemoryBudget::used),
     ];
     for (definition, metric) in pool {
-        register_gauge(telemetry, definition, &[], move |s| count(metric(&s.requests.budget)));
+        register_gauge(telemetry, definition, &[], move |s| {
+            usize_to_f64(metric(&s.requests.budget))
+        });
     }
 }
 
@@ -100,7 +102,7 @@ impl Default for IdleRatio {
 impl IdleRatio {
     /// The current idle ratio; `busy` is the total busy time of all threads.
     pub(crate) fn read(&self, now: MonoTime, busy: Duration, threads: u32) -> f64 {
-        self.0.lock().next(now, busy, threads)
+        self.0.lock().update_idle_ratio(now, busy, threads)
     }
 }
 
@@ -115,7 +117,7 @@ struct Sample {
 impl Sample {
     /// Takes a new sample and returns the idle ratio since the previous one. Within `IDLE_WINDOW` of the previous
     /// sample it returns the old ratio, because so short an interval would mostly measure the scrape itself.
-    fn next(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
+    fn update_idle_ratio(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
         let elapsed = at.since(self.at);
         if IDLE_WINDOW <= elapsed {
             let worked = busy.saturating_sub(self.busy).as_secs_f64();
@@ -152,7 +154,7 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
         });
     }
     register_gauge(telemetry, &names::REQUEST_QUEUE, &[], move |_| {
-        count(runtime.metrics().global_queue_depth())
+        usize_to_f64(runtime.metrics().global_queue_depth())
     });
 }
 
@@ -167,9 +169,9 @@ mod tests {
         let mut sample = Sample { idle: 1.0, ..Sample::default() };
         let at = |ms| MonoTime::ZERO.after(Duration::from_millis(ms));
         let busy = Duration::from_millis;
-        assert_eq!(sample.next(at(500), busy(400), 2), 1.0);
-        assert_eq!(sample.next(at(2000), busy(1000), 2), 0.75);
-        assert_eq!(sample.next(at(2500), busy(1500), 2), 0.75);
-        assert_eq!(sample.next(at(3000), busy(3000), 2), 0.0);
+        assert_eq!(sample.update_idle_ratio(at(500), busy(400), 2), 1.0);
+        assert_eq!(sample.update_idle_ratio(at(2000), busy(1000), 2), 0.75);
+        assert_eq!(sample.update_idle_ratio(at(2500), busy(1500), 2), 0.75);
+        assert_eq!(sample.update_idle_ratio(at(3000), busy(3000), 2), 0.0);
     }
 }

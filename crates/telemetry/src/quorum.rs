@@ -10,10 +10,10 @@ use ottla_quorum::Role;
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, Timestamp};
 use parking_lot::Mutex;
 
-use crate::controller::ignores_voters;
-use crate::gauges::{count, from_bool, number};
+use crate::controller::static_voters_ignored_gauge;
+use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
 use crate::process::IdleRatio;
-use crate::{Telemetry, register_gauge, register_table};
+use crate::{Telemetry, register_gauge, register_gauge_table};
 
 type StatusMetric = fn(&QuorumStatus) -> f64;
 type ChannelCounter = fn(&ChannelMetrics) -> &Counter;
@@ -30,12 +30,12 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 fn register_raft_state(telemetry: &Arc<Telemetry>) {
     let registry = &telemetry.node.metrics;
     let weak = Arc::downgrade(telemetry);
-    registry.state(&names::RAFT_STATE, &[], move || {
+    registry.register_state(&names::RAFT_STATE, &[], move || {
         let role = weak.upgrade().map(|s| s.quorum.status().quorum.role);
         role.map_or("unattached", role_name).to_owned()
     });
     let weak = Arc::downgrade(telemetry);
-    registry.state(&names::RAFT_VOTE_DIRECTORY, &[], move || {
+    registry.register_state(&names::RAFT_VOTE_DIRECTORY, &[], move || {
         let vote = weak.upgrade().and_then(|s| s.quorum.status().quorum.vote);
         vote.and_then(|vote| vote.directory).unwrap_or_default().to_string()
     });
@@ -43,14 +43,14 @@ fn register_raft_state(telemetry: &Arc<Telemetry>) {
         (&names::RAFT_VOTE, -1.0, |it| node_id_value(it.quorum.vote.map(|key| key.node))),
         (&names::RAFT_LEADER, -1.0, |it| node_id_value(it.leader)),
         (&names::RAFT_EPOCH, 0.0, |it| f64::from(it.epoch.to_wire())),
-        (&names::RAFT_HIGH_WATERMARK, 0.0, |it| number(it.high_watermark.0)),
-        (&names::RAFT_LOG_END_OFFSET, 0.0, |it| number(it.quorum.log_end.0)),
+        (&names::RAFT_HIGH_WATERMARK, 0.0, |it| u64_to_f64(it.high_watermark.0)),
+        (&names::RAFT_LOG_END_OFFSET, 0.0, |it| u64_to_f64(it.quorum.log_end.0)),
         (&names::RAFT_LOG_END_EPOCH, -1.0, |it| {
             f64::from(LeaderEpoch::option_to_wire(it.quorum.log_end_epoch))
         }),
-        (&names::RAFT_VOTERS, 0.0, |it| count(it.quorum.voters)),
-        (&names::RAFT_OBSERVERS, 0.0, |it| count(it.quorum.observers)),
-        (&names::RAFT_VOTER_CHANGE, 0.0, |it| from_bool(it.changing_voters)),
+        (&names::RAFT_VOTERS, 0.0, |it| usize_to_f64(it.quorum.voters)),
+        (&names::RAFT_OBSERVERS, 0.0, |it| usize_to_f64(it.quorum.observers)),
+        (&names::RAFT_VOTER_CHANGE, 0.0, |it| bool_to_f64(it.changing_voters)),
         (&names::CURRENT_CONTROLLER, -1.0, |it| node_id_value(it.leader)),
     ];
     for (definition, _unknown, metric) in metrics {
@@ -101,13 +101,13 @@ fn register_channel_metrics(telemetry: &Arc<Telemetry>) {
     ];
     for (definition, counter) in counters {
         register_gauge(telemetry, definition, &[], move |s| {
-            number(counter(&s.quorum.metrics().channel).get())
+            u64_to_f64(counter(&s.quorum.metrics().channel).get())
         });
     }
 }
 
 fn register_features(telemetry: &Arc<Telemetry>) {
-    register_table(telemetry, &[&names::FEATURE_LEVEL], |s| {
+    register_gauge_table(telemetry, &[&names::FEATURE_LEVEL], |s| {
         let image = s.node.image.load();
         let row = |(name, level): (&String, &i16)| {
             let name = to_camel_case(name);
@@ -115,7 +115,7 @@ fn register_features(telemetry: &Arc<Telemetry>) {
         };
         image.features().iter().map(row).collect()
     });
-    register_table(telemetry, &[&names::FEATURE_MAX, &names::FEATURE_MIN], |_| {
+    register_gauge_table(telemetry, &[&names::FEATURE_MAX, &names::FEATURE_MIN], |_| {
         let row = |(name, range): (&str, VersionRange)| {
             let labels = label::KnownFeature { feature: Arc::from(name.replace('.', "-")) };
             (labels.pairs().into(), vec![f64::from(range.max), f64::from(range.min)])
@@ -142,7 +142,7 @@ fn snapshot_size_and_age(telemetry: &Telemetry) -> Option<(f64, f64)> {
     let newest = quorum.status().snapshot?;
     let file = std::fs::metadata(quorum.directory().join(newest.file_name())).ok()?;
     let age = file.modified().ok()?.elapsed().unwrap_or_default();
-    Some((number(file.len()), number(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
+    Some((u64_to_f64(file.len()), u64_to_f64(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
 }
 
 fn register_metadata(telemetry: &Arc<Telemetry>) {
@@ -152,10 +152,10 @@ fn register_metadata(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::SNAPSHOT_AGE, &[], |s| {
         snapshot_size_and_age(s).map_or(0.0, |(_, age)| age)
     });
-    register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied);
+    register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied_offset);
     register_gauge(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], metadata_lag_ms);
-    register_gauge(telemetry, &names::METADATA_IGNORED_VOTERS, &[], ignores_voters);
+    register_gauge(telemetry, &names::METADATA_IGNORED_VOTERS, &[], static_voters_ignored_gauge);
     register_gauge(telemetry, &names::CURRENT_METADATA_VERSION, &[], |s| {
         s.node.image.load().metadata_version().map_or(0.0, |version| f64::from(version.level()))
     });
@@ -171,14 +171,14 @@ fn register_metadata(telemetry: &Arc<Telemetry>) {
 }
 
 /// Offset of the last applied metadata record.
-pub(super) fn last_applied(telemetry: &Telemetry) -> f64 {
-    number(telemetry.node.image.load().end().max(Offset(1)).0 - 1)
+pub(super) fn last_applied_offset(telemetry: &Telemetry) -> f64 {
+    u64_to_f64(telemetry.node.image.load().end().max(Offset(1)).0 - 1)
 }
 
 /// Timestamp of the last committed metadata record, in Unix milliseconds; 0 if there is none.
 pub(super) fn last_timestamp(telemetry: &Telemetry) -> f64 {
     let timestamp = telemetry.quorum.status().last_timestamp;
-    number(u64::try_from(timestamp.0).unwrap_or_default())
+    u64_to_f64(u64::try_from(timestamp.0).unwrap_or_default())
 }
 
 /// Milliseconds since the last committed metadata record was written; 0 if there is none.
@@ -187,7 +187,7 @@ pub(super) fn metadata_lag_ms(telemetry: &Telemetry) -> f64 {
     let timestamp = timestamp.filter(|timestamp| *timestamp != Timestamp::NONE);
     let lag = timestamp
         .map(|timestamp| telemetry.node.clock.wall().as_millis().saturating_sub(timestamp.0));
-    lag.map_or(0.0, |lag| number(u64::try_from(lag).unwrap_or_default()))
+    lag.map_or(0.0, |lag| u64_to_f64(u64::try_from(lag).unwrap_or_default()))
 }
 
 /// Kafka's name for a node's quorum role.

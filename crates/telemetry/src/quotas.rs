@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metrics::{Definition, Labels, Row, label, table as names};
 use ottla_quota::QuotaKind;
 
-use crate::{QuotaUsage, Telemetry, register_gauge, register_table};
+use crate::{QuotaUsage, Telemetry, register_gauge, register_gauge_table};
 
 /// The metrics for each quota kind.
 const KINDS: [(QuotaKind, &[&Definition]); 4] = [
@@ -24,7 +24,7 @@ const KINDS: [(QuotaKind, &[&Definition]); 4] = [
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (kind, definitions) in KINDS {
-        register_table(telemetry, definitions, move |s| {
+        register_gauge_table(telemetry, definitions, move |s| {
             let matching = quota_usage(s).into_iter().filter(|usage| usage.kind == kind);
             let row = |usage: QuotaUsage| -> Row {
                 let values = [usage.throttled_ms, usage.rate, usage.tokens];
@@ -37,7 +37,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             matching.map(row).collect()
         });
     }
-    register_table(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
+    register_gauge_table(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
         let row = |usage: QuotaUsage| -> Row {
             let (resource, user, client) = (usage.kind.name(), &*usage.user, &*usage.client_id);
             let labels = label::QuotaLimit { resource, user, client };

@@ -66,13 +66,16 @@ impl RequestStats {
     /// The request metrics for one API.
     pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> Arc<RequestTypeMetrics> {
         if sender == RequestSender::Follower {
-            return self.by_follower.get_or_init(|| self.requests.of("FetchFollower")).clone();
+            return self
+                .by_follower
+                .get_or_init(|| self.requests.for_request_type("FetchFollower"))
+                .clone();
         }
         let name = if api == ApiKey::Fetch { "FetchConsumer" } else { api.name() };
         let slot = usize::try_from(api.key()).ok().and_then(|key| self.by_api.get(key));
         match slot {
-            Some(slot) => slot.get_or_init(|| self.requests.of(name)).clone(),
-            None => self.requests.of(name),
+            Some(slot) => slot.get_or_init(|| self.requests.for_request_type(name)).clone(),
+            None => self.requests.for_request_type(name),
         }
     }
 }

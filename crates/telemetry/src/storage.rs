@@ -5,26 +5,26 @@ use std::sync::Arc;
 use ottla_metrics::{label, table as names};
 use ottla_partitions::{DirectoryView, Shortage};
 
-use crate::gauges::{count, from_bool, number};
-use crate::{Telemetry, register_gauge, register_table};
+use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
+use crate::{Telemetry, register_gauge, register_gauge_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::OFFLINE_LOG_DIRECTORIES, &[], |s| {
-        count(s.replicas.directories.offline_directory_count())
+        usize_to_f64(s.replicas.directories.offline_directory_count())
     });
     for path in telemetry.replicas.directories.paths() {
         let labels = label::Directory { path }.pairs();
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::LOG_DIRECTORY_OFFLINE, &labels, move |s| {
-            from_bool(s.replicas.directories.is_path_offline(&owned_path))
+            bool_to_f64(s.replicas.directories.is_path_offline(&owned_path))
         });
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::LOG_DIRECTORY_CORDONED, &labels, move |s| {
-            from_bool(s.replicas.directories.is_path_cordoned(&owned_path))
+            bool_to_f64(s.replicas.directories.is_path_cordoned(&owned_path))
         });
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
-            number(s.replicas.directories.rejected_appends(&owned_path))
+            u64_to_f64(s.replicas.directories.rejected_appends(&owned_path))
         });
     }
     let definitions = [
@@ -34,38 +34,40 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         &names::DIRECTORY_OUT_OF_DESCRIPTORS,
         &names::DIRECTORY_RESERVED,
     ];
-    register_table(telemetry, &definitions, |s| {
+    register_gauge_table(telemetry, &definitions, |s| {
         let row = |view: DirectoryView| {
             let values = vec![
-                number(view.usable_bytes.unsigned_abs()),
-                number(view.total_bytes.unsigned_abs()),
-                from_bool(view.shortage == Some(Shortage::Space)),
-                from_bool(view.shortage == Some(Shortage::Descriptors)),
-                number(view.reserved_bytes),
+                u64_to_f64(view.usable_bytes.unsigned_abs()),
+                u64_to_f64(view.total_bytes.unsigned_abs()),
+                bool_to_f64(view.shortage == Some(Shortage::Space)),
+                bool_to_f64(view.shortage == Some(Shortage::Descriptors)),
+                u64_to_f64(view.reserved_bytes),
             ];
             (label::Directory { path: Arc::from(view.path) }.pairs().into(), values)
         };
         directory_views(s).into_iter().filter(|view| view.total_bytes >= 0).map(row).collect()
     });
     register_gauge(telemetry, &names::CORDONED_LOG_DIRECTORIES, &[], |s| {
-        count(s.replicas.directories.cordoned_directories().len())
+        usize_to_f64(s.replicas.directories.cordoned_directories().len())
     });
 }
 
 /// The log directories, plus the metadata log directory if it is separate.
 fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
-    let (mut views, space) = (telemetry.replicas.directories.views(), telemetry.quorum.space());
+    let (mut views, space) =
+        (telemetry.replicas.directories.directory_views(), telemetry.quorum.disk_space());
     if !views.iter().any(|view| space.dir() == &view.path) {
-        let shortage =
-            space.stalled_by().or_else(|| space.reserve().is_full().then_some(Shortage::Space));
+        let shortage = space
+            .stalled_by()
+            .or_else(|| space.reserve().is_disk_full().then_some(Shortage::Space));
         views.push(DirectoryView::online(space.dir(), shortage, space.reserve().remaining()));
     }
     views
 }
 
 /// One line for each shortage of disk space or file descriptors. Probes are unauthenticated, so no line has a path.
-pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
-    let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.space());
+pub(crate) fn describe_resource_shortages(telemetry: &Telemetry) -> Vec<String> {
+    let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.disk_space());
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);
     let reasons = [
         (has(Shortage::Space), "a log directory is full: records are rejected"),
@@ -78,14 +80,14 @@ pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
             ottla_net::is_near_open_files_max(),
             "nearly out of file descriptors: new connections are delayed",
         ),
-        (space.reserve().is_full(), "the metadata log directory is full"),
+        (space.reserve().is_disk_full(), "the metadata log directory is full"),
         (space.stalled_by().is_some(), "writes to the metadata log are stalled"),
     ];
     reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
-/// The [`shortages`], plus offline log directories and replicas.
-pub(crate) fn problems(telemetry: &Telemetry) -> Vec<String> {
+/// The [`describe_resource_shortages`], plus offline log directories and replicas.
+pub(crate) fn describe_storage_problems(telemetry: &Telemetry) -> Vec<String> {
     let directories = &telemetry.replicas.directories;
     let offline = [
         ("offline log directories", directories.offline_directory_count()),
@@ -93,7 +95,7 @@ pub(crate) fn problems(telemetry: &Telemetry) -> Vec<String> {
     ];
     let offline = offline.into_iter().filter(|(_, count)| 0 < *count);
     let offline = offline.map(|(label, count)| format!("{label}: {count}"));
-    shortages(telemetry).into_iter().chain(offline).collect()
+    describe_resource_shortages(telemetry).into_iter().chain(offline).collect()
 }
 
 /// Replicas whose log could not be opened, or failed later.

@@ -81,7 +81,7 @@ impl RequestTracer {
     }
 
     /// Completes a request's span once the response is ready, and queues it for the next push.
-    pub fn end(
+    pub fn finish_span(
         &self,
         request_span: &RequestSpan,
         clock: Clock,
@@ -107,7 +107,7 @@ impl RequestTracer {
     }
 
     /// Takes the spans that were collected since the last call.
-    pub fn take(&self) -> Vec<Span> {
+    pub fn take_spans(&self) -> Vec<Span> {
         std::mem::take(&mut self.spans.lock())
     }
 }

@@ -7,7 +7,7 @@ use ottla_metrics::table as names;
 use ottla_partitions::Partition;
 use ottla_types::Timestamp;
 
-use crate::gauges::count;
+use crate::gauges::usize_to_f64;
 use crate::overview::PartitionOverview;
 use crate::{Telemetry, register_gauge};
 
@@ -24,16 +24,16 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         loads(s).map_or(f64::NAN, |(_, max)| max)
     });
     register_gauge(telemetry, &names::MARKERS_WITHOUT_LEADER, &[], |s| {
-        count(s.coordinators.transactions.markers_without_leader())
+        usize_to_f64(s.coordinators.transactions.markers_without_leader())
     });
     register_gauge(telemetry, &names::ENDS_TO_WRITE, &[], |s| {
-        count(s.coordinators.transactions.pending_completions())
+        usize_to_f64(s.coordinators.transactions.pending_completions())
     });
     register_gauge(telemetry, &names::LATE_TRANSACTIONS, &[], |s| {
         let max_age = s.node.config.load().transactions.timeout_max + LATE_TRANSACTION_PADDING;
         let cutoff = s.node.clock.wall().minus(max_age);
         let late = last_write_times(s).into_iter().filter(|last| *last < cutoff.timestamp());
-        count(late.count())
+        usize_to_f64(late.count())
     });
     register_gauge(telemetry, &names::OLDEST_TRANSACTION, &[], |s| {
         let last = last_write_times(s).into_iter().min();

@@ -9,12 +9,12 @@ use anyhow::{Context, Result, bail};
 static OVERRIDE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Makes [`ottla_binary`] return `path` for the rest of this process; only the first call has an effect.
-pub fn use_binary(path: PathBuf) {
+pub fn set_ottla_binary(path: PathBuf) {
     OVERRIDE.get_or_init(|| path);
 }
 
-/// The path of the binary: the one set by [`use_binary`], else `OTTLA_BIN`, else built once with cargo into this test's
-/// target directory.
+/// The path of the binary: the one set by [`set_ottla_binary`], else `OTTLA_BIN`, else built once with cargo into this
+/// test's target directory.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     if let Some(path) = OVERRIDE.get() {

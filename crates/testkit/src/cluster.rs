@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// Ids of all nodes, brokers first.
-    pub fn ids(&self) -> Vec<u64> {
+    pub fn node_ids(&self) -> Vec<u64> {
         let nodes = self.dev.ready["nodes"].as_array().into_iter().flatten();
         nodes.filter_map(|node| node["id"].as_u64()).collect()
     }
@@ -186,31 +186,31 @@ impl Cluster {
     /// Waits until all nodes report that they are ready.
     pub fn wait_ready(&self) -> Result<()> {
         wait_until("all nodes to be ready", WAIT_TIMEOUT, || {
-            self.ids().into_iter().all(|node| self.is_ready(node))
+            self.node_ids().into_iter().all(|node| self.is_ready(node))
         })
     }
 
     /// Runs an `ottla` command with all brokers as bootstrap servers; fails unless the command succeeds.
-    pub fn ottla(&self, arguments: &[&str], stdin: &str) -> Result<String> {
-        ottla_at(self.bootstrap(), arguments, stdin)
+    pub fn run_ottla(&self, arguments: &[&str], stdin: &str) -> Result<String> {
+        run_ottla_at(self.bootstrap(), arguments, stdin)
     }
 
     /// The leader of the metadata quorum, as reported by `broker`.
     pub fn quorum_leader(&self, broker: u64) -> Option<u64> {
         let arguments = ["--timeout", "5", "quorum", "describe", "-o", "json"];
-        let text = ottla_at(self.bootstrap_of(broker), &arguments, "").ok()?;
+        let text = run_ottla_at(self.bootstrap_of(broker), &arguments, "").ok()?;
         serde_json::from_str::<Value>(&text).ok()?["leader"].as_u64()
     }
 
     /// The partitions of a topic, in order.
     pub fn partitions(&self, topic: &str) -> Result<Vec<PartitionState>> {
-        self.partitions_at(self.bootstrap(), topic)
+        self.partitions_via(self.bootstrap(), topic)
     }
 
     /// Like [`Self::partitions`], using the given bootstrap servers.
-    pub fn partitions_at(&self, bootstrap: &str, topic: &str) -> Result<Vec<PartitionState>> {
+    pub fn partitions_via(&self, bootstrap: &str, topic: &str) -> Result<Vec<PartitionState>> {
         let arguments = ["--timeout", "10", "topic", "describe", topic, "-o", "json"];
-        let text = ottla_at(bootstrap, &arguments, "")?;
+        let text = run_ottla_at(bootstrap, &arguments, "")?;
         let described: Value = serde_json::from_str(&text)?;
         let described =
             described.as_array().and_then(|topics| topics.first()).unwrap_or(&described);
@@ -242,7 +242,7 @@ impl Cluster {
     /// Waits until `broker` reports a leader other than `old_leader` for the first partition of a topic.
     pub fn wait_for_new_leader(&self, broker: u64, topic: &str, old_leader: u64) -> Result<u64> {
         wait_for("a new leader", WAIT_TIMEOUT, || {
-            let partitions = self.partitions_at(self.bootstrap_of(broker), topic).ok()?;
+            let partitions = self.partitions_via(self.bootstrap_of(broker), topic).ok()?;
             partitions.first()?.leader.filter(|leader| *leader != old_leader)
         })
     }
@@ -258,7 +258,7 @@ impl Cluster {
 }
 
 /// Runs an `ottla` command with the given bootstrap servers; fails unless the command succeeds.
-pub fn ottla_at(bootstrap: &str, arguments: &[&str], stdin: &str) -> Result<String> {
+pub fn run_ottla_at(bootstrap: &str, arguments: &[&str], stdin: &str) -> Result<String> {
     let mut command = Command::new(ottla_binary()?);
     command.args(["-b", bootstrap]).args(arguments).env_remove("OTTLA_LOG");
     let output = run_with_timeout(&mut command, stdin, COMMAND_TIMEOUT)?;
@@ -281,7 +281,7 @@ impl Drop for Cluster {
         if self.is_stopped {
             return;
         }
-        for node in self.ids() {
+        for node in self.node_ids() {
             let log = std::fs::read(self.data.join(format!("node-{node}/log"))).unwrap_or_default();
             let tail = &log[log.len().saturating_sub(LOG_TAIL_BYTES)..];
             eprintln!("--- node {node}\n{}", String::from_utf8_lossy(tail));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::memory::CountingAllocator;
-use crate::seed::{Random, ReplayHint, cases, seed};
+use crate::seed::{Random, ReplayHint, case_count, seed};
 use crate::wire::MessageVersion;
 use ottla_schema::Message;
 
@@ -34,7 +34,7 @@ macro_rules! codec_tests {
                         ottla_codec::decode_exact(bytes.into(), version).map_err(|e| e.to_string())?;
                     let bytes =
                         ottla_codec::encode_to_bytes(&value, version).map_err(|e| e.to_string())?;
-                    Ok($crate::codec::Recoded { debug: format!("{value:?}"), bytes: bytes.to_vec() })
+                    Ok($crate::codec::RoundTripResult { debug: format!("{value:?}"), bytes: bytes.to_vec() })
                 },
                 decode: |bytes, version| M::decode(&mut ottla_codec::Reader::new(bytes), version).is_ok(),
             }
@@ -80,11 +80,11 @@ macro_rules! codec_list {
 }
 
 /// Decodes bytes in the given version, and returns the value's `Debug` output and its re-encoded bytes.
-pub type Recode = fn(Vec<u8>, i16) -> Result<Recoded, String>;
+pub type RoundTripFn = fn(Vec<u8>, i16) -> Result<RoundTripResult, String>;
 
 /// A value that was decoded and re-encoded.
 #[derive(Clone, Debug)]
-pub struct Recoded {
+pub struct RoundTripResult {
     /// The value's `{:?}` output.
     pub debug: String,
     /// The value, re-encoded in the same version.
@@ -99,7 +99,7 @@ pub struct Codec {
     /// Lowest and highest version.
     pub versions: (i16, i16),
     /// Decodes the entire input and re-encodes the value.
-    pub recode: Recode,
+    pub recode: RoundTripFn,
     /// Decodes a message from the start of the input, ignoring trailing bytes; returns whether it succeeded.
     pub decode: fn(bytes::Bytes, i16) -> bool,
 }
@@ -151,19 +151,20 @@ impl CodecTable {
     /// # Panics
     /// On the first mismatch, printing the command that reproduces it.
     pub fn check_round_trips(&self, package: &str, values: u64) {
-        let (seed, values) = (seed(1), cases(values));
+        let (seed, values) = (seed(1), case_count(values));
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p {package} round_trip"
         ));
         let mut random = Random::new(seed);
         for (shape, codec) in self.message_versions() {
             for at in 0..values {
-                let value = if at == 0 { shape.default() } else { shape.random(&mut random) };
+                let value =
+                    if at == 0 { shape.default_value() } else { shape.random_value(&mut random) };
                 let (name, version) = (codec.name, shape.version);
-                let bytes = shape.bytes(&value);
+                let bytes = shape.encode(&value);
                 let recoded = (codec.recode)(bytes.clone(), version)
                     .unwrap_or_else(|error| panic!("{name} v{version}: {error}\n{value:?}"));
-                assert_eq!(recoded.debug, shape.debug(&value), "{name} v{version}");
+                assert_eq!(recoded.debug, shape.to_debug_string(&value), "{name} v{version}");
                 assert_eq!(recoded.bytes, bytes, "{name} v{version}: {}", recoded.debug);
             }
         }
@@ -209,7 +210,7 @@ impl CodecTable {
     /// # Panics
     /// If a decoder panics or uses too much memory, printing the command that reproduces it.
     pub fn check_corrupt_input(&self, package: &str, count: u64, limit: usize) {
-        let (seed, count) = (seed(2), cases(count));
+        let (seed, count) = (seed(2), case_count(count));
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={count} cargo test -p {package} corrupt"
         ));
@@ -223,7 +224,7 @@ impl CodecTable {
         let mut tried = 0;
         while tried < count {
             let _: ControlFlow<()> = self.message_versions().try_for_each(|(shape, codec)| {
-                let valid = shape.bytes(&shape.random(&mut random));
+                let valid = shape.encode(&shape.random_value(&mut random));
                 for _ in 0..20 {
                     rejected +=
                         u64::from(!self.decode_corrupted(shape, codec, &valid, &mut random, limit));

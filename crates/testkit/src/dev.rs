@@ -47,8 +47,8 @@ impl DevNode {
             line.map(Some)
         });
         let ready = ready
-            .with_context(|| process.tail())?
-            .with_context(|| format!("`ottla dev` exited: {}", process.tail()))?;
+            .with_context(|| process.output_tail())?
+            .with_context(|| format!("`ottla dev` exited: {}", process.output_tail()))?;
         Ok(Self { process, ready, _dir: dir })
     }
 

@@ -57,24 +57,24 @@ fn decode_field(encoding: FieldEncoding, bytes: &[u8]) -> (usize, String) {
             (len, format!(" {number}"))
         }
         FieldEncoding::Varint => {
-            let (len, raw) = uvarint(bytes);
+            let (len, raw) = decode_uvarint(bytes);
             (len, format!(" {}", (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed()))
         }
         FieldEncoding::Uvarint => {
-            let (len, raw) = uvarint(bytes);
+            let (len, raw) = decode_uvarint(bytes);
             (len, format!(" {raw}"))
         }
         FieldEncoding::Bytes(len) => (len, String::new()),
         FieldEncoding::Text(len) => text(0, len),
         FieldEncoding::String => text(2, usize::from(u16::from_be_bytes([bytes[0], bytes[1]]))),
         FieldEncoding::CompactString => {
-            let (from, len) = uvarint(bytes);
+            let (from, len) = decode_uvarint(bytes);
             text(from, usize::try_from(len).expect("length fits in usize") - 1)
         }
     }
 }
 
-fn uvarint(bytes: &[u8]) -> (usize, u64) {
+fn decode_uvarint(bytes: &[u8]) -> (usize, u64) {
     let len = 1 + bytes.iter().take_while(|byte| **byte >= 0x80).count();
     let parts = bytes[..len].iter().rev();
     (len, parts.fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f)))

@@ -44,7 +44,7 @@ pub enum NodeKind {
 impl NodeKind {
     /// The program under test in conformance tests. `OTTLA_CONFORMANCE_TARGET=kafka` runs them against Kafka, which
     /// validates the tests themselves.
-    pub fn target() -> Self {
+    pub fn under_test() -> Self {
         match std::env::var("OTTLA_CONFORMANCE_TARGET").as_deref() {
             Ok("kafka" | "kafka-cluster") => Self::Kafka,
             _ => Self::Ottla,
@@ -72,7 +72,7 @@ pub struct NodeOptions {
 impl NodeOptions {
     /// Adds a property.
     #[must_use]
-    pub fn with(mut self, name: &str, value: &str) -> Self {
+    pub fn with_property(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_string(), value.to_string()));
         self
     }
@@ -101,13 +101,14 @@ impl Node {
         controller_node: &Self,
         options: NodeOptions,
     ) -> Result<Self> {
-        let mut options = options.with("process.roles", "broker");
+        let mut options = options.with_property("process.roles", "broker");
         match controller_node.properties.get("controller.quorum.voters") {
-            Some(voters) => options = options.with("controller.quorum.voters", voters),
+            Some(voters) => options = options.with_property("controller.quorum.voters", voters),
             None => {
-                options = options
-                    .with("controller.quorum.voters", "")
-                    .with("controller.quorum.bootstrap.servers", controller_node.controller());
+                options = options.with_property("controller.quorum.voters", "").with_property(
+                    "controller.quorum.bootstrap.servers",
+                    controller_node.controller_address(),
+                );
             }
         }
         Self::start(kind, options)
@@ -118,7 +119,7 @@ impl Node {
     pub fn start_target(options: NodeOptions) -> Result<Self> {
         let target = std::env::var("OTTLA_CONFORMANCE_TARGET");
         let cluster = matches!(target.as_deref(), Ok("cluster" | "kafka-cluster"));
-        let kind = NodeKind::target();
+        let kind = NodeKind::under_test();
         // Three brokers cannot share a log directory or an HTTP port, so a test that sets either gets a single node.
         let is_node_specific = |name: &str| matches!(name, "log.dirs" | "ottla.http.listener");
         if !cluster || options.properties.iter().any(|(name, _)| is_node_specific(name)) {
@@ -126,13 +127,14 @@ impl Node {
         }
         let mut replicated = NodeOptions::default();
         for (name, value) in REPLICATED_PROPERTIES {
-            replicated = replicated.with(name, value);
+            replicated = replicated.with_property(name, value);
         }
         replicated.properties.extend(options.properties);
         let options = NodeOptions { properties: replicated.properties, ..options };
         let mut node = Self::start(kind, options.clone())?;
         for id in ["2", "3"] {
-            let other = Self::start_broker(kind, &node, options.clone().with("node.id", id));
+            let other =
+                Self::start_broker(kind, &node, options.clone().with_property("node.id", id));
             node.others.push(other?);
         }
         Ok(node)
@@ -149,7 +151,8 @@ impl Node {
     /// Prepares `count` nodes, numbered from 1, whose controllers form one quorum. They are neither formatted nor
     /// started. None of them responds until a majority is running.
     pub fn prepare_quorum(count: u32, options: &NodeOptions) -> Result<Vec<Self>> {
-        let prepare = |id: u32| Self::prepare(options.clone().with("node.id", &id.to_string()));
+        let prepare =
+            |id: u32| Self::prepare(options.clone().with_property("node.id", &id.to_string()));
         let mut nodes = (1..=count).map(prepare).collect::<Result<Vec<_>>>()?;
         let voters: Vec<_> =
             (1..).zip(&nodes).map(|(id, node)| format!("{id}@{}", node.controller)).collect();
@@ -256,9 +259,9 @@ impl Node {
             early_exit = process.exit_status();
             early_exit.is_some() || responds_to_api_versions(&self.bootstrap, PROBE_TIMEOUT)
         });
-        waited.with_context(|| process.tail())?;
+        waited.with_context(|| process.output_tail())?;
         if let Some(status) = early_exit {
-            bail!("{kind:?} exited with {status} during startup\n{}", process.tail());
+            bail!("{kind:?} exited with {status} during startup\n{}", process.output_tail());
         }
         self.process = Some(process);
         Ok(started.elapsed())
@@ -311,7 +314,7 @@ impl Node {
         ensure!(
             status.code() == Some(expected),
             "the node exited with {status}\n{}",
-            process.tail()
+            process.output_tail()
         );
         Ok(started.elapsed())
     }
@@ -342,12 +345,12 @@ impl Node {
     }
 
     /// The address of each broker in this node's cluster, ordered by id starting at 1.
-    pub fn brokers(&self) -> Vec<&str> {
+    pub fn broker_addresses(&self) -> Vec<&str> {
         std::iter::once(self).chain(&self.others).map(Self::bootstrap).collect()
     }
 
     /// Address of the controller.
-    pub fn controller(&self) -> &str {
+    pub fn controller_address(&self) -> &str {
         &self.controller
     }
 
@@ -372,9 +375,9 @@ impl Node {
     }
 
     /// The end of this node's output and of the other brokers', for assertion messages.
-    pub fn tail(&self) -> String {
-        let own_tail = self.process.as_ref().map_or_else(String::new, Process::tail);
-        self.others.iter().fold(own_tail, |all, other| all + &other.tail())
+    pub fn output_tail(&self) -> String {
+        let own_tail = self.process.as_ref().map_or_else(String::new, Process::output_tail);
+        self.others.iter().fold(own_tail, |all, other| all + &other.output_tail())
     }
 
     fn write_properties(&self) -> Result<()> {
@@ -486,7 +489,9 @@ mod tests {
 
     #[test]
     fn options_replace_and_remove_properties() {
-        let options = NodeOptions::default().with("node.id", "7").with("ottla.http.listener", "");
+        let options = NodeOptions::default()
+            .with_property("node.id", "7")
+            .with_property("ottla.http.listener", "");
         let node = Node::prepare(options).unwrap();
         let text = std::fs::read_to_string(node.properties_file()).unwrap();
         assert!(text.contains("node.id=7\n") && !text.contains("ottla.http"), "{text}");

@@ -11,7 +11,7 @@ pub fn is_ci() -> bool {
 }
 
 /// Sets the peers directory for the rest of this process; only the first call has an effect.
-pub fn use_peers(dir: PathBuf) {
+pub fn set_peers_dir(dir: PathBuf) {
     OVERRIDE.get_or_init(|| dir);
 }
 

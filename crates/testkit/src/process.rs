@@ -74,7 +74,7 @@ impl Process {
     /// Waits for the process to exit.
     pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
         let waited = wait_for("the process to exit", timeout, || self.exit_status());
-        waited.with_context(|| self.tail())
+        waited.with_context(|| self.output_tail())
     }
 
     /// The memory and CPU time that the process has used so far.
@@ -88,7 +88,7 @@ impl Process {
     }
 
     /// The end of the output, for an error message.
-    pub fn tail(&self) -> String {
+    pub fn output_tail(&self) -> String {
         let output = self.output();
         let from = output.len().saturating_sub(TAIL_BYTES);
         let from =
@@ -110,7 +110,7 @@ impl Drop for Process {
             self.kill9().ok();
         }
         if std::thread::panicking() {
-            eprintln!("{}", self.tail());
+            eprintln!("{}", self.output_tail());
         }
     }
 }

@@ -11,7 +11,7 @@ impl Random {
     }
 
     /// The next 64 bits.
-    pub fn bits(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -23,7 +23,7 @@ impl Random {
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "the bound must be positive");
         // The modulo bias is below 2^-32 for every bound that tests use.
-        self.bits() % bound
+        self.next_u64() % bound
     }
 
     /// An index into a slice of this length, which must not be 0.
@@ -40,7 +40,7 @@ impl Random {
     /// Returns `len` random bytes.
     #[allow(clippy::cast_possible_truncation, reason = "only the low byte is needed")]
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
-        (0..len).map(|_| self.bits() as u8).collect()
+        (0..len).map(|_| self.next_u64() as u8).collect()
     }
 
     /// A random element of a slice, which must not be empty.
@@ -62,7 +62,7 @@ pub fn seed(default: u64) -> u64 {
 }
 
 /// Number of random cases: `OTTLA_CASES`, or the test's default.
-pub fn cases(default: u64) -> u64 {
+pub fn case_count(default: u64) -> u64 {
     env_number("OTTLA_CASES").unwrap_or(default)
 }
 
@@ -97,12 +97,12 @@ mod tests {
     fn the_same_seed_gives_the_same_numbers() {
         let numbers = |seed| {
             let mut r = Random::new(seed);
-            [r.bits(), r.bits()]
+            [r.next_u64(), r.next_u64()]
         };
         assert_eq!(numbers(7), numbers(7));
         assert_ne!(numbers(7), numbers(8));
         // SplitMix64's published first value for seed 0.
-        assert_eq!(Random::new(0).bits(), 0xe220_a839_7b1d_cdaf);
+        assert_eq!(Random::new(0).next_u64(), 0xe220_a839_7b1d_cdaf);
     }
 
     #[test]

@@ -47,32 +47,32 @@ pub struct MessageVersion<'a> {
 
 impl MessageVersion<'_> {
     /// A random value that is valid in this version; fields that the version lacks have their defaults.
-    pub fn random(self, random: &mut Random) -> Value {
+    pub fn random_value(self, random: &mut Random) -> Value {
         let mut budget = 60;
         self.random_struct(self.root_struct(), random, &mut budget)
     }
 
     /// The value in which every field has its default.
-    pub fn default(self) -> Value {
+    pub fn default_value(self) -> Value {
         self.default_struct(self.root_struct())
     }
 
     /// The JSON that Kafka's `...JsonConverter` classes read and write.
-    pub fn json(self, value: &Value) -> serde_json::Value {
+    pub fn to_json(self, value: &Value) -> serde_json::Value {
         self.json_of(&Type::Struct(self.message.name.clone()), value)
     }
 
     /// The encoded message.
-    pub fn bytes(self, value: &Value) -> Vec<u8> {
+    pub fn encode(self, value: &Value) -> Vec<u8> {
         let mut out = Vec::new();
         self.put_struct(self.root_struct(), value, &mut out);
         out
     }
 
     /// The `{:?}` output of the Rust struct.
-    pub fn debug(self, value: &Value) -> String {
+    pub fn to_debug_string(self, value: &Value) -> String {
         let mut out = String::new();
-        self.debug_of(&Type::Struct(self.message.name.clone()), value, &mut out);
+        self.write_debug_value(&Type::Struct(self.message.name.clone()), value, &mut out);
         out
     }
 
@@ -192,12 +192,12 @@ impl MessageVersion<'_> {
             if field.nullable.contains(self.version) && random.once_in(4) {
                 return Value::Null;
             }
-            self.random_of(&field.ty, random, budget)
+            self.random_value_of_type(&field.ty, random, budget)
         };
         Value::Struct(definition.fields.iter().map(value).collect())
     }
 
-    fn random_of(self, ty: &Type, random: &mut Random, budget: &mut u32) -> Value {
+    fn random_value_of_type(self, ty: &Type, random: &mut Random, budget: &mut u32) -> Value {
         match ty {
             Type::Plain("bool") => Value::Bool(random.once_in(2)),
             Type::Plain("string") => Value::Text(random_text(random)),
@@ -219,7 +219,11 @@ impl MessageVersion<'_> {
                 let desired = if long { 130 } else { random.below(4) as u32 };
                 let count = if long { desired } else { desired.min(*budget) };
                 *budget = budget.saturating_sub(count);
-                Value::Array((0..count).map(|_| self.random_of(element, random, budget)).collect())
+                Value::Array(
+                    (0..count)
+                        .map(|_| self.random_value_of_type(element, random, budget))
+                        .collect(),
+                )
             }
             Type::Struct(name) => self.random_struct(self.struct_named(name), random, budget),
         }
@@ -240,7 +244,7 @@ fn random_number(random: &mut Random, bits: u32) -> i64 {
     let raw = match random.below(4) {
         0 => *random.choose(&[0, 1, -1, i64::MAX, i64::MIN, 127, 128]),
         1 => random.below(1000).cast_signed(),
-        _ => random.bits().cast_signed(),
+        _ => random.next_u64().cast_signed(),
     };
     (raw << unused) >> unused
 }
@@ -353,10 +357,10 @@ impl MessageVersion<'_> {
                 return;
             }
         }
-        self.put(&field.ty, value, compact, out);
+        self.put_value(&field.ty, value, compact, out);
     }
 
-    fn put(self, ty: &Type, value: &Value, compact: bool, out: &mut Vec<u8>) {
+    fn put_value(self, ty: &Type, value: &Value, compact: bool, out: &mut Vec<u8>) {
         let len_bytes = if *ty == Type::Plain("string") { 2 } else { 4 };
         match (ty, value) {
             (_, Value::Null) => put_len(None, compact, len_bytes, out),
@@ -383,7 +387,7 @@ impl MessageVersion<'_> {
             }
             (Type::Array(element), Value::Array(values)) => {
                 put_len(Some(values.len()), compact, len_bytes, out);
-                values.iter().for_each(|value| self.put(element, value, compact, out));
+                values.iter().for_each(|value| self.put_value(element, value, compact, out));
             }
             (Type::Struct(name), value) => self.put_struct(self.struct_named(name), value, out),
             (ty, value) => panic!("{value:?} is not a {ty:?}"),
@@ -409,7 +413,7 @@ fn put_uvarint(mut value: usize, out: &mut Vec<u8>) {
 
 /// `Debug` output.
 impl MessageVersion<'_> {
-    fn debug_of(self, ty: &Type, value: &Value, out: &mut String) {
+    fn write_debug_value(self, ty: &Type, value: &Value, out: &mut String) {
         match (ty, value) {
             (_, Value::Null) => out.push_str("None"),
             (_, Value::Bool(value)) => out.push_str(&value.to_string()),
@@ -427,16 +431,16 @@ impl MessageVersion<'_> {
                 out.push('[');
                 for (at, value) in values.iter().enumerate() {
                     out.push_str(if at == 0 { "" } else { ", " });
-                    self.debug_of(element, value, out);
+                    self.write_debug_value(element, value, out);
                 }
                 out.push(']');
             }
-            (Type::Struct(name), value) => self.debug_struct(name, value, out),
+            (Type::Struct(name), value) => self.write_debug_struct(name, value, out),
             (ty, value) => panic!("{value:?} is not a {ty:?}"),
         }
     }
 
-    fn debug_struct(self, name: &str, value: &Value, out: &mut String) {
+    fn write_debug_struct(self, name: &str, value: &Value, out: &mut String) {
         out.push_str(name);
         let mut first = true;
         for (field, value) in Self::fields(self.struct_named(name), value) {
@@ -445,7 +449,7 @@ impl MessageVersion<'_> {
             let _ = write!(out, "{}: ", to_snake_case(&field.name));
             let optional = !field.nullable.is_empty() && *value != Value::Null;
             out.push_str(if optional { "Some(" } else { "" });
-            self.debug_of(&field.ty, value, out);
+            self.write_debug_value(&field.ty, value, out);
             out.push_str(if optional { ")" } else { "" });
         }
         out.push_str(if first { "" } else { " }" });

@@ -21,10 +21,10 @@ pub(crate) fn build_anchor(certificate: &X509Ref) -> Option<X509> {
     let is_ca = certificate.version() < 2 || extensions.is_ca();
     let may_sign =
         certificate.key_usage().is_none_or(|it| it.contains(X509KeyUsage::KEY_CERT_SIGN));
-    (is_ca && may_sign).then(|| anchor_copy(certificate, &extensions).ok())?
+    (is_ca && may_sign).then(|| copy_as_anchor(certificate, &extensions).ok())?
 }
 
-fn anchor_copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
+fn copy_as_anchor(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
     let extension = |name: &str, value: &[u8]| {
         let (oid, value) = (Asn1Object::from_str(name)?, Asn1OctetString::new_from_bytes(value)?);
         X509Extension::new_from_der(&oid, false, &value)

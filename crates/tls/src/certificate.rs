@@ -8,7 +8,7 @@ use openssl::x509::{GeneralNameRef, X509, X509Ref};
 use ottla_types::WallTime;
 
 use crate::extensions::{self, Extensions};
-use crate::{ber, name};
+use crate::{ber, x500_name};
 
 /// The subject, issuer, validity period and hosts of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +41,8 @@ impl CertificateInfo {
 pub fn parse_certificate_info(certificate: &[u8]) -> Option<CertificateInfo> {
     let parsed = X509::from_der(certificate).ok()?;
     Some(CertificateInfo {
-        name: name::rfc2253(parsed.subject_name())?,
-        issuer: name::rfc2253(parsed.issuer_name())?,
+        name: x500_name::format_rfc2253(parsed.subject_name())?,
+        issuer: x500_name::format_rfc2253(parsed.issuer_name())?,
         begins: wall_time(parsed.not_before())?,
         expires: wall_time(parsed.not_after())?,
         hosts: hosts(&parsed),
@@ -57,12 +57,12 @@ pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
 
 /// The subject's distinguished name, from which Kafka derives the principal; `None` if the certificate is malformed.
 pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
-    name::rfc2253(X509::from_der(certificate).ok()?.subject_name())
+    x500_name::format_rfc2253(X509::from_der(certificate).ok()?.subject_name())
 }
 
 /// The subject's distinguished name, for error messages.
 pub(crate) fn subject(certificate: &X509Ref) -> String {
-    name::rfc2253(certificate.subject_name()).unwrap_or_default()
+    x500_name::format_rfc2253(certificate.subject_name()).unwrap_or_default()
 }
 
 /// Converts an ASN.1 time; returns `None` if it is malformed.

@@ -15,12 +15,12 @@ use rustls::{
 };
 
 use crate::error::TlsError;
-use crate::revocation::Revocation;
+use crate::revocation::RevocationChecker;
 use crate::settings::{ClientAuth, TlsSettings};
 use crate::store::{Identity, Stores};
 use crate::trust::TrustManager;
 use crate::verifier::{ClientVerifier, ServerVerifier};
-use crate::{default_trust, peers};
+use crate::{default_trust, inter_broker};
 
 impl TlsSettings {
     /// Reads the stores and builds the configuration for a listener.
@@ -28,7 +28,7 @@ impl TlsSettings {
     /// # Errors
     /// Fails if a store is unusable or the settings conflict; the message names the file and the cause.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        server(self, &Stores::load(self)?, Curves::All)
+        build_server_config(self, &Stores::load(self)?, Curves::All)
     }
 
     /// Reads the stores and builds the configuration for connections to other nodes.
@@ -36,7 +36,7 @@ impl TlsSettings {
     /// # Errors
     /// See [`Self::server_config`].
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        client(self, &Stores::load(self)?)
+        build_client_config(self, &Stores::load(self)?)
     }
 
     /// Checks that two nodes with these settings could connect to each other, as brokers do. Kafka requires this of the
@@ -46,7 +46,7 @@ impl TlsSettings {
     /// Fails like [`Self::server_config`], and also if the certificate has expired or the trust store does not trust
     /// it.
     pub fn check_own_certificate(&self, now: WallTime) -> Result<(), TlsError> {
-        peers::check_brokers_connect(self, &Stores::load(self)?, now)
+        inter_broker::check_brokers_connect(self, &Stores::load(self)?, now)
     }
 
     /// The names in `ssl.cipher.suites` that are ignored because the suites are obsolete or unknown. Existing Kafka
@@ -70,7 +70,7 @@ pub(crate) enum Curves {
 
 impl Curves {
     /// Returns `Fast` if `bytes`, the start of a connection, is a ClientHello that offers one of the fast curves.
-    pub(crate) fn for_hello(mut bytes: &[u8]) -> Self {
+    pub(crate) fn for_client_hello(mut bytes: &[u8]) -> Self {
         let mut acceptor = Acceptor::default();
         let hello = acceptor.read_tls(&mut bytes).ok().and_then(|_| acceptor.accept().ok()?);
         let offered = hello
@@ -84,7 +84,7 @@ impl Curves {
 const FAST_CURVES: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
 /// Builds a listener's configuration from loaded stores.
-pub(crate) fn server(
+pub(crate) fn build_server_config(
     settings: &TlsSettings,
     stores: &Stores,
     curves: Curves,
@@ -100,8 +100,8 @@ pub(crate) fn server(
         )
     })?;
     let builder = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(settings)?)
-        .map_err(incompatible_settings)?;
+        .with_protocol_versions(&enabled_protocol_versions(settings)?)
+        .map_err(incompatible_settings_error)?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
         client_auth => {
@@ -121,7 +121,7 @@ pub(crate) fn server(
 }
 
 /// Builds the configuration for outbound connections from loaded stores.
-pub(crate) fn client(
+pub(crate) fn build_client_config(
     settings: &TlsSettings,
     stores: &Stores,
 ) -> Result<Arc<ClientConfig>, TlsError> {
@@ -129,8 +129,8 @@ pub(crate) fn client(
     let verifier =
         ServerVerifier { trust: build_trust(settings, stores)?, verify_host: settings.verify_host };
     let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(settings)?)
-        .map_err(incompatible_settings)?
+        .with_protocol_versions(&enabled_protocol_versions(settings)?)
+        .map_err(incompatible_settings_error)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match &stores.identity {
@@ -145,16 +145,16 @@ pub(crate) fn client(
 }
 
 fn build_trust(settings: &TlsSettings, stores: &Stores) -> Result<TrustManager, TlsError> {
-    let revocation = Revocation { file: stores.crls.clone(), fetcher: settings.crl_fetcher };
+    let revocation = RevocationChecker { file: stores.crls.clone(), fetcher: settings.crl_fetcher };
     Ok(TrustManager::new(trusted_certificates(stores)?, revocation))
 }
 
 /// The configured trusted certificates, or the default ones.
 pub(crate) fn trusted_certificates(stores: &Stores) -> Result<Vec<X509>, TlsError> {
-    stores.trusted.clone().map_or_else(default_trust::certificates, Ok)
+    stores.trusted.clone().map_or_else(default_trust::load_certificates, Ok)
 }
 
-fn incompatible_settings(error: rustls::Error) -> TlsError {
+fn incompatible_settings_error(error: rustls::Error) -> TlsError {
     TlsError::Setting(format!(
         "ssl.enabled.protocols and ssl.cipher.suites are incompatible: {error}"
     ))
@@ -183,7 +183,9 @@ fn provider(settings: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
     Ok(Arc::new(provider))
 }
 
-fn versions(settings: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+fn enabled_protocol_versions(
+    settings: &TlsSettings,
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     let enabled = |name: &str| settings.protocols.iter().any(|protocol| protocol == name);
     let all = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)];
     let found: Vec<_> = all.iter().filter(|(name, _)| enabled(name)).map(|(_, v)| *v).collect();

@@ -13,7 +13,7 @@ use crate::certificate::wall_time;
 use crate::error::{StoreError, TlsError};
 use crate::extensions::{Extensions, ISSUING_DISTRIBUTION_POINT};
 use crate::trust::is_same_name;
-use crate::{ber, name, pem};
+use crate::{ber, pem, x500_name};
 
 /// The tolerated skew between the CA's clock and the local clock, as in Java.
 const CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
@@ -25,7 +25,7 @@ pub struct Crl {
     /// The SHA-256 of the list, used for equality instead of comparing the entire list.
     digest: [u8; 32],
     /// The key that verified the signature, and the list's scope. Cached, since computing either reads the entire list.
-    verified: Arc<OnceLock<(PKey<Public>, Option<Scope>)>>,
+    verified: Arc<OnceLock<(PKey<Public>, Option<CrlScope>)>>,
 }
 
 impl Crl {
@@ -55,7 +55,7 @@ impl Crl {
             (true, _) => Err(malformed(pem::NOT_TEXT)),
             (false, _) => {
                 let text = String::from_utf8_lossy(bytes);
-                match pem::sections(&text, "X509 CRL")
+                match pem::parse_sections(&text, "X509 CRL")
                     .map_err(|error| error.with_location(place))?
                     .as_slice()
                 {
@@ -79,14 +79,14 @@ impl Crl {
                 && new
                     .verified
                     .get()
-                    .is_some_and(|(_, new)| new == scope || *new == Some(Scope::default()))
+                    .is_some_and(|(_, new)| new == scope || *new == Some(CrlScope::default()))
         };
         self.next_update().is_some_and(|it| now < it) && !fetched.iter().any(replaces)
     }
 
     /// The CA's distinguished name.
     pub fn issuer(&self) -> String {
-        name::rfc2253(self.list.issuer_name()).unwrap_or_default()
+        x500_name::format_rfc2253(self.list.issuer_name()).unwrap_or_default()
     }
 
     /// When the CA will issue the next list. This list expires 15 minutes later, to allow for clock skew.
@@ -118,7 +118,7 @@ impl Crl {
         }
         let is_valid = self.list.verify(&key).unwrap_or(false);
         if is_valid {
-            self.verified.get_or_init(|| (key, Scope::of(&self.list)));
+            self.verified.get_or_init(|| (key, CrlScope::of(&self.list)));
         }
         is_valid
     }
@@ -157,14 +157,14 @@ impl fmt::Debug for Crl {
 
 /// The certificates for which a CRL lists every revocation (RFC 5280, section 5.2.5).
 #[derive(Default, PartialEq)]
-struct Scope {
+struct CrlScope {
     /// If set, only certificates that name one of these distribution points.
     urls: Option<Vec<Vec<u8>>>,
     excludes_cas: bool,
     excludes_end_entities: bool,
 }
 
-impl Scope {
+impl CrlScope {
     /// Returns `None` for a CRL that cannot be relied on: delta, indirect, per-reason, or unknown critical extension.
     fn of(list: &X509Crl) -> Option<Self> {
         let mut scope = Self::default();

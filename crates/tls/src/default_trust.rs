@@ -41,15 +41,15 @@ pub fn set_default_trust_store(path: PathBuf, password: Option<Secret>) {
 pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
     let settings = DEFAULT_STORE.get()?;
     let as_pem = TlsSettings { trust_store_type: StoreType::Pem, ..settings.clone() };
-    let found =
-        store::load_trusted(settings).or_else(|error| store::load_trusted(&as_pem).or(Err(error)));
+    let found = store::load_trusted_certificates(settings)
+        .or_else(|error| store::load_trusted_certificates(&as_pem).or(Err(error)));
     Some(found.map(Option::unwrap_or_default).map_err(|error| {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         TlsError::Setting(format!("-Djavax.net.ssl.trustStore in KAFKA_OPTS: {error}{cause}"))
     }))
 }
 
-pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
+pub(crate) fn load_certificates() -> Result<Vec<X509>, TlsError> {
     // A missing default trust store is an error. Java would use its bundled CAs, trusting more than was configured.
     if let Some(found) = read_store() {
         return found;
@@ -57,7 +57,7 @@ pub(crate) fn certificates() -> Result<Vec<X509>, TlsError> {
     let texts = SYSTEM_STORES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
     // An unparsable certificate is skipped and does not invalidate the others.
     let mut found = texts.filter_map(|text| {
-        let sections = pem::sections(&text, "CERTIFICATE").ok()?;
+        let sections = pem::parse_sections(&text, "CERTIFICATE").ok()?;
         Some(Vec::from_iter(sections.iter().filter_map(|it| X509::from_der(&it.bytes).ok())))
     });
     found.find(|found| !found.is_empty()).ok_or_else(|| {

@@ -137,7 +137,7 @@ impl fmt::Debug for Rejection {
     }
 }
 
-pub(crate) fn rejection(reason: String) -> CertificateError {
+pub(crate) fn rejection_error(reason: String) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(Rejection(reason))))
 }
 

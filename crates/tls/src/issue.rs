@@ -82,13 +82,14 @@ impl Authority {
     pub fn open(certificate: &str, key: &Secret, place: &str) -> Result<Self, TlsError> {
         let issued = IssuedCertificate { certificate: certificate.to_owned(), key: key.clone() };
         let malformed = |reason| StoreError::malformed(reason).with_location(place);
-        let found = pem::certificates(certificate).map_err(|error| error.with_location(place))?;
+        let found =
+            pem::parse_certificates(certificate).map_err(|error| error.with_location(place))?;
         let certificate =
             found.into_iter().next().ok_or_else(|| malformed("it has no certificate"))?;
         let expires = wall_time(certificate.not_after());
         let expires = expires.ok_or_else(|| malformed("its certificate is corrupt"))?;
-        let key =
-            pem::private_key(key.expose(), None).map_err(|error| error.with_location(place))?;
+        let key = pem::parse_private_key(key.expose(), None)
+            .map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
         if !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
             let (place, name) = (place.to_owned(), subject(&certificate));
@@ -98,8 +99,14 @@ impl Authority {
     }
 
     /// The CA certificate, which clients and nodes trust, and its signing key, both in PEM.
-    pub fn files(&self) -> &IssuedCertificate {
+    pub fn certificate_and_key(&self) -> &IssuedCertificate {
         &self.issued
+    }
+
+    /// Deprecated alias of [`Self::certificate_and_key`].
+    #[deprecated(since = "0.1.2", note = "renamed to `certificate_and_key`")]
+    pub fn files(&self) -> &IssuedCertificate {
+        self.certificate_and_key()
     }
 
     /// Issues a certificate, valid for both server and client authentication, with the common name `name` and `hosts`

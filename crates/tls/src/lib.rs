@@ -16,23 +16,23 @@ mod crl;
 mod default_trust;
 mod error;
 mod extensions;
+mod inter_broker;
 mod issue;
 mod jks;
-mod name;
+mod jwt_signature;
 mod pbe;
-mod peers;
 mod pem;
 mod pkcs12;
 mod reload;
 mod revocation;
-mod scheme;
 mod settings;
-mod signature;
+mod signature_scheme;
 mod store;
 #[cfg(test)]
 mod test_der;
 mod trust;
 mod verifier;
+mod x500_name;
 
 pub use certificate::{CertificateInfo, RENEWAL_DAYS, distinguished_name, parse_certificate_info};
 pub use config::{cipher_suite_name, protocol_name};
@@ -40,11 +40,11 @@ pub use crl::Crl;
 pub use default_trust::set_default_trust_store;
 pub use error::{TlsError, handshake_error_text};
 pub use issue::{Authority, IssuedCertificate, Validity};
+pub use jwt_signature::JwtAlgorithm;
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use revocation::CrlFetcher;
 pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
-pub use signature::JwtAlgorithm;
 pub use store::trust_store;
 
 // Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.

@@ -46,11 +46,11 @@ impl Algorithm {
     ) -> Result<Plaintext, StoreError> {
         let candidates = match self.oid.components().as_slice() {
             [1, 2, 840, 113_549, 1, 5, 13] => vec![self.decrypt_pbes2(data, password)?],
-            [1, 2, 840, 113_549, 1, 12, 1, scheme] => pkcs12_passwords(password)
+            [1, 2, 840, 113_549, 1, 12, 1, scheme] => pkcs12_password_encodings(password)
                 .iter()
                 .map(|password| self.decrypt_pkcs12(*scheme, data, password))
                 .collect::<Result<_, _>>()?,
-            _ => return Err(unsupported("its encryption scheme")),
+            _ => return Err(unsupported_error("its encryption scheme")),
         };
         // A wrong password yields valid padding once in 256 tries, so also require the plaintext to be valid ASN.1.
         let is_valid_asn1 = |plain: &Plaintext| {
@@ -70,7 +70,7 @@ impl Algorithm {
             [2, 16, 840, 1, 101, 3, 4, 1, 2] => Cipher::aes_128_cbc(),
             [2, 16, 840, 1, 101, 3, 4, 1, 22] => Cipher::aes_192_cbc(),
             [2, 16, 840, 1, 101, 3, 4, 1, 42] => Cipher::aes_256_cbc(),
-            _ => return Err(unsupported("its cipher")),
+            _ => return Err(unsupported_error("its cipher")),
         };
         let iv = ber::parse(&encryption.parameters, |iv| iv.read_bytes())?;
         if Some(iv.len()) != cipher.iv_len() {
@@ -82,7 +82,7 @@ impl Algorithm {
 
     fn derive_pbkdf2(&self, password: &str, len: usize) -> Result<Zeroizing<Vec<u8>>, StoreError> {
         if self.oid.components() != &[1, 2, 840, 113_549, 1, 5, 12] {
-            return Err(unsupported("its key derivation function"));
+            return Err(unsupported_error("its key derivation function"));
         }
         let (salt, count, function) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|fields| {
@@ -97,10 +97,12 @@ impl Algorithm {
             Some([1, 2, 840, 113_549, 2, 9]) => MessageDigest::sha256(),
             Some([1, 2, 840, 113_549, 2, 10]) => MessageDigest::sha384(),
             Some([1, 2, 840, 113_549, 2, 11]) => MessageDigest::sha512(),
-            Some(_) => return Err(unsupported("the digest of its key derivation function")),
+            Some(_) => return Err(unsupported_error("the digest of its key derivation function")),
         };
-        let (count, mut key) =
-            (iterations(count)?.unsigned_abs() as usize, Zeroizing::new(vec![0; len]));
+        let (count, mut key) = (
+            validate_iteration_count(count)?.unsigned_abs() as usize,
+            Zeroizing::new(vec![0; len]),
+        );
         openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
             .map_err(|error| StoreError::Malformed(format!("key derivation failed: {error}")))?;
         Ok(key)
@@ -116,23 +118,25 @@ impl Algorithm {
         let (salt, count) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((it.next().read_bytes()?, it.next().read_u32()?)))
         })?;
-        let count = iterations(count)?;
+        let count = validate_iteration_count(count)?;
         let derive =
             |kind, len| Zeroizing::new(kdf::derive_key::<Sha1>(password, &salt, kind, count, len));
         let key = |len| derive(Pkcs12KeyType::EncryptionKey, len);
         let iv = derive(Pkcs12KeyType::Iv, 8);
         let rc2 = |len| {
             let cipher = rc2::Rc2::new_with_eff_key_len(&key(len), len * 8);
-            cbc::Decryptor::inner_iv_slice_init(cipher, &iv).ok().and_then(|it| unpad(it, data))
+            cbc::Decryptor::inner_iv_slice_init(cipher, &iv)
+                .ok()
+                .and_then(|it| decrypt_and_unpad(it, data))
         };
         match scheme {
             3 => {
                 let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key(24), &iv);
-                Ok(cipher.ok().and_then(|cipher| unpad(cipher, data)))
+                Ok(cipher.ok().and_then(|cipher| decrypt_and_unpad(cipher, data)))
             }
             5 => Ok(rc2(16)),
             6 => Ok(rc2(5)),
-            _ => Err(unsupported("its encryption scheme")),
+            _ => Err(unsupported_error("its encryption scheme")),
         }
     }
 }
@@ -152,12 +156,12 @@ pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, 
 
 /// The PKCS #12 encodings of a password to try: UTF-16 with a NUL terminator and, for an empty password, also zero
 /// bytes, because some programs omit the terminator.
-pub(crate) fn pkcs12_passwords(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
+pub(crate) fn pkcs12_password_encodings(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
     let encoded = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
     [encoded].into_iter().chain(password.is_empty().then(Vec::new)).map(Zeroizing::new).collect()
 }
 
-pub(crate) fn iterations(count: u32) -> Result<i32, StoreError> {
+pub(crate) fn validate_iteration_count(count: u32) -> Result<i32, StoreError> {
     let count = i32::try_from(count).ok().filter(|count| (1..=ITERATIONS_MAX).contains(count));
     count.ok_or_else(|| {
         StoreError::Malformed(format!(
@@ -166,12 +170,12 @@ pub(crate) fn iterations(count: u32) -> Result<i32, StoreError> {
     })
 }
 
-pub(crate) fn unsupported(what: &str) -> StoreError {
+pub(crate) fn unsupported_error(what: &str) -> StoreError {
     StoreError::Malformed(format!(
         "{what} is not supported; recreate the store with the defaults of a current keytool or openssl"
     ))
 }
 
-fn unpad(decryptor: impl BlockDecryptMut, data: &[u8]) -> Option<Plaintext> {
+fn decrypt_and_unpad(decryptor: impl BlockDecryptMut, data: &[u8]) -> Option<Plaintext> {
     decryptor.decrypt_padded_vec_mut::<Pkcs7>(data).ok().map(Zeroizing::new)
 }

@@ -14,7 +14,7 @@ use crate::{pbe, store};
 pub(crate) const NOT_TEXT: &str =
     "it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text";
 
-pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, StoreError> {
+pub(crate) fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, StoreError> {
     let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
     if text.contains('\0') && !text.contains("-----BEGIN ") {
         Err(StoreError::malformed(NOT_TEXT))
@@ -30,16 +30,19 @@ pub(crate) struct Section<'a> {
 }
 
 /// Parses all certificates, in order.
-pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, StoreError> {
-    sections(text, "CERTIFICATE")?.iter().map(|it| store::parse_certificate(&it.bytes)).collect()
+pub(crate) fn parse_certificates(text: &str) -> Result<Vec<X509>, StoreError> {
+    parse_sections(text, "CERTIFICATE")?
+        .iter()
+        .map(|it| store::parse_certificate(&it.bytes))
+        .collect()
 }
 
 /// The private key, if there is one.
-pub(crate) fn private_key(
+pub(crate) fn parse_private_key(
     text: &str,
     password: Option<&str>,
 ) -> Result<Option<PKey<Private>>, StoreError> {
-    match sections(text, "PRIVATE KEY")?.as_slice() {
+    match parse_sections(text, "PRIVATE KEY")?.as_slice() {
         [] => Ok(None),
         [Section { label: "ENCRYPTED PRIVATE KEY", bytes }] => {
             pbe::decrypt_key(bytes, password.ok_or(StoreError::NoPassword("key"))?).map(Some)
@@ -51,7 +54,10 @@ pub(crate) fn private_key(
 
 /// Returns the sections whose label ends with `suffix`. Errors never include the label, because if a BEGIN line is
 /// corrupt, the text parsed as the label can contain an entire private key.
-pub(crate) fn sections<'a>(text: &'a str, suffix: &str) -> Result<Vec<Section<'a>>, StoreError> {
+pub(crate) fn parse_sections<'a>(
+    text: &'a str,
+    suffix: &str,
+) -> Result<Vec<Section<'a>>, StoreError> {
     const DASHES: &str = "-----";
     let mut found = Vec::new();
     let mut rest = text;
@@ -86,9 +92,9 @@ mod tests {
         let text = "Bag Attributes: x\n-----BEGIN CERTIFICATE----- AQ ID -----END CERTIFICATE-----\r\n\
             -----BEGIN CERTIFICATE REQUEST-----\n?\n-----END CERTIFICATE REQUEST-----\n\
             -----BEGIN CERTIFICATE-----\nBA==\n-----END CERTIFICATE-----";
-        let found = sections(text, "CERTIFICATE").unwrap();
+        let found = parse_sections(text, "CERTIFICATE").unwrap();
         assert_eq!(Vec::from_iter(found.iter().map(|it| &it.bytes[..])), [&[1, 2, 3][..], &[4]]);
-        assert!(private_key(text, None).unwrap().is_none());
+        assert!(parse_private_key(text, None).unwrap().is_none());
     }
 
     #[test]
@@ -100,12 +106,12 @@ mod tests {
                 "the CERTIFICATE is not valid base64",
             ),
         ] {
-            assert_eq!(certificates(text), Err(StoreError::Malformed(expected.to_owned())));
+            assert_eq!(parse_certificates(text), Err(StoreError::Malformed(expected.to_owned())));
         }
         // The BEGIN and END lines each lack a dash, so the key becomes part of the label. The error must not show it.
         let text = "-----BEGIN PRIVATE KEY----\nc2VjcmV0\n----END PRIVATE KEY-----\n\
             -----BEGIN X-----\n-----END X-----";
         let expected = "the PRIVATE KEY is not valid base64".to_owned();
-        assert_eq!(private_key(text, None).unwrap_err(), StoreError::Malformed(expected));
+        assert_eq!(parse_private_key(text, None).unwrap_err(), StoreError::Malformed(expected));
     }
 }

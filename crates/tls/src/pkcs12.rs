@@ -41,8 +41,13 @@ const MAC_ITERATIONS: i32 = 10_000;
 
 /// Builds a trust store with one certificate. It is not encrypted, since a certificate is public. Its MAC uses SHA-1,
 /// which every Java version supports.
-pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt: &[u8]) -> Vec<u8> {
-    fn write_typed(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
+pub(crate) fn build_trust_store(
+    certificate: &[u8],
+    alias: &str,
+    password: &str,
+    salt: &[u8],
+) -> Vec<u8> {
+    fn write_typed_value(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
         writer.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
             fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
@@ -60,9 +65,9 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
     let bags = list_of(&|bag| {
         bag.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(CERTIFICATE_BAG));
-            fields
-                .next()
-                .write_tagged(Tag::context(0), |it| write_typed(it, X509_CERTIFICATE, certificate));
+            fields.next().write_tagged(Tag::context(0), |it| {
+                write_typed_value(it, X509_CERTIFICATE, certificate)
+            });
             fields.next().write_set_of(|all| {
                 let any = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
                 write_attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
@@ -70,13 +75,13 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
             });
         });
     });
-    let safe = list_of(&|part| write_typed(part, DATA, &bags));
-    let password = pbe::pkcs12_passwords(password).swap_remove(0);
-    let digest = mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
+    let safe = list_of(&|part| write_typed_value(part, DATA, &bags));
+    let password = pbe::pkcs12_password_encodings(password).swap_remove(0);
+    let digest = compute_mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
     yasna::construct_der(|store| {
         store.write_sequence(|fields| {
             fields.next().write_u8(3);
-            write_typed(fields.next(), DATA, &safe);
+            write_typed_value(fields.next(), DATA, &safe);
             fields.next().write_sequence(|mac| {
                 mac.next().write_sequence(|info| {
                     info.next().write_sequence(|algorithm| {
@@ -109,7 +114,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
     if let (Some(mac), Some(password)) = (mac, passwords.store) {
         mac.verify(&safe, password)?;
     }
-    let mut bags = Bags::default();
+    let mut bags = SafeBags::default();
     for part in ber::parse(&safe, |parts| parts.collect_sequence_of(TypedValue::read))? {
         let contents = match part.oid() {
             DATA => part.octets()?,
@@ -205,22 +210,22 @@ impl MacData {
 
     fn verify(&self, safe: &[u8], password: &str) -> Result<(), StoreError> {
         let mac = match self.algorithm.oid.components().as_slice() {
-            SHA1 => mac::<Sha1>,
-            [2, 16, 840, 1, 101, 3, 4, 2, 1] => mac::<Sha256>,
-            [2, 16, 840, 1, 101, 3, 4, 2, 2] => mac::<Sha384>,
-            [2, 16, 840, 1, 101, 3, 4, 2, 3] => mac::<Sha512>,
-            [2, 16, 840, 1, 101, 3, 4, 2, 4] => mac::<Sha224>,
-            _ => return Err(pbe::unsupported("its MAC algorithm")),
+            SHA1 => compute_mac::<Sha1>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 1] => compute_mac::<Sha256>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 2] => compute_mac::<Sha384>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 3] => compute_mac::<Sha512>,
+            [2, 16, 840, 1, 101, 3, 4, 2, 4] => compute_mac::<Sha224>,
+            _ => return Err(pbe::unsupported_error("its MAC algorithm")),
         };
-        let iterations = pbe::iterations(self.iterations)?;
-        let passwords = pbe::pkcs12_passwords(password);
+        let iterations = pbe::validate_iteration_count(self.iterations)?;
+        let passwords = pbe::pkcs12_password_encodings(password);
         let is_valid =
             passwords.iter().any(|it| mac(it, &self.salt, iterations, safe) == self.digest);
         if is_valid { Ok(()) } else { Err(StoreError::WrongPassword("store")) }
     }
 }
 
-fn mac<D>(password: &[u8], salt: &[u8], iterations: i32, data: &[u8]) -> Vec<u8>
+fn compute_mac<D>(password: &[u8], salt: &[u8], iterations: i32, data: &[u8]) -> Vec<u8>
 where
     D: Digest + FixedOutputReset + BlockSizeUser,
 {
@@ -254,12 +259,12 @@ fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, St
 }
 
 #[derive(Default)]
-struct Bags {
+struct SafeBags {
     keys: Vec<(Attributes, Option<PKey<Private>>)>,
     certificates: Vec<(Attributes, X509)>,
 }
 
-impl Bags {
+impl SafeBags {
     fn add(&mut self, bag: TypedValue, passwords: Passwords<'_>) -> Result<(), StoreError> {
         match bag.oid() {
             KEY_BAG => {
@@ -294,7 +299,7 @@ impl Bags {
         let mut entries = Vec::new();
         for (attributes, key) in keys {
             let leaf = by_key.get(attributes.key_id.as_slice()).copied().or(first);
-            let chain = leaf.map(|leaf| chain_from(leaf, &by_subject)).unwrap_or_default();
+            let chain = leaf.map(|leaf| build_chain(leaf, &by_subject)).unwrap_or_default();
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
         // `openssl pkcs12` does not mark certificates as trusted. If a store has no keys and no marked certificates, it
@@ -318,7 +323,7 @@ fn name_to_der(name: &X509NameRef) -> Option<Vec<u8>> {
 }
 
 /// Builds the chain from `first` towards its root by issuer name, stopping at a self-issued or missing issuer.
-fn chain_from(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
+fn build_chain(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
     let (mut chain, mut last) = (vec![first.clone()], first);
     while chain.len() < CHAIN_MAX
         && name_to_der(last.issuer_name()) != name_to_der(last.subject_name())

@@ -18,7 +18,7 @@ use crate::crl::Crl;
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
 use crate::store::{self, Identity, Stores};
-use crate::{peers, trust};
+use crate::{inter_broker, trust};
 
 /// The current configuration of a listener.
 pub type ServerTls = Reloadable<ServerConfig>;
@@ -31,7 +31,7 @@ pub type ClientTls = Reloadable<ClientConfig>;
 pub struct Reloadable<C> {
     configs: ArcSwap<Configs<C>>,
     loaded: Mutex<(TlsSettings, Stores)>,
-    build: Build<C>,
+    build: BuildConfigsFn<C>,
     is_inter_broker: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ struct Configs<C> {
     fast: Option<Arc<C>>,
 }
 
-type Build<C> = fn(&TlsSettings, &Stores) -> Result<Configs<C>, TlsError>;
+type BuildConfigsFn<C> = fn(&TlsSettings, &Stores) -> Result<Configs<C>, TlsError>;
 
 impl Reloadable<ServerConfig> {
     /// Reads the stores of a listener.
@@ -51,7 +51,7 @@ impl Reloadable<ServerConfig> {
     /// See [`TlsSettings::server_config`].
     pub fn server(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
-            let with = |curves| config::server(settings, stores, curves);
+            let with = |curves| config::build_server_config(settings, stores, curves);
             Ok(Configs { fallback: with(Curves::All)?, fast: Some(with(Curves::Fast)?) })
         })
     }
@@ -60,7 +60,8 @@ impl Reloadable<ServerConfig> {
     /// [`Self::config`] if they are not a complete ClientHello.
     pub fn config_for(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let configs = self.configs.load();
-        let fast = configs.fast.as_ref().filter(|_| Curves::for_hello(hello) == Curves::Fast);
+        let fast =
+            configs.fast.as_ref().filter(|_| Curves::for_client_hello(hello) == Curves::Fast);
         Arc::clone(fast.unwrap_or_else(|| &configs.fallback))
     }
 }
@@ -72,13 +73,13 @@ impl Reloadable<ClientConfig> {
     /// See [`TlsSettings::client_config`].
     pub fn client(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
-            Ok(Configs { fallback: config::client(settings, stores)?, fast: None })
+            Ok(Configs { fallback: config::build_client_config(settings, stores)?, fast: None })
         })
     }
 }
 
 impl<C> Reloadable<C> {
-    fn new(settings: TlsSettings, build: Build<C>) -> Result<Self, TlsError> {
+    fn new(settings: TlsSettings, build: BuildConfigsFn<C>) -> Result<Self, TlsError> {
         let stores = Stores::load(&settings)?;
         let configs = ArcSwap::from_pointee(build(&settings, &stores)?);
         Ok(Self {
@@ -145,7 +146,7 @@ impl<C> Reloadable<C> {
 
     fn reload_crls(&self, now: WallTime) -> Result<(), TlsError> {
         let mut loaded = self.loaded.lock();
-        let stores = Stores { crls: store::crls(&loaded.0)?, ..loaded.1.clone() };
+        let stores = Stores { crls: store::load_crls(&loaded.0)?, ..loaded.1.clone() };
         check_new_crls(&loaded.0, &loaded.1, &stores, now)?;
         if stores.crls != loaded.1.crls {
             self.configs.store(Arc::new((self.build)(&loaded.0, &stores)?));
@@ -162,7 +163,7 @@ impl<C> Reloadable<C> {
     pub fn replace(&self, settings: TlsSettings, now: WallTime) -> Result<bool, TlsError> {
         let stores = Stores::load(&settings)?;
         let mut loaded = self.loaded.lock();
-        let Some(configs) = self.prepare(&loaded, &settings, &stores, now)? else {
+        let Some(configs) = self.build_if_changed(&loaded, &settings, &stores, now)? else {
             return Ok(false);
         };
         self.configs.store(Arc::new(configs));
@@ -198,7 +199,7 @@ impl<C> Reloadable<C> {
         now: WallTime,
     ) -> Result<bool, TlsError> {
         let stores = Stores::load(settings)?;
-        Ok(self.prepare(&self.loaded.lock(), settings, &stores, now)?.is_some())
+        Ok(self.build_if_changed(&self.loaded.lock(), settings, &stores, now)?.is_some())
     }
 
     /// Checks that a broker with these settings could connect to one that still has the stores in use, and vice versa.
@@ -211,11 +212,11 @@ impl<C> Reloadable<C> {
         now: WallTime,
     ) -> Result<(), TlsError> {
         let stores = Stores::load(settings)?;
-        peers::check_old_and_new_connect(settings, &self.loaded.lock().1, &stores, now)
+        inter_broker::check_old_and_new_connect(settings, &self.loaded.lock().1, &stores, now)
     }
 
     /// Builds the new configurations; returns `None` if nothing has changed.
-    fn prepare(
+    fn build_if_changed(
         &self,
         loaded: &(TlsSettings, Stores),
         settings: &TlsSettings,
@@ -239,9 +240,9 @@ impl<C> Reloadable<C> {
         let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
         if !has_same_stores
             && self.is_inter_broker.load(Ordering::Acquire)
-            && peers::check_brokers_connect(settings, &in_use, now).is_ok()
+            && inter_broker::check_brokers_connect(settings, &in_use, now).is_ok()
         {
-            peers::check_brokers_connect(settings, stores, now)?;
+            inter_broker::check_brokers_connect(settings, stores, now)?;
         }
         (self.build)(settings, stores).map(Some)
     }

@@ -9,7 +9,7 @@ use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 
 use crate::crl::{Crl, distribution_points};
-use crate::trust::rejected;
+use crate::trust::rejected_certificate_error;
 
 /// Fetches the CRLs at a distribution point URL. It is called during handshakes, so it should cache them. It receives
 /// only URLs from certificates that are otherwise trusted. `ottla_net::CRL_FETCHER` is an implementation.
@@ -33,12 +33,12 @@ impl Eq for CrlFetcher {}
 
 /// The sources of CRLs. Without any, revocation is not checked, which is also Java's default.
 #[derive(Debug, Default)]
-pub(crate) struct Revocation {
+pub(crate) struct RevocationChecker {
     pub(crate) file: Option<Arc<[Crl]>>,
     pub(crate) fetcher: Option<CrlFetcher>,
 }
 
-impl Revocation {
+impl RevocationChecker {
     pub(crate) fn is_enabled(&self) -> bool {
         self.file.is_some() || self.fetcher.is_some()
     }
@@ -68,8 +68,8 @@ impl Revocation {
                 && issuer.is_none_or(|it| crl.is_signed_by(it))
                 && crl.is_listed(certificate)
         };
-        let is_listed = self.sources(certificate).flatten().any(|all| all.iter().any(revokes));
-        if is_listed { Err(revoked(certificate)) } else { Ok(()) }
+        let is_listed = self.crls_for(certificate).flatten().any(|all| all.iter().any(revokes));
+        if is_listed { Err(revoked_error(certificate)) } else { Ok(()) }
     }
 
     fn check(
@@ -84,7 +84,7 @@ impl Revocation {
         }
         .to_owned();
         let mut is_covered = false;
-        for (index, source) in self.sources(certificate).enumerate() {
+        for (index, source) in self.crls_for(certificate).enumerate() {
             let mut source_covers = false;
             let crls = source.unwrap_or_else(|error| {
                 reason = error;
@@ -94,7 +94,7 @@ impl Revocation {
                 if !crl.is_signed_by(issuer) {
                     "its CRL is not signed with its issuer's key".clone_into(&mut reason);
                 } else if crl.is_listed(certificate) {
-                    return Err(revoked(certificate));
+                    return Err(revoked_error(certificate));
                 } else if let Err(problem) = crl.check_covers(certificate, now) {
                     reason = problem;
                 } else {
@@ -111,11 +111,14 @@ impl Revocation {
         if is_covered {
             return Ok(());
         }
-        Err(rejected(certificate, &format!("its revocation status is unknown: {reason}")))
+        Err(rejected_certificate_error(
+            certificate,
+            &format!("its revocation status is unknown: {reason}"),
+        ))
     }
 
     /// Yields the CRL file, then each distribution point, which is fetched lazily.
-    fn sources(&self, certificate: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
+    fn crls_for(&self, certificate: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
         let fetched = self.fetcher.map(|fetcher| {
             distribution_points(certificate).into_iter().map(move |url| (fetcher.0)(&url))
         });
@@ -123,8 +126,8 @@ impl Revocation {
     }
 }
 
-fn revoked(certificate: &X509) -> CertificateError {
+fn revoked_error(certificate: &X509) -> CertificateError {
     let serial = certificate.serial_number().to_bn().and_then(|number| number.to_hex_str());
     let serial = serial.map(|it| it.to_string()).unwrap_or_default();
-    rejected(certificate, &format!("it is revoked (serial number {serial})"))
+    rejected_certificate_error(certificate, &format!("it is revoked (serial number {serial})"))
 }

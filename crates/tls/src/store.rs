@@ -14,8 +14,8 @@ use zeroize::Zeroizing;
 use crate::certificate::{parse_certificate_info, subject};
 use crate::crl::Crl;
 use crate::error::{StoreError, TlsError};
-use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::settings::{StoreType, TlsSettings};
+use crate::signature_scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::{default_trust, jks, pem, pkcs12};
 
 #[derive(Debug)]
@@ -64,10 +64,10 @@ pub(crate) struct Identity {
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        let (identity, trusted) = (load_identity(settings)?, load_trusted(settings)?);
+        let (identity, trusted) = (load_identity(settings)?, load_trusted_certificates(settings)?);
         let default_trusted =
             trusted.is_none().then(default_trust::read_store).flatten().and_then(Result::ok);
-        Ok(Self { identity, trusted, default_trusted, crls: crls(settings)? })
+        Ok(Self { identity, trusted, default_trusted, crls: load_crls(settings)? })
     }
 }
 
@@ -75,7 +75,7 @@ impl Stores {
 /// parsing a CRL with a million entries takes seconds.
 static PARSED_CRL_FILES: Mutex<BTreeMap<[u8; 32], Weak<[Crl]>>> = Mutex::new(BTreeMap::new());
 
-pub(crate) fn crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
+pub(crate) fn load_crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
     let Some(path) = &settings.crl_file else { return Ok(None) };
     let place = format!("CRL file {}", path.display());
     let bytes = read(path, &place)?;
@@ -95,14 +95,15 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     let (place, entries) = match (&settings.key, &settings.certificate_chain, &settings.key_store) {
         (Some(key), Some(chain), _) => {
             let place = "ssl.keystore.key".to_owned();
-            let entries = pem_identity(key.expose(), chain.expose(), key_password);
+            let entries = parse_pem_identity(key.expose(), chain.expose(), key_password);
             (place, entries)
         }
         (_, _, Some(path)) => {
             let place = format!("key store {}", path.display());
             let bytes = read(path, &place)?;
             let entries = if settings.key_store_type == StoreType::Pem {
-                pem::text(&bytes).and_then(|text| pem_identity(&text, &text, key_password))
+                pem::decode_text(&bytes)
+                    .and_then(|text| parse_pem_identity(&text, &text, key_password))
             } else {
                 let store = settings.key_store_password.as_ref().map(Secret::expose);
                 parse_binary_store(
@@ -127,16 +128,18 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     Ok(Some(Identity { place, entries, keys }))
 }
 
-pub(crate) fn load_trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
+pub(crate) fn load_trusted_certificates(
+    settings: &TlsSettings,
+) -> Result<Option<Vec<X509>>, TlsError> {
     let (place, found) = match (&settings.trust_certificates, &settings.trust_store) {
         (Some(text), _) => {
-            ("ssl.truststore.certificates".to_owned(), pem::certificates(text.expose()))
+            ("ssl.truststore.certificates".to_owned(), pem::parse_certificates(text.expose()))
         }
         (_, Some(path)) => {
             let place = format!("trust store {}", path.display());
             let bytes = read(path, &place)?;
             let found = if settings.trust_store_type == StoreType::Pem {
-                pem::text(&bytes).and_then(|text| pem::certificates(&text))
+                pem::decode_text(&bytes).and_then(|text| pem::parse_certificates(&text))
             } else {
                 let store = settings.trust_store_password.as_ref().map(Secret::expose);
                 let entries = parse_binary_store(
@@ -166,10 +169,10 @@ pub(crate) fn load_trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, 
 /// Fails if the PEM text contains no certificate.
 pub fn trust_store(certificate: &str, password: &Secret, salt: &[u8]) -> Result<Vec<u8>, TlsError> {
     let place = "the certificate";
-    let found = pem::certificates(certificate).map_err(|error| error.with_location(place))?;
+    let found = pem::parse_certificates(certificate).map_err(|error| error.with_location(place))?;
     let no_certificate = || TlsError::NoCertificate { place: place.to_owned(), trusted: true };
     let leaf = found.first().and_then(|leaf| leaf.to_der().ok()).ok_or_else(no_certificate)?;
-    Ok(pkcs12::trust_store(&leaf, "ca", password.expose(), salt))
+    Ok(pkcs12::build_trust_store(&leaf, "ca", password.expose(), salt))
 }
 
 fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
@@ -196,9 +199,13 @@ fn parse_binary_store(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entr
     }
 }
 
-fn pem_identity(key: &str, chain: &str, password: Option<&str>) -> Result<Vec<Entry>, StoreError> {
-    let Some(key) = pem::private_key(key, password)? else { return Ok(Vec::new()) };
-    let chain = pem::certificates(chain)?;
+fn parse_pem_identity(
+    key: &str,
+    chain: &str,
+    password: Option<&str>,
+) -> Result<Vec<Entry>, StoreError> {
+    let Some(key) = pem::parse_private_key(key, password)? else { return Ok(Vec::new()) };
+    let chain = pem::parse_certificates(chain)?;
     Ok(vec![Entry { alias: "kafka".to_owned(), chain, key: Some(key) }])
 }
 

@@ -19,10 +19,10 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::anchor::build_anchor;
 use crate::certificate::{self, subject, wall_time};
-use crate::error::rejection;
+use crate::error::rejection_error;
 use crate::extensions::{Extensions, NAME_CONSTRAINTS, NETSCAPE_CERT_TYPE};
-use crate::revocation::Revocation;
-use crate::scheme::{self, SUPPORTED_KEYS};
+use crate::revocation::RevocationChecker;
+use crate::signature_scheme::{self, SUPPORTED_KEYS};
 
 /// The longest chain that a peer may send, as in Java.
 pub(crate) const CHAIN_MAX: usize = 10;
@@ -52,11 +52,11 @@ pub(crate) struct TrustManager {
     /// Each trusted certificate with its anchor (see [`build_anchor`]). Anchors are built on first use, because a
     /// system store has about 150 certificates and a client needs only one.
     trusted: Vec<(X509, OnceLock<Option<X509>>)>,
-    revocation: Revocation,
+    revocation: RevocationChecker,
 }
 
 impl TrustManager {
-    pub(crate) fn new(certificates: Vec<X509>, revocation: Revocation) -> Self {
+    pub(crate) fn new(certificates: Vec<X509>, revocation: RevocationChecker) -> Self {
         let trusted = certificates.into_iter().map(|it| (it, OnceLock::new())).collect();
         Self { trusted, revocation }
     }
@@ -74,11 +74,13 @@ impl TrustManager {
         now: UnixTime,
     ) -> Result<X509, CertificateError> {
         if intermediates.len() >= CHAIN_MAX {
-            return Err(rejection(format!("the chain has more than {CHAIN_MAX} certificates")));
+            return Err(rejection_error(format!(
+                "the chain has more than {CHAIN_MAX} certificates"
+            )));
         }
         let leaf = parse(leaf)?;
-        if !leaf.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
-            return Err(rejected(
+        if !leaf.public_key().is_ok_and(|key| signature_scheme::is_supported(&key)) {
+            return Err(rejected_certificate_error(
                 &leaf,
                 &format!("its key is not supported; supported keys are {SUPPORTED_KEYS}"),
             ));
@@ -90,7 +92,7 @@ impl TrustManager {
         }
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let (path, trusted) = self.build_path(&leaf, &intermediates, now)?;
-        check_usage(&leaf, role).map_err(|reason| rejected(&leaf, reason))?;
+        check_usage(&leaf, role).map_err(|reason| rejected_certificate_error(&leaf, reason))?;
         if !is_self_issued(trusted) {
             self.check_not_revoked(trusted)?;
         }
@@ -135,7 +137,7 @@ impl TrustManager {
         {
             let Some(anchor) = lazy_anchor.get_or_init(|| build_anchor(trusted)) else { continue };
             let has_same_subject = is_signed_by_same_subject_anchor(leaf, anchor);
-            let outcome = validate(
+            let outcome = validate_path(
                 leaf,
                 intermediates,
                 if has_same_subject { leaf } else { anchor },
@@ -145,7 +147,7 @@ impl TrustManager {
                     parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
                 },
             );
-            match outcome.map_err(|error| rejected(leaf, &error.to_string()))? {
+            match outcome.map_err(|error| rejected_certificate_error(leaf, &error.to_string()))? {
                 Ok(_) if has_same_subject => {
                     paths.push((vec![leaf.clone(), anchor.clone()], trusted))
                 }
@@ -175,20 +177,20 @@ fn is_signed_by_same_subject_anchor(leaf: &X509Ref, anchor: &X509Ref) -> bool {
         && is_same_name(leaf.issuer_name(), anchor.subject_name())
         && algorithm.signature_algorithms().is_some_and(is_strong)
         && Extensions::of_certificate(anchor).is_some_and(|it| it.get(NAME_CONSTRAINTS).is_none())
-        && anchor
-            .public_key()
-            .is_ok_and(|key| scheme::is_supported(&key) && leaf.verify(&key).unwrap_or(false))
+        && anchor.public_key().is_ok_and(|key| {
+            signature_scheme::is_supported(&key) && leaf.verify(&key).unwrap_or(false)
+        })
 }
 
 /// The validated path, or OpenSSL's error with the offending certificate.
-type Validation = Result<Vec<X509>, (X509VerifyResult, X509)>;
+type PathValidationResult = Result<Vec<X509>, (X509VerifyResult, X509)>;
 
-fn validate(
+fn validate_path(
     leaf: &X509Ref,
     intermediates: &[X509],
     anchor: &X509Ref,
     configure: impl FnOnce(&mut X509VerifyParam) -> Result<(), ErrorStack>,
-) -> Result<Validation, ErrorStack> {
+) -> Result<PathValidationResult, ErrorStack> {
     let mut parameters = X509VerifyParam::new()?;
     // The anchor may be an intermediate CA.
     parameters.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
@@ -227,9 +229,9 @@ fn to_certificate_error(
         },
         code if TOO_WEAK.contains(&code) => {
             let advice = "SHA-1 and RSA below 2048 bits are not accepted; reissue the certificate";
-            rejected(offending, &format!("{result}; {advice}"))
+            rejected_certificate_error(offending, &format!("{result}; {advice}"))
         }
-        _ => rejected(offending, result.error_string()),
+        _ => rejected_certificate_error(offending, result.error_string()),
     }
 }
 
@@ -264,7 +266,7 @@ pub(crate) fn check_host(leaf: &X509Ref, host: &ServerName<'_>) -> Result<(), Ce
     let lacks_dns_name =
         certificate::alternative_names(leaf).is_some_and(|all| !all.iter().any(is_dns_name));
     // Use the certificate as its own anchor, so that only the name is checked.
-    let outcome = validate(leaf, &[], leaf, |parameters| {
+    let outcome = validate_path(leaf, &[], leaf, |parameters| {
         parameters.set_flags(X509VerifyFlags::NO_CHECK_TIME | X509VerifyFlags::IGNORE_CRITICAL)?;
         parameters.set_hostflags(match lacks_dns_name {
             true => X509CheckFlags::ALWAYS_CHECK_SUBJECT,
@@ -292,6 +294,6 @@ pub(crate) fn is_same_name(one: &X509NameRef, other: &X509NameRef) -> bool {
     one.try_cmp(other).is_ok_and(std::cmp::Ordering::is_eq)
 }
 
-pub(crate) fn rejected(certificate: &X509Ref, reason: &str) -> CertificateError {
-    rejection(format!("{:?}: {reason}", subject(certificate)))
+pub(crate) fn rejected_certificate_error(certificate: &X509Ref, reason: &str) -> CertificateError {
+    rejection_error(format!("{:?}: {reason}", subject(certificate)))
 }

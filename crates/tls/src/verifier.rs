@@ -8,7 +8,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::scheme;
+use crate::signature_scheme;
 use crate::trust::{self, Role, TrustManager};
 
 /// The maximum total size of the CA names sent to a client. Above it none are sent: Java limits messages to 32 KiB.
@@ -21,7 +21,7 @@ fn verify_signature(
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
     let key = trust::parse(leaf)?.public_key().map_err(|_| CertificateError::BadEncoding)?;
-    if scheme::verify(&key, version, signed.scheme, message, signed.signature()) {
+    if signature_scheme::verify(&key, version, signed.scheme, message, signed.signature()) {
         return Ok(HandshakeSignatureValid::assertion());
     }
     Err(CertificateError::BadSignature.into())
@@ -49,7 +49,7 @@ macro_rules! handshake_signature_methods {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            scheme::supported_schemes()
+            signature_scheme::supported_schemes()
         }
     };
 }

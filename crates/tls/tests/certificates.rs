@@ -14,7 +14,7 @@ use ottla_tls::{ClientAuth, Crl, CrlFetcher, ServerTls, TlsSettings};
 use shared::{NOW, pem_key_store, store_path};
 
 /// Settings with a key store from `stores/certificates`.
-fn peer(name: &str) -> TlsSettings {
+fn settings_with_certificate(name: &str) -> TlsSettings {
     let mut settings = with_trust_store(
         pem_key_store(&format!("certificates/{name}.pem")),
         "certificates/trust.pem",
@@ -36,7 +36,7 @@ fn fixture_names(prefix: &str) -> Vec<String> {
 /// the handshake error, or an empty string if the certificate is accepted.
 fn client_error(name: &str, verifier: &TlsSettings) -> String {
     let [tls12, tls13] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
-        let mut client = peer(name);
+        let mut client = settings_with_certificate(name);
         client.protocols = vec![protocol.to_owned()];
         handshake(verifier, &client, "localhost").err().unwrap_or_default()
     });
@@ -46,7 +46,7 @@ fn client_error(name: &str, verifier: &TlsSettings) -> String {
 }
 
 fn server_error(name: &str, verifier: &TlsSettings) -> String {
-    let (mut server, mut verifier) = (peer(name), verifier.clone());
+    let (mut server, mut verifier) = (settings_with_certificate(name), verifier.clone());
     (server.client_auth, verifier.verify_host) =
         (ClientAuth::None, !name.contains("version1") && !name.contains("second"));
     handshake(&server, &verifier, "localhost").err().unwrap_or_default()
@@ -54,7 +54,7 @@ fn server_error(name: &str, verifier: &TlsSettings) -> String {
 
 #[test]
 fn accepts_the_same_certificates_as_java() {
-    let (names, usual) = (fixture_names("accept-"), peer("accept-usual"));
+    let (names, usual) = (fixture_names("accept-"), settings_with_certificate("accept-usual"));
     assert!(names.len() > 20);
     for name in names {
         assert_eq!([client_error(&name, &usual), server_error(&name, &usual)], ["", ""], "{name}");
@@ -96,7 +96,7 @@ fn each_rejection_reports_its_reason() {
         reasons.map(|(name, _)| name)[..],
         [fixture_names("reject-"), fixture_names("strict-")].concat()
     );
-    let usual = peer("accept-usual");
+    let usual = settings_with_certificate("accept-usual");
     for (name, reason) in reasons {
         let error = client_error(name, &usual);
         assert!(error.contains(reason), "{name}: {error}");
@@ -115,7 +115,7 @@ fn crl_bytes(name: &str) -> Vec<u8> {
 #[test]
 fn certificate_needs_a_current_complete_crl_that_does_not_list_it() {
     let path = std::env::temp_dir().join(format!("ottla-tls-crls-{}", std::process::id()));
-    let mut verifier = peer("accept-usual");
+    let mut verifier = settings_with_certificate("accept-usual");
     verifier.crl_file = Some(path.clone());
     for (name, crls, reason) in [
         ("crl-client", "root.pem", ""),
@@ -170,8 +170,10 @@ fn certificate_needs_a_current_complete_crl_that_does_not_list_it() {
     std::fs::write(&path, crl_bytes("root.pem")).unwrap();
     let key_store = path.with_extension("pem");
     std::fs::copy(verifier.key_store.replace(key_store.clone()).unwrap(), &key_store).unwrap();
-    let (tls, client) =
-        (ServerTls::server(verifier).unwrap(), peer("crl-client").client_config().unwrap());
+    let (tls, client) = (
+        ServerTls::server(verifier).unwrap(),
+        settings_with_certificate("crl-client").client_config().unwrap(),
+    );
     let is_accepted = || connect(tls.config(), Arc::clone(&client), "localhost").is_ok();
     assert!(is_accepted() && !tls.reload(NOW).unwrap());
     std::fs::write(&path, crl_bytes("revokes.pem")).unwrap();
@@ -201,7 +203,7 @@ fn distribution_points_are_fetched_in_every_handshake_and_only_for_trusted_certi
         settings
     };
     for protocol in ["TLSv1.2", "TLSv1.3"] {
-        let mut base = peer("crl-client");
+        let mut base = settings_with_certificate("crl-client");
         base.protocols = vec![protocol.to_owned()];
         for (server, client) in
             [(with_fetcher(base.clone()), base.clone()), (base.clone(), with_fetcher(base))]
@@ -216,13 +218,13 @@ fn distribution_points_are_fetched_in_every_handshake_and_only_for_trusted_certi
             }
         }
     }
-    let mut verifier = with_fetcher(peer("accept-usual"));
+    let mut verifier = with_fetcher(settings_with_certificate("accept-usual"));
     assert!(client_error("accept-usual", &verifier).contains("it names no CRL distribution point"));
     // A CRL file that does not list the certificate must not hide a revocation at the distribution point.
     verifier.crl_file = Some(store_path("certificates/crl-root.pem"));
     assert!(client_error("crl-client", &verifier).contains("it is revoked"));
 
-    let mut verifier = with_trust_store(peer("accept-usual"), "ca.pem");
+    let mut verifier = with_trust_store(settings_with_certificate("accept-usual"), "ca.pem");
     verifier.crl_fetcher =
         Some(CrlFetcher::new(|url| panic!("fetched {url} for an untrusted certificate")));
     assert!(server_error("crl-client", &verifier).contains("UnknownIssuer"));
@@ -247,10 +249,15 @@ fn crl_file_with_trailing_or_mixed_content_is_rejected() {
 #[test]
 fn verified_crl_is_replaced_only_by_a_usable_crl_that_is_not_older() {
     let parse = |name| Crl::parse_all(&crl_bytes(name), "f").unwrap();
-    let mut verifier = peer("accept-usual");
+    let mut verifier = settings_with_certificate("accept-usual");
     verifier.crl_file = Some(store_path("certificates/crl-own-partition.pem"));
     let tls = ServerTls::server(verifier).unwrap();
-    connect(tls.config(), peer("crl-client").client_config().unwrap(), "localhost").unwrap();
+    connect(
+        tls.config(),
+        settings_with_certificate("crl-client").client_config().unwrap(),
+        "localhost",
+    )
+    .unwrap();
     let crls = tls.crls();
     for (name, is_kept) in [
         ("own-partition.pem", false),

@@ -14,12 +14,12 @@ use ottla_tls::{
 };
 use shared::{NOW, pem_key_store, store_path};
 
-fn client(trust: &str) -> TlsSettings {
+fn client_settings(trust: &str) -> TlsSettings {
     with_trust_store(TlsSettings::default(), trust)
 }
 
-fn alice() -> TlsSettings {
-    let mut settings = client("ca.pem");
+fn alice_settings() -> TlsSettings {
+    let mut settings = client_settings("ca.pem");
     settings.key_store = Some(store_path("client.p12"));
     settings.key_store_password = Some("secret".into());
     settings
@@ -39,7 +39,7 @@ fn key_exchange_uses_the_cheapest_curve() {
         server.process_new_packets().unwrap();
         server.negotiated_key_exchange_group().unwrap().name().as_str()
     };
-    let default_client = client("ca.pem").client_config().unwrap();
+    let default_client = client_settings("ca.pem").client_config().unwrap();
     let mut p384_only = Arc::clone(default_client.crypto_provider());
     assert_eq!(negotiated_curve(default_client), Some("X25519"));
     Arc::make_mut(&mut p384_only).kx_groups = vec![rustls::crypto::ring::kx_group::SECP384R1];
@@ -84,7 +84,7 @@ fn server_certificates_are_verified_like_java() {
         for protocol in ["TLSv1.2", "TLSv1.3"] {
             let mut server = pem_key_store(keys);
             server.protocols = vec![protocol.to_owned()];
-            match handshake(&server, &client(trust), host) {
+            match handshake(&server, &client_settings(trust), host) {
                 Ok(connection) => {
                     assert_eq!(expected_error, "", "{case}");
                     assert_eq!(protocol_name(connection.protocol_version().unwrap()), protocol);
@@ -97,7 +97,7 @@ fn server_certificates_are_verified_like_java() {
                 }
             }
         }
-        let mut unverified_host = client(trust);
+        let mut unverified_host = client_settings(trust);
         unverified_host.verify_host = false;
         assert_eq!(
             handshake(&pem_key_store(keys), &unverified_host, host).is_ok(),
@@ -125,9 +125,12 @@ fn client_auth_mode_decides_which_clients_are_accepted() {
         (ClientAuth::Required, alice_name, false, false),
     ] {
         let server = server(auth);
-        assert_eq!(name(handshake(&server, &alice(), "localhost").unwrap()), expected_name);
         assert_eq!(
-            handshake(&server, &client("ca.pem"), "localhost").is_ok(),
+            name(handshake(&server, &alice_settings(), "localhost").unwrap()),
+            expected_name
+        );
+        assert_eq!(
+            handshake(&server, &client_settings("ca.pem"), "localhost").is_ok(),
             accepts_anonymous,
             "{auth:?}"
         );
@@ -147,7 +150,7 @@ fn cipher_suites_use_java_names() {
             .map(String::from)
             .to_vec();
     assert_eq!(server.ignored_cipher_suites(), ["TLS_RSA_WITH_AES_128_CBC_SHA"]);
-    let connection = handshake(&server, &client("ca.pem"), "localhost").unwrap();
+    let connection = handshake(&server, &client_settings("ca.pem"), "localhost").unwrap();
     let suite = connection.negotiated_cipher_suite().unwrap().suite();
     assert_eq!(cipher_suite_name(suite), "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
     server.cipher_suites.pop();
@@ -172,7 +175,7 @@ fn reload_applies_only_valid_compatible_stores() {
     let tls = ServerTls::server(settings.clone()).unwrap();
     assert!(!tls.reload(NOW).unwrap());
     let trusts = |name: &str| {
-        connect(tls.config(), client(name).client_config().unwrap(), "localhost").is_ok()
+        connect(tls.config(), client_settings(name).client_config().unwrap(), "localhost").is_ok()
     };
     assert!(trusts("self-signed.pem"));
 

@@ -24,7 +24,7 @@ fn settings(ca: &Authority, issued: &IssuedCertificate) -> TlsSettings {
     settings.key = Some(issued.key.clone());
     settings.certificate_chain = Some(issued.certificate.as_str().into());
     settings.trust_store_type = StoreType::Pem;
-    settings.trust_certificates = Some(ca.files().certificate.as_str().into());
+    settings.trust_certificates = Some(ca.certificate_and_key().certificate.as_str().into());
     settings
 }
 
@@ -55,7 +55,8 @@ fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
     let [old, new] = ["old", "new"].map(|name| Authority::new(name, valid_for_days(100)).unwrap());
     let stores = |issuer: &Authority, trusted: &[&Authority]| {
         let issued = issuer.issue("node", &["a".to_owned()], valid_for_days(40)).unwrap();
-        let trusted = String::from_iter(trusted.iter().map(|it| &*it.files().certificate));
+        let trusted =
+            String::from_iter(trusted.iter().map(|it| &*it.certificate_and_key().certificate));
         let mut settings = settings(issuer, &issued);
         settings.trust_certificates = Some(trusted.as_str().into());
         settings
@@ -82,13 +83,14 @@ fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
 #[test]
 fn ca_can_be_reopened_from_its_pem_files() {
     let first = Authority::new("CA", valid_for_days(100)).unwrap();
-    let IssuedCertificate { certificate, key } = first.files();
+    let IssuedCertificate { certificate, key } = first.certificate_and_key();
     let reopened = Authority::open(certificate, key, "ca.pem").unwrap();
     let issued = reopened.issue("node-1", &["a".to_owned()], valid_for_days(1)).unwrap();
     settings(&first, &issued).check_own_certificate(NOW).unwrap();
     let other = Authority::new("CA", valid_for_days(100)).unwrap();
     assert!(settings(&other, &issued).check_own_certificate(NOW).is_err());
-    let error = Authority::open(certificate, &other.files().key, "ca.pem").unwrap_err();
+    let error =
+        Authority::open(certificate, &other.certificate_and_key().key, "ca.pem").unwrap_err();
     assert!(error.to_string().contains("ca.pem: the private key does not belong to"), "{error}");
     assert!(!format!("{first:?} {issued:?}").contains("PRIVATE"));
 }
@@ -96,7 +98,8 @@ fn ca_can_be_reopened_from_its_pem_files() {
 #[test]
 fn trust_store_opens_only_with_its_password() {
     let ca = Authority::new("CA", valid_for_days(100)).unwrap();
-    let store = trust_store(&ca.files().certificate, &"hush".into(), &[7; 20]).unwrap();
+    let store =
+        trust_store(&ca.certificate_and_key().certificate, &"hush".into(), &[7; 20]).unwrap();
     let path = std::env::temp_dir().join(format!("ottla-trust-{}.p12", std::process::id()));
     std::fs::write(&path, store).unwrap();
     let open = |password: &str| {

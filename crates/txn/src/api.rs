@@ -81,9 +81,9 @@ pub enum Request {
     /// Initialize a transactional producer, or recover it after an error.
     InitProducerId(InitProducerId),
     /// Add partitions to the transaction; adding the first partitions begins it.
-    AddPartitions(Partitions),
+    AddPartitions(AddPartitionsToTxn),
     /// Verify that partitions are in the transaction; sent by a partition leader.
-    VerifyPartitions(Partitions),
+    VerifyPartitions(AddPartitionsToTxn),
     /// Commit or abort.
     EndTxn(EndTxn),
     /// Describe one transactional id.
@@ -112,7 +112,7 @@ pub enum Response {
 
 impl Response {
     /// Replaces the result with `error`, for a request whose record was not committed.
-    pub(crate) fn fail(self, error: TxnError) -> Self {
+    pub(crate) fn with_error(self, error: TxnError) -> Self {
         match self {
             Self::InitProducerId(_) => Self::InitProducerId(Err(error)),
             Self::AddPartitions(_) => Self::AddPartitions(Err(error)),
@@ -166,7 +166,7 @@ pub struct InitProducerId {
 
 /// Partitions to add to a transaction, or to verify (API key 24).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Partitions {
+pub struct AddPartitionsToTxn {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id and epoch.

@@ -4,7 +4,7 @@
 //! changes remain. [`crate::shard`] applies the changes.
 
 use crate::api::Response;
-use crate::transaction::Stage;
+use crate::transaction::TransactionMetadata;
 use crate::types::{Token, TransactionalId};
 
 /// All pending changes, and the responses that are waiting for them.
@@ -15,5 +15,5 @@ pub(crate) type Journal = ottla_coordinator::Journal<Change, (Token, Response)>;
 pub(crate) struct Change {
     pub(crate) id: TransactionalId,
     /// The new state; `None` if the id is removed.
-    pub(crate) next: Option<Stage>,
+    pub(crate) next: Option<TransactionMetadata>,
 }

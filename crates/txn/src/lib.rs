@@ -41,7 +41,7 @@ pub use config::TxnConfig;
 pub use producer::Producer;
 pub use shard::TxnShard;
 pub use stats::Stats;
-pub use transaction::{Ending, Idle, NEVER, Open, Stage, Transaction};
+pub use transaction::{Ending, Idle, NEVER, Open, Transaction, TransactionMetadata};
 pub use types::{AppendId, Now, Outcome, Status, Token, TransactionVersion, TransactionalId};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
@@ -51,9 +51,15 @@ pub const SCHEMA: &str = include_str!("../schemas/transaction-coordinator.schema
 #[deprecated(since = "0.1.2", note = "renamed to `ProducerIdAndEpoch`")]
 pub type Credentials = ProducerIdAndEpoch;
 
+#[deprecated(since = "0.1.2", note = "renamed to `AddPartitionsToTxn`")]
+#[doc(hidden)]
+pub use AddPartitionsToTxn as Partitions;
 #[deprecated(since = "0.1.2", note = "renamed to `ListedTransaction`")]
 #[doc(hidden)]
 pub use ListedTransaction as Listed;
+#[deprecated(since = "0.1.2", note = "renamed to `TransactionMetadata`")]
+#[doc(hidden)]
+pub use TransactionMetadata as Stage;
 
 #[deprecated(since = "0.1.2", note = "renamed to `DescribedTransaction`")]
 #[doc(hidden)]

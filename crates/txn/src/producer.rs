@@ -54,14 +54,14 @@ impl Producer {
     }
 
     /// Bumps the epoch. With `keep_last_epoch`, a client may still retry with the old epoch.
-    pub(crate) fn bumped(self, keep_last_epoch: bool) -> Self {
+    pub(crate) fn with_bumped_epoch(self, keep_last_epoch: bool) -> Self {
         let last_epoch = keep_last_epoch.then_some(self.epoch);
         let epoch = ProducerEpoch(self.epoch.0 + 1).min(MAX_EPOCH);
         Self { epoch, last_epoch, ..self.with_same_epoch() }
     }
 
     /// Switches to a new producer id, at epoch zero.
-    pub(crate) fn rotated(self, id: ProducerId, keep_last_epoch: bool) -> Self {
+    pub(crate) fn with_new_id(self, id: ProducerId, keep_last_epoch: bool) -> Self {
         let last_epoch = keep_last_epoch.then_some(self.epoch);
         Self { id, epoch: ProducerEpoch::ZERO, last_epoch, ..self.with_same_epoch() }
     }

@@ -11,7 +11,7 @@ use crate::api::Record;
 use crate::generated::transaction_log_value::PartitionsSchema;
 use crate::generated::{TransactionLogKey, TransactionLogValue};
 use crate::producer::Producer;
-use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
+use crate::transaction::{Ending, Idle, Open, Transaction, TransactionMetadata};
 use crate::types::{Outcome, Status, TransactionVersion, TransactionalId};
 
 /// The only record type that a key can have.
@@ -21,7 +21,7 @@ const TRANSACTION_LOG: i16 = 0;
 /// `transaction.version`, which selects the version of the record value.
 pub(crate) fn encode(
     id: &TransactionalId,
-    stage: Option<&Stage>,
+    stage: Option<&TransactionMetadata>,
     level: TransactionVersion,
 ) -> Record {
     let key = TransactionLogKey { transactional_id: Str::from(id.as_str()) };
@@ -34,7 +34,7 @@ pub(crate) fn encode(
     }
 }
 
-fn log_value(stage: &Stage, version: i16) -> TransactionLogValue {
+fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
     let producer = stage.producer();
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
     for partition in stage.partitions().into_iter().flatten() {
@@ -66,26 +66,26 @@ fn log_value(stage: &Stage, version: i16) -> TransactionLogValue {
 pub(crate) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Option<(TransactionalId, Option<Stage>)> {
-    let (id, key) = split_prefix(key)?;
+) -> Option<(TransactionalId, Option<TransactionMetadata>)> {
+    let (id, key) = split_version_prefix(key)?;
     if id != TRANSACTION_LOG {
         return None;
     }
     let key: TransactionLogKey = decode_exact(key, 0).ok()?;
     let id = TransactionalId::from(&*key.transactional_id);
     let Some(value) = value else { return Some((id, None)) };
-    let (version, value) = split_prefix(value)?;
+    let (version, value) = split_version_prefix(value)?;
     let value = decode_exact(value, version).ok()?;
     Some((id, Some(stage_from_log_value(value)?)))
 }
 
-fn split_prefix(bytes: &Bytes) -> Option<(i16, Bytes)> {
+fn split_version_prefix(bytes: &Bytes) -> Option<(i16, Bytes)> {
     let mut reader = Reader::new(bytes.clone());
     let prefix = reader.i16("prefix").ok()?;
     Some((prefix, bytes.slice(2..)))
 }
 
-fn stage_from_log_value(value: TransactionLogValue) -> Option<Stage> {
+fn stage_from_log_value(value: TransactionLogValue) -> Option<TransactionMetadata> {
     let status = Status::ALL.into_iter().find(|status| status.id() == value.transaction_status)?;
     let producer = Producer {
         id: ProducerId::from_wire(value.producer_id)?,
@@ -104,15 +104,21 @@ fn stage_from_log_value(value: TransactionLogValue) -> Option<Stage> {
     };
     let started = WallTime::from_millis(value.transaction_start_timestamp_ms);
     let partitions = partition_set(value.transaction_partitions.unwrap_or_default())?;
-    let idle = |last| Stage::Idle(common.with(Idle { last }));
+    let idle = |last| TransactionMetadata::Idle(common.with_state(Idle { last }));
     let ending = |outcome| Ending { outcome, partitions: partitions.clone(), started };
     Some(match status {
         Status::Empty => idle(None),
         Status::CompleteCommit => idle(Some((Outcome::Commit, started))),
         Status::CompleteAbort => idle(Some((Outcome::Abort, started))),
-        Status::Ongoing => Stage::Open(common.with(Open { partitions, started })),
-        Status::PrepareCommit => Stage::Ending(common.with(ending(Outcome::Commit))),
-        Status::PrepareAbort => Stage::Ending(common.with(ending(Outcome::Abort))),
+        Status::Ongoing => {
+            TransactionMetadata::Open(common.with_state(Open { partitions, started }))
+        }
+        Status::PrepareCommit => {
+            TransactionMetadata::Ending(common.with_state(ending(Outcome::Commit)))
+        }
+        Status::PrepareAbort => {
+            TransactionMetadata::Ending(common.with_state(ending(Outcome::Abort)))
+        }
     })
 }
 

@@ -23,22 +23,24 @@ use crate::config::TxnConfig;
 use crate::journal::Journal;
 use crate::records;
 use crate::stats::Stats;
-use crate::transaction::Stage;
+use crate::transaction::TransactionMetadata;
 use crate::types::{Now, Token, TransactionalId};
 use waiting::WaitingRequests;
 
 #[derive(Debug, Default)]
 struct TxnEntry {
     /// The committed state; `None` until the first record is committed.
-    stage: Option<Stage>,
+    stage: Option<TransactionMetadata>,
     has_pending_change: bool,
 }
 
 impl TxnEntry {
     /// The committed state. Fails with `ConcurrentTransactions` while a change is pending or markers are being written.
-    fn stable_stage(&self) -> Result<&Stage, TxnError> {
+    fn stable_stage(&self) -> Result<&TransactionMetadata, TxnError> {
         match &self.stage {
-            Some(stage @ (Stage::Idle(_) | Stage::Open(_))) if !self.has_pending_change => {
+            Some(stage @ (TransactionMetadata::Idle(_) | TransactionMetadata::Open(_)))
+                if !self.has_pending_change =>
+            {
                 Ok(stage)
             }
             _ => Err(TxnError::ConcurrentTransactions),
@@ -50,7 +52,7 @@ enum RequestOutcome {
     /// A response that is sent immediately.
     Respond(Response),
     /// A change, and the response to send when it is committed.
-    Change(Stage, Response),
+    Change(TransactionMetadata, Response),
     /// The request must wait for a new producer id.
     WantProducerId,
 }
@@ -111,7 +113,7 @@ pub struct TxnShard {
 
 impl TxnShard {
     /// Creates a shard in the loading phase: [`Self::replay`] every record in the partition, then call
-    /// [`Self::loaded`].
+    /// [`Self::on_loaded`].
     pub fn new(config: TxnConfig) -> Self {
         Self {
             phase: Phase::Loading,
@@ -163,7 +165,7 @@ impl TxnShard {
     ///
     /// # Panics
     /// If the shard is not loading.
-    pub fn loaded(&mut self, now: Now, end: Offset) {
+    pub fn on_loaded(&mut self, now: Now, end: Offset) {
         assert!(self.phase == Phase::Loading, "the shard is not loading");
         self.phase = Phase::Active;
         self.high_watermark = end;
@@ -171,6 +173,12 @@ impl TxnShard {
         for id in ids {
             self.on_state_committed(now, &id);
         }
+    }
+
+    /// Deprecated alias of [`Self::on_loaded`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_loaded`")]
+    pub fn loaded(&mut self, now: Now, end: Offset) {
+        self.on_loaded(now, end)
     }
 
     /// Handles a request. [`Self::poll_output`] returns the response, possibly after later calls.
@@ -219,7 +227,7 @@ impl TxnShard {
         let timeout = self.config.commit_patience;
         let stage = id.and_then(|id| self.ids.get(id)).and_then(|entry| entry.stage.as_ref());
         let markers_overdue = stage.is_some_and(|stage| {
-            matches!(stage, Stage::Ending(ending) if ending.updated.plus(timeout) <= now.wall)
+            matches!(stage, TransactionMetadata::Ending(ending) if ending.updated.plus(timeout) <= now.wall)
         });
         match markers_overdue || self.journal.is_commit_overdue(now.mono, timeout) {
             true => TxnError::CoordinatorNotAvailable,
@@ -253,12 +261,18 @@ impl TxnShard {
     }
 
     /// Reports that no producer id is currently available; requests waiting for one fail with a retriable error.
-    pub fn no_producer_id(&mut self) {
+    pub fn on_producer_id_unavailable(&mut self) {
         self.spare = SpareProducerId::default();
         for (token, request) in std::mem::take(&mut self.awaiting_producer_id) {
             let response = request.refuse(TxnError::CoordinatorLoadInProgress);
             self.replies.push_back((token, response));
         }
+    }
+
+    /// Deprecated alias of [`Self::on_producer_id_unavailable`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_producer_id_unavailable`")]
+    pub fn no_producer_id(&mut self) {
+        self.on_producer_id_unavailable()
     }
 
     /// The next action for the caller, in this order: responses, appends, markers, a request for a producer id.
@@ -279,7 +293,8 @@ impl TxnShard {
 
     /// The shard's current statistics.
     pub fn stats(&self) -> Stats {
-        let ending = |entry: &&TxnEntry| matches!(entry.stage, Some(Stage::Ending(_)));
+        let ending =
+            |entry: &&TxnEntry| matches!(entry.stage, Some(TransactionMetadata::Ending(_)));
         Stats {
             ids: self.ids.len(),
             open: self.open.len(),
@@ -296,7 +311,7 @@ impl TxnShard {
     /// next coordinator writes the markers again.
     pub fn close(&mut self) {
         self.phase = Phase::Closed;
-        let reject = |response: Response| response.fail(TxnError::NotCoordinator);
+        let reject = |response: Response| response.with_error(TxnError::NotCoordinator);
         let uncommitted = self.journal.close();
         self.replies.extend(uncommitted.map(|(token, response)| (token, reject(response))));
         let parked = std::mem::take(&mut self.awaiting_producer_id)
@@ -328,7 +343,10 @@ impl TxnShard {
 }
 
 /// Checks that the id and epoch match the current producer.
-fn check_producer(stage: &Stage, (id, epoch): ProducerIdAndEpoch) -> Result<(), TxnError> {
+fn check_producer(
+    stage: &TransactionMetadata,
+    (id, epoch): ProducerIdAndEpoch,
+) -> Result<(), TxnError> {
     let producer = stage.producer();
     if producer.id != id {
         Err(TxnError::InvalidProducerIdMapping)

@@ -64,7 +64,7 @@ pub struct Ending {
 
 impl Transaction<()> {
     /// Attaches the state-specific data that was decoded from a record.
-    pub(crate) fn with<S>(&self, state: S) -> Transaction<S> {
+    pub(crate) fn with_state<S>(&self, state: S) -> Transaction<S> {
         self.transition(self.producer, self.updated, state)
     }
 }
@@ -107,10 +107,12 @@ impl Transaction<Idle> {
         );
         let producer = match (expected, new_id) {
             (_, Some(id)) if self.needs_id(expected) => {
-                self.producer.rotated(id, expected.is_some())
+                self.producer.with_new_id(id, expected.is_some())
             }
-            (None, _) => self.producer.bumped(false),
-            (Some(epoch), _) if epoch == self.producer.epoch => self.producer.bumped(true),
+            (None, _) => self.producer.with_bumped_epoch(false),
+            (Some(epoch), _) if epoch == self.producer.epoch => {
+                self.producer.with_bumped_epoch(true)
+            }
             // The client missed the last response.
             (Some(_), _) if expected == self.producer.last_epoch => self.producer.with_same_epoch(),
             _ => return None,
@@ -141,7 +143,7 @@ impl Transaction<Idle> {
         now: WallTime,
     ) -> Transaction<Ending> {
         let state = Ending { outcome: Outcome::Abort, partitions: BTreeSet::new(), started: now };
-        let producer = Producer { next_id, ..self.producer.bumped(true) };
+        let producer = Producer { next_id, ..self.producer.with_bumped_epoch(true) };
         Transaction { version: TransactionVersion::V2, ..self.transition(producer, now, state) }
     }
 
@@ -186,7 +188,7 @@ impl Transaction<Open> {
         now: WallTime,
     ) -> Transaction<Ending> {
         let producer = if version.bumps_epochs() {
-            Producer { next_id, ..self.producer.bumped(true) }
+            Producer { next_id, ..self.producer.with_bumped_epoch(true) }
         } else {
             Producer { next_id: None, ..self.producer.with_same_epoch() }
         };
@@ -201,8 +203,10 @@ impl Transaction<Open> {
         now: WallTime,
     ) -> Transaction<Ending> {
         let bumps = version.bumps_epochs();
-        let producer =
-            Producer { next_id: next_id.filter(|_| bumps), ..self.producer.bumped(bumps) };
+        let producer = Producer {
+            next_id: next_id.filter(|_| bumps),
+            ..self.producer.with_bumped_epoch(bumps)
+        };
         self.to_ending(Outcome::Abort, version, producer, now)
     }
 
@@ -235,7 +239,7 @@ impl Transaction<Ending> {
 
 /// A transactional id in any state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum TransactionMetadata {
     /// No transaction is open.
     Idle(Transaction<Idle>),
     /// A transaction is open.
@@ -254,7 +258,7 @@ macro_rules! common {
     };
 }
 
-impl Stage {
+impl TransactionMetadata {
     /// The current producer.
     pub fn producer(&self) -> Producer {
         common!(self, producer)

@@ -9,10 +9,10 @@
 #![doc = include_str!("../README.md")]
 
 mod address;
-mod blame;
 mod causes;
 mod coordinator;
 mod error_code;
+mod error_origin;
 mod hash;
 mod number;
 mod secret;
@@ -22,10 +22,10 @@ mod topic;
 mod uuid;
 
 pub use address::{HostPort, InvalidAddress};
-pub use blame::Blame;
-pub use causes::with_causes;
+pub use causes::format_with_causes;
 pub use coordinator::{AppendFailure, AppendId, Now, Token};
 pub use error_code::ErrorCode;
+pub use error_origin::ErrorOrigin;
 pub use hash::{java_string_hash, murmur2};
 pub use number::{
     BrokerEpoch, Generation, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex,
@@ -35,3 +35,7 @@ pub use secret::Secret;
 pub use time::{MonoTime, Timestamp, WallTime};
 pub use topic::{InvalidTopicName, MAX_TOPIC_NAME_LEN, TopicName, TopicPartition};
 pub use uuid::{DirectoryId, IncarnationId, ParseUuidError, TopicId, Uuid};
+
+#[deprecated(since = "0.1.2", note = "renamed to `ErrorOrigin`")]
+#[doc(hidden)]
+pub use ErrorOrigin as Blame;

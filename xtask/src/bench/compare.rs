@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::contestant::{Broker, KAFKA, OTTLA};
 use super::driver::Driver;
 use super::results::Results;
-use super::{failover, groups, lifecycle, page, producers, raw, scenarios};
+use super::{doc_pages, failover, groups, lifecycle, producers, raw_data, scenarios};
 use crate::workspace::Workspace;
 
 /// Options of `cargo xtask bench compare`.
@@ -51,7 +51,7 @@ impl Arguments {
     }
 
     /// The brokers in the order of their turns, for a suite that starts a new broker for each turn.
-    pub(super) fn turns(&self) -> Vec<Broker> {
+    pub(super) fn brokers_in_turn_order(&self) -> Vec<Broker> {
         let (mut brokers, mut turns) = (self.brokers(), Vec::new());
         for _ in 0..self.slow_suite_rounds() {
             turns.extend(brokers.iter().cloned());
@@ -64,7 +64,7 @@ impl Arguments {
         self.rounds.min(3)
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_full_run(&self) -> bool {
         self.only.is_empty() && !self.no_kafka && self.before.is_none()
     }
 }
@@ -82,7 +82,7 @@ const SUITES: [(&str, Suite); 4] = [
 /// Runs the selected suites, prints the tables and saves the raw data.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     if let Some(file) = &arguments.page_of {
-        return page::update_docs(&workspace.root, file);
+        return doc_pages::update_docs(&workspace.root, file);
     }
     let known: Vec<String> =
         scenarios::names().chain(SUITES.iter().map(|(name, _)| (*name).to_owned())).collect();
@@ -99,11 +99,11 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     });
     // The results of a long run are worth keeping even if a later suite fails.
     for suite in results.suites() {
-        println!("{}\n\n{}", suite[0].suite, page::markdown_table(suite));
+        println!("{}\n\n{}", suite[0].suite, doc_pages::markdown_table(suite));
     }
-    let file = raw::save(workspace, "compare", serde_json::to_value(&results)?)?;
+    let file = raw_data::save(workspace, "compare", serde_json::to_value(&results)?)?;
     outcome?;
-    let failures: usize = results.suites().flatten().map(|row| row.failures(OTTLA)).sum();
+    let failures: usize = results.suites().flatten().map(|row| row.failure_count(OTTLA)).sum();
     ensure!(failures == 0, "{failures} of Ottla's measurements failed; see the errors above");
-    if arguments.is_complete() { page::update_docs(&workspace.root, &file) } else { Ok(()) }
+    if arguments.is_full_run() { doc_pages::update_docs(&workspace.root, &file) } else { Ok(()) }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_at, ottla_binary, wait_until,
+    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, run_ottla_at,
+    wait_until,
 };
 use serde_json::{Value, json};
 
@@ -42,10 +43,10 @@ impl Broker {
     pub(super) fn prepare(&self, count: u32, mut options: NodeOptions) -> Result<Vec<Node>> {
         options.jvm = KAFKA_FLAGS.split(' ').map(String::from).collect();
         let options = options
-            .with("default.replication.factor", &count.to_string())
-            .with("min.insync.replicas", &count.min(2).to_string())
-            .with("log.segment.delete.delay.ms", "100")
-            .with("log.initial.task.delay.ms", "100");
+            .with_property("default.replication.factor", &count.to_string())
+            .with_property("min.insync.replicas", &count.min(2).to_string())
+            .with_property("log.segment.delete.delay.ms", "100")
+            .with_property("log.initial.task.delay.ms", "100");
         let mut nodes = Node::prepare_quorum(count, &options)?;
         for node in &mut nodes {
             node.use_program(self.binary.clone());
@@ -55,8 +56,10 @@ impl Broker {
     }
 }
 
-pub(super) fn options(properties: &[(&str, &str)]) -> NodeOptions {
-    properties.iter().fold(NodeOptions::default(), |all, (name, value)| all.with(name, value))
+pub(super) fn node_options(properties: &[(&str, &str)]) -> NodeOptions {
+    properties
+        .iter()
+        .fold(NodeOptions::default(), |all, (name, value)| all.with_property(name, value))
 }
 
 /// The path of a file in benches/scenarios.
@@ -107,14 +110,14 @@ impl Contestant {
     pub(super) fn start_with_tls(broker: &Broker, options: NodeOptions) -> Result<Self> {
         let stores = workspace::root().join("crates/tls/tests/stores").display().to_string();
         let mut options = options
-            .with(
+            .with_property(
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
             )
-            .with("ssl.keystore.location", &format!("{stores}/server.p12"))
-            .with("ssl.keystore.type", "PKCS12")
-            .with("ssl.keystore.password", "secret")
-            .with("ssl.key.password", "secret");
+            .with_property("ssl.keystore.location", &format!("{stores}/server.p12"))
+            .with_property("ssl.keystore.type", "PKCS12")
+            .with_property("ssl.keystore.password", "secret")
+            .with_property("ssl.key.password", "secret");
         options.listeners = vec!["SSL"];
         let mut contestant = Self::start(broker, 1, options)?;
         let file = contestant.dir.path().join("client.properties");
@@ -142,7 +145,7 @@ impl Contestant {
     }
 
     /// Starts the broker of an `--other NAME=COMMAND` option.
-    pub(super) fn start_other(option: &str) -> Result<Self> {
+    pub(super) fn start_external_broker(option: &str) -> Result<Self> {
         let (name, command) = option.split_once('=').context("--other takes NAME=COMMAND")?;
         let (mut other, port) = (Self::new(name)?, free_port()?);
         let mut shell = Command::new("sh");
@@ -160,7 +163,7 @@ impl Contestant {
         wait_until("the server to listen", NODE_TIMEOUT, || {
             TcpStream::connect(&self.bootstrap).is_ok()
         })
-        .with_context(|| process.tail())?;
+        .with_context(|| process.output_tail())?;
         self.processes.push(process);
         Ok(())
     }
@@ -174,7 +177,7 @@ impl Contestant {
 
     /// Deletes the topic `bench`, and waits up to 5 s for CPU usage to drop, so as not to slow the next contestant.
     pub(super) fn delete_topic(&self) -> Result<()> {
-        ottla_at(&self.bootstrap, &["topic", "delete", "bench", "--yes"], "")?;
+        run_ottla_at(&self.bootstrap, &["topic", "delete", "bench", "--yes"], "")?;
         for _ in 0..20 {
             let before = self.cpu_seconds()?;
             std::thread::sleep(Duration::from_millis(250));
@@ -190,11 +193,11 @@ impl Contestant {
         let dirs = self.nodes.iter().map(Node::data_dir).chain([self.dir.path().into()]);
         let actions =
             "-type f -size +20M -exec sync {} ; -exec dd if={} iflag=nocache count=0 status=none ;";
-        process::output(Command::new("find").args(dirs).args(actions.split(' '))).map(drop)
+        process::capture_stdout(Command::new("find").args(dirs).args(actions.split(' '))).map(drop)
     }
 
     /// Runs a scenario and returns its summary, adding the field `cpu`: the contestant's CPU seconds in the load phase.
-    pub(super) fn load(&self, scenario: &str) -> Result<Value> {
+    pub(super) fn run_load_scenario(&self, scenario: &str) -> Result<Value> {
         let default_target = [self.bootstrap.clone()];
         let target = self.load_target.as_deref().unwrap_or(&default_target);
         let (mut start, mut end) = (None, None);
@@ -239,13 +242,13 @@ pub(super) fn run_load(
     ensure!(output.status.success(), "ottla load exited with {}: {last_line}", output.status);
     ensure!(markers.next().is_none(), "ottla load did not report the start of each phase");
     let summary = serde_json::from_slice(&output.stdout)?;
-    check_complete(&summary)?;
+    check_all_acknowledged(&summary)?;
     Ok(summary)
 }
 
 /// Fails unless every record was acknowledged. Unacknowledged records have no latency sample, so they would make the
 /// result look better.
-fn check_complete(summary: &Value) -> Result<()> {
+fn check_all_acknowledged(summary: &Value) -> Result<()> {
     // The default `gracefulStop` of `ottla load`. A run lasts this long only if some iterations never finished.
     const GRACEFUL_STOP_MS: f64 = 30_000.0;
     // Dropped iterations are expected: the throughput scenarios end at `maxDuration`.
@@ -265,7 +268,9 @@ mod tests {
     #[test]
     fn a_run_with_unacknowledged_records_is_rejected() {
         let check = |metrics: Value, millis: u32| {
-            check_complete(&json!({"metrics": metrics, "state": {"testRunDurationMs": millis}}))
+            check_all_acknowledged(
+                &json!({"metrics": metrics, "state": {"testRunDurationMs": millis}}),
+            )
         };
         assert!(check(json!({"kafka_produce_failed": {"passes": 0, "fails": 9}}), 2000).is_ok());
         assert!(check(json!({"kafka_produce_failed": {"passes": 1, "fails": 8}}), 2000).is_err());

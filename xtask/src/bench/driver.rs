@@ -36,7 +36,7 @@ impl Driver {
 
     /// Runs a client and returns its result.
     pub(super) fn run(&self, arguments: &[&str]) -> Result<Value> {
-        let output = process::output(&mut self.command(arguments))?;
+        let output = process::capture_stdout(&mut self.command(arguments))?;
         serde_json::from_str(&output).with_context(|| output.clone())
     }
 }

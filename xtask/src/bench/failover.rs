@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ottla_testkit::{NodeOptions, ottla_at, wait_until};
+use ottla_testkit::{NodeOptions, run_ottla_at, wait_until};
 use serde_json::Value;
 
 use super::compare::Arguments;
@@ -33,7 +33,7 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
     for broker in arguments.brokers() {
         let mut cluster = Contestant::start(&broker, 3, NodeOptions::default())?;
         // Warms up Kafka's JIT compiler.
-        cluster.load("failover")?;
+        cluster.run_load_scenario("failover")?;
         cluster.delete_topic()?;
         for _ in 0..arguments.slow_suite_rounds() {
             for (title, fault) in FAULTS {
@@ -48,7 +48,7 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
 /// Injects the fault under load and restores the cluster. Returns the longest stall in ms; `None` if the load failed.
 fn measure_stall(cluster: &mut Contestant, fault: Fault) -> Result<Option<f64>> {
     let bootstrap = cluster.bootstrap.clone();
-    let leader_id = describe(&bootstrap, &["quorum", "describe"])?["leader"].as_u64();
+    let leader_id = run_ottla_json(&bootstrap, &["quorum", "describe"])?["leader"].as_u64();
     let controller = usize::try_from(leader_id.context("no active controller")?)? - 1;
     let index = if fault == Fault::KillController { controller } else { (controller + 1) % 3 };
     let node = &mut cluster.nodes[index];
@@ -73,12 +73,12 @@ fn measure_stall(cluster: &mut Contestant, fault: Fault) -> Result<Option<f64>> 
 fn is_in_sync(bootstrap: &str) -> bool {
     let has_full_isr =
         |partition: &Value| partition["isr"].as_array().is_some_and(|isr| isr.len() == 3);
-    describe(bootstrap, &["topic", "describe", "bench"]).is_ok_and(|described| {
+    run_ottla_json(bootstrap, &["topic", "describe", "bench"]).is_ok_and(|described| {
         let topic = described.get(0).unwrap_or(&described);
         topic["partitions"].as_array().is_some_and(|all| all.iter().all(has_full_isr))
     })
 }
 
-fn describe(bootstrap: &str, command: &[&str]) -> Result<Value> {
-    Ok(serde_json::from_str(&ottla_at(bootstrap, &[command, &["-o", "json"]].concat(), "")?)?)
+fn run_ottla_json(bootstrap: &str, command: &[&str]) -> Result<Value> {
+    Ok(serde_json::from_str(&run_ottla_at(bootstrap, &[command, &["-o", "json"]].concat(), "")?)?)
 }

@@ -3,10 +3,10 @@
 //! The clients are the `joins` and `queues` modules of `bench-driver`. Each workload runs once as a warm-up.
 
 use anyhow::Result;
-use ottla_testkit::ottla_at;
+use ottla_testkit::run_ottla_at;
 
 use super::compare::Arguments;
-use super::contestant::{Contestant, KAFKA, options};
+use super::contestant::{Contestant, KAFKA, node_options};
 use super::driver::Driver;
 use super::results::Results;
 
@@ -26,14 +26,14 @@ const PROPERTIES: [(&str, &str); 7] = [
 const RECORDS: u32 = 500_000;
 
 pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Results) -> Result<()> {
-    for broker in arguments.turns() {
-        let node = Contestant::start(&broker, 1, options(&PROPERTIES))?;
+    for broker in arguments.brokers_in_turn_order() {
+        let node = Contestant::start(&broker, 1, node_options(&PROPERTIES))?;
         let bootstrap = &*node.bootstrap;
         let mut add = |scenario: &str, metric, value| {
             results.add([SUITE, scenario, metric], broker.name, value)
         };
         for (topic, partitions) in [("joins", "900"), ("work", "1"), ("release", "1")] {
-            ottla_at(bootstrap, &["topic", "create", topic, "--partitions", partitions], "")?;
+            run_ottla_at(bootstrap, &["topic", "create", topic, "--partitions", partitions], "")?;
         }
         for protocol in ["classic", "consumer"] {
             let join = || driver.run(&["joins", bootstrap, protocol, "20"]);

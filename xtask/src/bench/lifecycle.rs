@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use ottla_testkit::{Node, NodeKind, free_port, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, free_port, run_ottla_at, wait_until};
 
 use super::compare::Arguments;
-use super::contestant::{Broker, NODE_TIMEOUT, options};
+use super::contestant::{Broker, NODE_TIMEOUT, node_options};
 use super::driver::Driver;
 use super::results::Results;
 
@@ -23,15 +23,15 @@ const CONNECTIONS: u32 = 5000;
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
-    arguments.turns().iter().try_for_each(|broker| measure_turn(broker, results))
+    arguments.brokers_in_turn_order().iter().try_for_each(|broker| measure_broker(broker, results))
 }
 
 #[allow(clippy::cast_precision_loss, reason = "measurements")]
-fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
+fn measure_broker(broker: &Broker, results: &mut Results) -> Result<()> {
     let mut add =
         |scenario, metric, value| results.add([SUITE, scenario, metric], broker.name, Some(value));
     let http = format!("127.0.0.1:{}", free_port()?);
-    let mut nodes = broker.prepare(1, options(&[("ottla.http.listener", &http)]))?;
+    let mut nodes = broker.prepare(1, node_options(&[("ottla.http.listener", &http)]))?;
     let mut node = nodes.pop().context("no node")?;
     add(EMPTY_NODE, "startup, ms", node.start_as(broker.kind())?.as_secs_f64() * 1e3);
     std::thread::sleep(SETTLE_TIME);
@@ -41,7 +41,7 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     let partitions = PARTITIONS_PER_TOPIC.to_string();
     for number in 0..TOPICS {
         let create = ["topic", "create", &format!("many-{number}"), "--partitions", &partitions];
-        ottla_at(node.bootstrap(), &create, "")?;
+        run_ottla_at(node.bootstrap(), &create, "")?;
     }
     while count_partition_dirs(&node)? < TOPICS * PARTITIONS_PER_TOPIC
         && start.elapsed() < NODE_TIMEOUT
@@ -66,8 +66,12 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     // Ottla only: Kafka has no HTTP metrics endpoint, and its fixed-size JVM heap hides per-connection memory.
     if broker.kind() == NodeKind::Ottla {
         node.restart()?;
-        let bytes = connection_bytes(&node)?;
-        add(MANY_PARTITIONS, "CPU per scrape, ms", scrape_cpu(&node, &http)?.as_secs_f64() * 1e3);
+        let bytes = measure_memory_per_connection(&node)?;
+        add(
+            MANY_PARTITIONS,
+            "CPU per scrape, ms",
+            measure_scrape_cpu(&node, &http)?.as_secs_f64() * 1e3,
+        );
         add("5,000 idle connections", "memory per connection, kB", bytes as f64 / 1e3);
     }
     Ok(())
@@ -83,13 +87,13 @@ fn produce_to_every_topic(node: &Node) -> Result<()> {
     (0..TOPICS).try_for_each(|number| {
         let produce = ["produce", &format!("many-{number}"), "--timeout", "2"];
         wait_until("a record to be acknowledged", NODE_TIMEOUT, || {
-            ottla_at(node.bootstrap(), &produce, "x\n").is_ok()
+            run_ottla_at(node.bootstrap(), &produce, "x\n").is_ok()
         })
     })
 }
 
 /// The growth of resident memory per connection that has sent one request.
-fn connection_bytes(node: &Node) -> Result<u64> {
+fn measure_memory_per_connection(node: &Node) -> Result<u64> {
     // ApiVersions v0 with correlation id 1 and an empty client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
     std::thread::sleep(SETTLE_TIME);
@@ -106,7 +110,7 @@ fn connection_bytes(node: &Node) -> Result<u64> {
 }
 
 /// The mean CPU time of a request for `/metrics`.
-fn scrape_cpu(node: &Node, http: &str) -> Result<Duration> {
+fn measure_scrape_cpu(node: &Node, http: &str) -> Result<Duration> {
     const SCRAPES: u32 = 30;
     std::thread::sleep(SETTLE_TIME);
     let before = node.usage()?.cpu;

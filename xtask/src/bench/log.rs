@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::raw;
-use super::results::Spread;
+use super::raw_data;
+use super::results::SampleSummary;
 use crate::process;
 use crate::workspace::Workspace;
 
@@ -44,7 +44,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         if arguments.short {
             command.arg("--short");
         }
-        process::output(&mut command)
+        process::capture_stdout(&mut command)
     };
     let mut runs = Vec::new();
     // Measure Kafka's cleaner first, so that the run fails early if Java or Kafka is missing.
@@ -61,12 +61,12 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         runs.push(serde_json::from_str(line).with_context(|| line.to_string())?);
     }
     ensure!(!runs.is_empty(), "no benchmark name contains `{}`", arguments.only);
-    let rows = rows(&runs);
-    println!("{}", table(&rows));
+    let rows = summarize_runs(&runs);
+    println!("{}", format_table(&rows));
     if arguments.short {
         return Ok(());
     }
-    let stem = raw::save(workspace, "log", runs.into())?;
+    let stem = raw_data::save(workspace, "log", runs.into())?;
     plot::draw(&stem.with_extension("svg"), &rows)?;
     println!("plots: {}", stem.with_extension("svg").display());
     Ok(())
@@ -76,11 +76,11 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
 struct Row {
     workload: String,
     contestant: String,
-    spread: Spread,
+    spread: SampleSummary,
     unit: String,
 }
 
-fn rows(runs: &[Value]) -> Vec<Row> {
+fn summarize_runs(runs: &[Value]) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     for run in runs {
         let text = |key: &str| run[key].as_str().unwrap_or_default().to_string();
@@ -90,8 +90,9 @@ fn rows(runs: &[Value]) -> Vec<Row> {
         }
         let rounds =
             runs.iter().filter(|it| it["workload"] == workload && it["contestant"] == contestant);
-        let spread = Spread::of(rounds.filter_map(|it| it["value"].as_f64()));
-        let spread = spread.unwrap_or(Spread { min: f64::NAN, median: f64::NAN, max: f64::NAN });
+        let spread = SampleSummary::of(rounds.filter_map(|it| it["value"].as_f64()));
+        let spread =
+            spread.unwrap_or(SampleSummary { min: f64::NAN, median: f64::NAN, max: f64::NAN });
         rows.push(Row { workload, contestant, spread, unit: text("unit") });
     }
     // Sorts by workload, in the order in which the workloads ran.
@@ -100,9 +101,9 @@ fn rows(runs: &[Value]) -> Vec<Row> {
     rows
 }
 
-fn table(rows: &[Row]) -> String {
+fn format_table(rows: &[Row]) -> String {
     let mut text = String::new();
-    for Row { workload, contestant, spread: Spread { min, median, max }, unit } in rows {
+    for Row { workload, contestant, spread: SampleSummary { min, median, max }, unit } in rows {
         text +=
             &format!("{workload:<30}{contestant:<22}{median:>12.0} {unit} ({min:.0}–{max:.0})\n");
     }
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn table_groups_by_workload_and_shows_medians_and_ranges() {
         let run = |workload: &str, contestant: &str, value: f64| json!({"workload": workload, "contestant": contestant, "value": value, "unit": "MB/s"});
-        let rows = rows(&[
+        let rows = summarize_runs(&[
             run("recovery", "pread, CRC-32C", 1000.0),
             run("compaction", "ottla", 900.0),
             run("recovery", "ottla", 100.0),
@@ -127,7 +128,7 @@ mod tests {
             run("compaction", cleaner::NAME, 360.0),
         ]);
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-        let lines: Vec<String> = table(&rows).lines().map(words).collect();
+        let lines: Vec<String> = format_table(&rows).lines().map(words).collect();
         assert_eq!(lines.len(), 4);
         assert_eq!(lines[1], "recovery ottla 800 MB/s (100–9000)");
         assert_eq!(lines[2], "compaction ottla 900 MB/s (900–900)");

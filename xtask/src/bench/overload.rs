@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, ResourceUsage, ottla_at};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ResourceUsage, run_ottla_at};
 use serde_json::{Value, json};
 
 use super::driver::Driver;
-use super::raw;
+use super::raw_data;
 use crate::workspace::Workspace;
 
 /// Options of `cargo xtask bench overload`.
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     super::use_release_binary(workspace)?;
     let driver = Driver::build(workspace)?;
-    let options = NodeOptions::default().with("log.retention.check.interval.ms", "1000");
+    let options = NodeOptions::default().with_property("log.retention.check.interval.ms", "1000");
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Ottla)?;
     // The node reads its memory limit at startup, so this process joins the cgroup briefly and the node inherits it.
@@ -48,22 +48,26 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     }
     started?;
     for (topic, partitions) in [("small", "8"), ("large", "4"), ("probe", "1")] {
-        ottla_at(node.bootstrap(), &["topic", "create", topic, "--partitions", partitions], "")?;
+        run_ottla_at(
+            node.bootstrap(),
+            &["topic", "create", topic, "--partitions", partitions],
+            "",
+        )?;
     }
     limit_retention(&node, "large")?;
     let monitor = UsageMonitor::start(node.process()?.pid());
     let seconds = arguments.seconds.to_string();
     let run = driver.run(&["overload", node.bootstrap(), &seconds]);
     let peak = monitor.stop()?;
-    let mut run = run.with_context(|| node.tail())?;
-    ensure!(node.process()?.exit_status().is_none(), "the node exited\n{}", node.tail());
+    let mut run = run.with_context(|| node.output_tail())?;
+    ensure!(node.process()?.exit_status().is_none(), "the node exited\n{}", node.output_tail());
     node.stop()?;
     run["memory_limit_bytes"] = json!(cgroup.is_ok().then_some(arguments.memory << 20));
     run["peak_resident_bytes"] = json!(peak.resident);
     run["peak_files"] = json!(peak.files);
     drop(cgroup);
-    println!("{}", table(&run));
-    raw::save(workspace, "overload", json!([run])).map(drop)
+    println!("{}", format_table(&run));
+    raw_data::save(workspace, "overload", json!([run])).map(drop)
 }
 
 /// Sets `retention.bytes` on the topic, so that a long overload phase does not fill the disk.
@@ -73,7 +77,7 @@ fn limit_retention(node: &Node, topic: &str) -> Result<()> {
     {
         command.extend(["--set", config]);
     }
-    ottla_at(node.bootstrap(), &command, "").map(drop)
+    run_ottla_at(node.bootstrap(), &command, "").map(drop)
 }
 
 /// A cgroup with a memory limit. It is removed on drop.
@@ -151,7 +155,7 @@ impl UsageMonitor {
     }
 }
 
-fn table(run: &Value) -> String {
+fn format_table(run: &Value) -> String {
     let mut text =
         format!("{:<34}{:>12}{:>12}{:>12}{:>12}\n", "microseconds", "p50", "p99", "p99.9", "max");
     for (label, phase) in [
@@ -216,7 +220,7 @@ mod tests {
             "memory_limit_bytes": null, "peak_resident_bytes": 7_000_000, "peak_files": 9,
             "verified": {"lost": 0},
         });
-        let table = table(&run);
+        let table = format_table(&run);
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(lines.len(), 11, "{table}");
         for (line, p50) in lines[1..6].iter().zip(11..) {

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Java, ottla_at, ottla_binary, run_with_timeout};
+use ottla_testkit::{Java, ottla_binary, run_ottla_at, run_with_timeout};
 
 use super::compare::Arguments;
-use super::contestant::{Broker, Contestant, KAFKA, OTTLA, options};
+use super::contestant::{Broker, Contestant, KAFKA, OTTLA, node_options};
 use super::driver::Driver;
 use super::results::Results;
 
@@ -20,10 +20,10 @@ const RDKAFKA: &str = "rdkafka_performance";
 
 pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
     let ottla = Broker { name: OTTLA, binary: None };
-    let node = Contestant::start(&ottla, 1, options(&[("ottla.durability", "os")]))?;
+    let node = Contestant::start(&ottla, 1, node_options(&[("ottla.durability", "os")]))?;
     let mut clients = vec![OTTLA];
     clients.extend(arguments.brokers().iter().map(|it| it.name).find(|name| *name == KAFKA));
-    if crate::process::exists(RDKAFKA) {
+    if crate::process::is_on_path(RDKAFKA) {
         clients.push("librdkafka");
     } else {
         eprintln!("{RDKAFKA} is not in PATH; skipping librdkafka");
@@ -36,13 +36,17 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
             let payload = node.nodes[0].dir().join("payload");
             std::fs::write(&payload, "x".repeat(bytes) + "\n")?;
             for client in &clients {
-                ottla_at(&node.bootstrap, &["topic", "create", "bench", "--partitions", "1"], "")?;
+                run_ottla_at(
+                    &node.bootstrap,
+                    &["topic", "create", "bench", "--partitions", "1"],
+                    "",
+                )?;
                 let command = command(client, &node.bootstrap, records, &payload, bytes)?;
-                let [real, user, system] = time(&command)?;
+                let [real, user, system] = time_command(&command)?;
                 // Check that the last record exists, because Kafka's tool exits with 0 even if sends fail.
                 let last =
                     ["consume", "bench", "--offset", &(records - 1).to_string(), "--exit-at-end"];
-                let stored = ottla_at(&node.bootstrap, &last, "")?;
+                let stored = run_ottla_at(&node.bootstrap, &last, "")?;
                 ensure!(!stored.is_empty(), "{client} did not deliver all records");
                 node.delete_topic()?;
                 let cpu = (user + system) * 1e6 / f64::from(records);
@@ -91,7 +95,7 @@ fn command(
 }
 
 /// Runs a command, and returns its real, user and system time in seconds.
-fn time(command: &Command) -> Result<[f64; 3]> {
+fn time_command(command: &Command) -> Result<[f64; 3]> {
     let mut shell = Command::new("bash");
     shell
         .env("LC_ALL", "C")

@@ -21,7 +21,7 @@ pub(super) struct Row {
 
 /// The values of one contestant over the rounds.
 #[derive(Clone, Copy)]
-pub(super) struct Spread {
+pub(super) struct SampleSummary {
     pub(super) min: f64,
     pub(super) median: f64,
     pub(super) max: f64,
@@ -71,17 +71,17 @@ impl Row {
         found.into_iter().flat_map(|(_, values)| values.iter().copied())
     }
 
-    pub(super) fn failures(&self, contestant: &str) -> usize {
+    pub(super) fn failure_count(&self, contestant: &str) -> usize {
         self.values(contestant).filter(Option::is_none).count()
     }
 
-    pub(super) fn spread(&self, contestant: &str) -> Option<Spread> {
-        Spread::of(self.values(contestant).flatten())
+    pub(super) fn spread(&self, contestant: &str) -> Option<SampleSummary> {
+        SampleSummary::of(self.values(contestant).flatten())
     }
 
     /// Returns `None` unless both contestants were measured, and all their runs succeeded.
     pub(super) fn verdict(&self, other: &str) -> Option<Verdict> {
-        if 0 < self.failures(OTTLA) + self.failures(other) {
+        if 0 < self.failure_count(OTTLA) + self.failure_count(other) {
             return None;
         }
         let (ottla, other) = (self.spread(OTTLA)?, self.spread(other)?);
@@ -96,7 +96,7 @@ impl Row {
     }
 }
 
-impl Spread {
+impl SampleSummary {
     /// Returns `None` if there are no values.
     pub(super) fn of(values: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = values.collect();
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn failed_runs_are_counted_and_give_no_verdict() {
         let row = row("MB/s", &[Some(1.0), None], &[None, Some(9.0), Some(f64::INFINITY)]);
-        assert_eq!((row.failures(OTTLA), row.failures("other")), (1, 2));
+        assert_eq!((row.failure_count(OTTLA), row.failure_count("other")), (1, 2));
         assert_eq!(row.verdict("other"), None);
     }
 }

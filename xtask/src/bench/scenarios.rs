@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::compare::Arguments;
-use super::contestant::{Broker, Contestant, KAFKA, options, scenario_path};
+use super::contestant::{Broker, Contestant, KAFKA, node_options, scenario_path};
 use super::driver::Driver;
 use super::results::Results;
 
@@ -19,14 +19,16 @@ pub(super) fn stat(summary: &Value, metric: &str, name: &str) -> Option<f64> {
     summary["metrics"][metric][name].as_f64()
 }
 
-fn cpu_per(summary: &Value, counter: &str) -> Option<f64> {
+fn cpu_seconds_per_unit(summary: &Value, counter: &str) -> Option<f64> {
     Some(summary["cpu"].as_f64()? / stat(summary, counter, "count")?)
 }
 
-const WRITE_CPU: Metric = Metric("CPU, s/GB", |it| Some(cpu_per(it, "data_sent")? * 1e9));
-const READ_CPU: Metric = Metric("CPU, s/GB read", |it| Some(cpu_per(it, "data_received")? * 1e9));
+const WRITE_CPU: Metric =
+    Metric("CPU, s/GB", |it| Some(cpu_seconds_per_unit(it, "data_sent")? * 1e9));
+const READ_CPU: Metric =
+    Metric("CPU, s/GB read", |it| Some(cpu_seconds_per_unit(it, "data_received")? * 1e9));
 const RECORD_CPU: Metric =
-    Metric("CPU, µs/record", |it| Some(cpu_per(it, "kafka_records_sent")? * 1e6));
+    Metric("CPU, µs/record", |it| Some(cpu_seconds_per_unit(it, "kafka_records_sent")? * 1e6));
 const BYTE_RATE: Metric = Metric("MB/s", |it| Some(stat(it, "data_sent", "rate")? / 1e6));
 const RECORD_RATE: Metric = Metric("records/s", |it| stat(it, "kafka_records_sent", "rate"));
 const E2E_P50: Metric = Metric("end-to-end p50, ms", |it| stat(it, "kafka_e2e_latency", "med"));
@@ -144,7 +146,7 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
         }
         for _ in 0..arguments.rounds {
             for (file, metrics) in &selected {
-                let title = title(file)?;
+                let title = read_scenario_name(file)?;
                 for contestant in &contestants {
                     let summary = run_scenario(contestant, file);
                     for Metric(metric, compute) in *metrics {
@@ -164,9 +166,9 @@ impl Suite {
         let start_broker = |broker: &Broker| {
             // With the default backoff of 20 ms, Kafka's transactions would mostly measure that sleep.
             let backoff = ("add.partitions.to.txn.retry.backoff.ms", "1");
-            let mut options = options(&[("ottla.durability", self.durability), backoff]);
+            let mut options = node_options(&[("ottla.durability", self.durability), backoff]);
             if self.kafka_syncs && broker.name == KAFKA {
-                options = options.with("log.flush.interval.messages", "1");
+                options = options.with_property("log.flush.interval.messages", "1");
             }
             if self.name == TLS.name {
                 Contestant::start_with_tls(broker, options)
@@ -179,7 +181,7 @@ impl Suite {
             all.push(Contestant::start_baseline(driver, self.nodes, self.durability)?);
         }
         for other in arguments.other.iter().filter(|_| self.name == OS.name) {
-            all.push(Contestant::start_other(other)?);
+            all.push(Contestant::start_external_broker(other)?);
         }
         Ok(all)
     }
@@ -188,17 +190,17 @@ impl Suite {
 /// Runs a scenario and returns its summary. On failure, prints the error and returns `None`, so the suite continues.
 fn run_scenario(contestant: &Contestant, file: &str) -> Option<Value> {
     let prepared = if file == "catch-up" {
-        contestant.load("fill").and_then(|_| contestant.evict_files())
+        contestant.run_load_scenario("fill").and_then(|_| contestant.evict_files())
     } else {
         Ok(())
     };
-    let summary = prepared.and_then(|()| contestant.load(file));
+    let summary = prepared.and_then(|()| contestant.run_load_scenario(file));
     let deleted = contestant.delete_topic();
     let summary = summary.and_then(|summary| deleted.map(|()| summary));
     summary.inspect_err(|error| eprintln!("{file} failed on {}: {error:#}", contestant.name)).ok()
 }
 
-fn title(file: &str) -> Result<String> {
+fn read_scenario_name(file: &str) -> Result<String> {
     let text = std::fs::read_to_string(scenario_path(file))?;
     let name = text.lines().find_map(|line| line.strip_prefix("name: "));
     name.map(str::to_owned).with_context(|| format!("scenario {file} has no name"))
@@ -211,7 +213,7 @@ mod tests {
     #[test]
     fn every_scenario_has_a_file_with_a_name() {
         for (file, _) in SUITES.iter().flat_map(|suite| suite.scenarios) {
-            title(file).unwrap();
+            read_scenario_name(file).unwrap();
         }
     }
 }

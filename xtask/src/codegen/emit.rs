@@ -8,11 +8,12 @@ use std::fmt::Write as _;
 use ottla_schema::{Field, Message, Struct, Type, Versions};
 
 use super::rust::{
-    default_value, derives_default, differs_from_default, doc, min_size, primitive, rust_type,
+    can_derive_default, default_value, field_doc_comment, min_size, non_default_condition,
+    primitive_rust_type, rust_type,
 };
 
 /// Returns the source of one message's module.
-pub(crate) fn module(message: &Message) -> String {
+pub(crate) fn emit_module(message: &Message) -> String {
     let mut out = String::new();
     let key = message.key.map(|key| format!("key {key}, ")).unwrap_or_default();
     let (low, high) = (message.versions.low, message.versions.high);
@@ -60,8 +61,10 @@ fn emit_struct(message: &Message, inner: &Struct) -> String {
         true => writeln!(out, "/// {} `{}`.", doc_prefix(&message.kind), inner.name),
         false => writeln!(out, "/// `{}` of [`{}`].", inner.name, message.name),
     };
-    let doc = |field: &Field| doc(field, super::fields::description(&inner.name, &field.name));
-    let derive = if derives_default(inner) { "Default, " } else { "" };
+    let doc = |field: &Field| {
+        field_doc_comment(field, super::fields::description(&inner.name, &field.name))
+    };
+    let derive = if can_derive_default(inner) { "Default, " } else { "" };
     let _ =
         writeln!(out, "#[derive(Clone, Debug, {derive}PartialEq)]\npub struct {} {{", inner.name);
     for field in &inner.fields {
@@ -94,7 +97,8 @@ fn emit_struct(message: &Message, inner: &Struct) -> String {
         );
     }
     out.push_str("}\n\n");
-    let tagged: String = inner.fields.iter().map(|field| tagged_writer(message, field)).collect();
+    let tagged: String =
+        inner.fields.iter().map(|field| emit_tagged_field_writer(message, field)).collect();
     if !tagged.is_empty() {
         let _ = writeln!(out, "impl {} {{\n{tagged}}}\n", inner.name);
     }
@@ -136,9 +140,9 @@ fn emit_decoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut
     }
     out.push_str("let mut value = Self::default();\n");
     for field in inner.fields.iter().filter(|field| field.tag.is_none()) {
-        let read = read_field(message, field);
+        let read = emit_field_read(message, field);
         let line = format!("value.{} = {read};\n", field.rust_name());
-        out.push_str(&version_guarded(message, field.versions, &line));
+        out.push_str(&wrap_in_version_check(message, field.versions, &line));
     }
     if flexible {
         emit_tags_reader(message, inner, out);
@@ -155,15 +159,15 @@ fn emit_tags_reader(message: &Message, inner: &Struct, out: &mut String) {
         body.push_str("r.tags(\"tags\", |tag, r| { match tag {\n");
         for field in tagged {
             let Some((tag, versions)) = field.tag else { continue };
-            let guard = condition(versions, flexible_range(message))
+            let guard = version_condition(versions, flexible_range(message))
                 .map(|condition| format!(" if {condition}"))
                 .unwrap_or_default();
-            let read = read_field(message, field);
+            let read = emit_field_read(message, field);
             let _ = writeln!(body, "{tag}{guard} => value.{} = {read},", field.rust_name());
         }
         body.push_str("_ => return Ok(false),\n}\nOk(true) })?;\n");
     }
-    out.push_str(&version_guarded(message, message.flexible, &body));
+    out.push_str(&wrap_in_version_check(message, message.flexible, &body));
 }
 
 fn emit_encoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut String) {
@@ -180,27 +184,29 @@ fn emit_encoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut
     }
     for field in inner.fields.iter() {
         let name = field.rust_name();
-        let versions = field.versions.within(message.versions);
+        let versions = field.versions.intersection(message.versions);
         if field.tag.is_none() {
-            let line = write_field(message, field, &format!("self.{name}"));
-            out.push_str(&version_guarded(message, versions, &line));
+            let line = emit_field_write(message, field, &format!("self.{name}"));
+            out.push_str(&wrap_in_version_check(message, versions, &line));
         }
         if !field.ignorable && !versions.covers(message.versions) {
-            let absent = negated(&condition(versions, message.versions).unwrap_or_default());
-            let is_set = differs_from_default(field, &format!("self.{name}"));
+            let absent = negate_condition(
+                &version_condition(versions, message.versions).unwrap_or_default(),
+            );
+            let is_set = non_default_condition(field, &format!("self.{name}"));
             let when = if absent == "true" { is_set } else { format!("{absent} && {is_set}") };
             let name = &field.name;
             let _ = writeln!(out, "if {when} {{ wire::not_in_version(\"{name}\", version)?; }}");
         }
     }
     if !message.flexible.is_empty() {
-        let tags = tags_writer(message, inner);
-        out.push_str(&version_guarded(message, message.flexible, &tags));
+        let tags = emit_tags_writer(message, inner);
+        out.push_str(&wrap_in_version_check(message, message.flexible, &tags));
     }
     out.push_str("Ok(())\n}\n");
 }
 
-fn tags_writer(message: &Message, inner: &Struct) -> String {
+fn emit_tags_writer(message: &Message, inner: &Struct) -> String {
     let mut tagged: Vec<(&Field, u32, Versions)> = inner
         .fields
         .iter()
@@ -213,8 +219,8 @@ fn tags_writer(message: &Message, inner: &Struct) -> String {
     let mut out = String::new();
     for (field, _, versions) in &tagged {
         let name = field.rust_name();
-        let mut present = differs_from_default(field, &format!("self.{name}"));
-        if let Some(condition) = condition(*versions, flexible_range(message)) {
+        let mut present = non_default_condition(field, &format!("self.{name}"));
+        if let Some(condition) = version_condition(*versions, flexible_range(message)) {
             present = format!("{condition} && {present}");
         }
         let _ = writeln!(out, "let has_{name} = {present};");
@@ -235,12 +241,12 @@ fn tags_writer(message: &Message, inner: &Struct) -> String {
     out
 }
 
-fn tagged_writer(message: &Message, field: &Field) -> String {
+fn emit_tagged_field_writer(message: &Message, field: &Field) -> String {
     if field.tag.is_none() {
         return String::new();
     }
     let name = field.rust_name();
-    let body = write_field(message, field, &format!("self.{name}"));
+    let body = emit_field_write(message, field, &format!("self.{name}"));
     let version = if body.contains("version") { "version" } else { "_version" };
     format!(
         "fn put_{name}<S: Sink>(&self, {version}: i16, s: &mut S) -> Result<(), EncodeError> {{\n\
@@ -249,18 +255,18 @@ fn tagged_writer(message: &Message, field: &Field) -> String {
 }
 
 /// Returns the expression that reads a field.
-fn read_field(message: &Message, field: &Field) -> String {
+fn emit_field_read(message: &Message, field: &Field) -> String {
     let name = &field.name;
-    let nullable = field.nullable.within(message.versions);
+    let nullable = field.nullable.intersection(message.versions);
     if nullable.is_empty() {
         return read_value(message, &field.ty, name);
     }
     if field.ty == Type::Plain("records") {
-        let flexible = flexible(message);
+        let flexible = flexible_condition(message);
         return format!("wire::nullable_bytes(r, \"{name}\", {flexible})?.map(RecordData::Bytes)");
     }
     let read = read_nullable(message, &field.ty, name);
-    match condition(nullable, field.versions.within(message.versions)) {
+    match version_condition(nullable, field.versions.intersection(message.versions)) {
         None => read,
         Some(condition) => {
             let plain = read_value(message, &field.ty, name);
@@ -270,7 +276,7 @@ fn read_field(message: &Message, field: &Field) -> String {
 }
 
 fn read_value(message: &Message, ty: &Type, name: &str) -> String {
-    let flexible = flexible(message);
+    let flexible = flexible_condition(message);
     match ty {
         Type::Plain("string") => format!("wire::string(r, \"{name}\", {flexible})?"),
         Type::Plain("bytes") => format!("wire::bytes(r, \"{name}\", {flexible})?"),
@@ -278,7 +284,7 @@ fn read_value(message: &Message, ty: &Type, name: &str) -> String {
             format!("RecordData::Bytes(wire::bytes(r, \"{name}\", {flexible})?)")
         }
         Type::Plain("uuid") => format!("Uuid(r.array16(\"{name}\")?)"),
-        Type::Plain(plain) => format!("r.{}(\"{name}\")?", primitive(plain)),
+        Type::Plain(plain) => format!("r.{}(\"{name}\")?", primitive_rust_type(plain)),
         Type::Struct(inner) => format!("{inner}::decode(r, version)?"),
         Type::Array(element) => {
             let min = min_size(message, element);
@@ -289,7 +295,7 @@ fn read_value(message: &Message, ty: &Type, name: &str) -> String {
 }
 
 fn read_nullable(message: &Message, ty: &Type, name: &str) -> String {
-    let flexible = field_flexible(message, name);
+    let flexible = field_flexible_condition(message, name);
     match ty {
         Type::Plain("string") => format!("wire::nullable_string(r, \"{name}\", {flexible})?"),
         Type::Plain("bytes") => format!("wire::nullable_bytes(r, \"{name}\", {flexible})?"),
@@ -319,27 +325,27 @@ fn element_reader(message: &Message, element: &Type, name: &str) -> String {
 }
 
 /// Returns the statement that writes a field.
-fn write_field(message: &Message, field: &Field, place: &str) -> String {
-    let nullable = field.nullable.within(message.versions);
+fn emit_field_write(message: &Message, field: &Field, place: &str) -> String {
+    let nullable = field.nullable.intersection(message.versions);
     if nullable.is_empty() {
         return write_value(message, &field.ty, &field.name, place, false);
     }
     let write = write_nullable(message, &field.ty, &field.name, place);
-    match condition(nullable, field.versions.within(message.versions)) {
+    match version_condition(nullable, field.versions.intersection(message.versions)) {
         None => write,
         Some(condition) => {
             let name = &field.name;
             format!(
                 "if {place}.is_none() && {} {{ \
                  return Err(wire::null_not_allowed(\"{name}\", version)); }}\n{write}",
-                negated(&condition)
+                negate_condition(&condition)
             )
         }
     }
 }
 
 fn write_value(message: &Message, ty: &Type, name: &str, place: &str, by_ref: bool) -> String {
-    let flexible = flexible(message);
+    let flexible = flexible_condition(message);
     let borrow = if by_ref { place.to_owned() } else { format!("&{place}") };
     let copy = if by_ref { format!("*{place}") } else { place.to_owned() };
     match ty {
@@ -356,7 +362,7 @@ fn write_value(message: &Message, ty: &Type, name: &str, place: &str, by_ref: bo
         Type::Plain("int16") if name == "ErrorCode" && message.kind == "response" => {
             format!("s.put_error_code({copy});\n")
         }
-        Type::Plain(plain) => format!("s.put_{}({copy});\n", primitive(plain)),
+        Type::Plain(plain) => format!("s.put_{}({copy});\n", primitive_rust_type(plain)),
         Type::Struct(_) => format!("{place}.encode(version, s)?;\n"),
         Type::Array(element) => {
             let write = array_writer(message, element, name, &borrow);
@@ -366,7 +372,7 @@ fn write_value(message: &Message, ty: &Type, name: &str, place: &str, by_ref: bo
 }
 
 fn write_nullable(message: &Message, ty: &Type, name: &str, place: &str) -> String {
-    let flexible = field_flexible(message, name);
+    let flexible = field_flexible_condition(message, name);
     match ty {
         Type::Plain("string") => {
             format!("wire::put_nullable_string(s, \"{name}\", {flexible}, {place}.as_ref())?;\n")
@@ -396,7 +402,7 @@ fn write_nullable(message: &Message, ty: &Type, name: &str, place: &str) -> Stri
 }
 
 fn array_writer(message: &Message, element: &Type, name: &str, elements: &str) -> String {
-    let flexible = field_flexible(message, name);
+    let flexible = field_flexible_condition(message, name);
     match element {
         Type::Plain("int32") => format!("wire::put_i32s(s, \"{name}\", {flexible}, {elements})"),
         _ => {
@@ -410,7 +416,7 @@ fn element_writer(message: &Message, element: &Type, name: &str) -> String {
     match element {
         Type::Struct(_) => "|s, element| element.encode(version, s)".to_owned(),
         Type::Plain("string") => {
-            let flexible = flexible(message);
+            let flexible = flexible_condition(message);
             format!("|s, element| wire::put_string(s, \"{name}\", {flexible}, element)")
         }
         _ => {
@@ -421,20 +427,20 @@ fn element_writer(message: &Message, element: &Type, name: &str) -> String {
 }
 
 /// Wraps a statement in an `if`, where needed, so that it runs only for `versions`.
-fn version_guarded(message: &Message, versions: Versions, statement: &str) -> String {
-    let versions = versions.within(message.versions);
+fn wrap_in_version_check(message: &Message, versions: Versions, statement: &str) -> String {
+    let versions = versions.intersection(message.versions);
     if versions.is_empty() {
         return String::new();
     }
-    match condition(versions, message.versions) {
+    match version_condition(versions, message.versions) {
         None => statement.to_owned(),
         Some(condition) => format!("if {condition} {{ {statement} }}\n"),
     }
 }
 
 /// Returns a Rust expression that tests whether `version` is in `versions`; `None` if all of `outer` would pass.
-fn condition(versions: Versions, outer: Versions) -> Option<String> {
-    let versions = versions.within(outer);
+fn version_condition(versions: Versions, outer: Versions) -> Option<String> {
+    let versions = versions.intersection(outer);
     if versions.is_empty() {
         return Some("false".to_owned());
     }
@@ -449,7 +455,7 @@ fn condition(versions: Versions, outer: Versions) -> Option<String> {
     }
 }
 
-fn negated(condition: &str) -> String {
+fn negate_condition(condition: &str) -> String {
     if let Some(low) = condition.strip_prefix("version >= ") {
         return format!("version < {low}");
     }
@@ -466,37 +472,41 @@ fn negated(condition: &str) -> String {
 }
 
 fn flexible_range(message: &Message) -> Versions {
-    message.flexible.within(message.versions)
+    message.flexible.intersection(message.versions)
 }
 
 /// Returns the expression that tests whether the version is flexible.
-fn flexible(message: &Message) -> String {
+fn flexible_condition(message: &Message) -> String {
     let range = flexible_range(message);
     if range.is_empty() {
         return "false".to_owned();
     }
-    condition(range, message.versions).unwrap_or_else(|| "true".to_owned())
+    version_condition(range, message.versions).unwrap_or_else(|| "true".to_owned())
 }
 
-/// Like [`flexible`], but for one field, since some fields never use the flexible encoding. An example is the request
-/// header's client id, which a broker reads before it knows whether it supports the version.
-fn field_flexible(message: &Message, name: &str) -> String {
+/// Like [`flexible_condition`], but for one field, since some fields never use the flexible encoding. An example is the
+/// request header's client id, which a broker reads before it knows whether it supports the version.
+fn field_flexible_condition(message: &Message, name: &str) -> String {
     let fields = message.structs.iter().flat_map(|inner| &inner.fields);
     if fields.into_iter().any(|field| field.name == name && field.classic) {
         return "false".to_owned();
     }
-    flexible(message)
+    flexible_condition(message)
 }
 
 fn uses_version(message: &Message, inner: &Struct) -> bool {
     let mut body = String::new();
     for field in &inner.fields {
-        body.push_str(&version_guarded(message, field.versions, &read_field(message, field)));
-        body.push_str(&write_field(message, field, "self.x"));
+        body.push_str(&wrap_in_version_check(
+            message,
+            field.versions,
+            &emit_field_read(message, field),
+        ));
+        body.push_str(&emit_field_write(message, field, "self.x"));
         if field.tag.is_some() || !field.versions.covers(message.versions) && !field.ignorable {
             body.push_str("version");
         }
     }
-    body.push_str(&version_guarded(message, message.flexible, "tags"));
+    body.push_str(&wrap_in_version_check(message, message.flexible, "tags"));
     body.contains("version")
 }

@@ -12,7 +12,8 @@ const TABLES: [&str; 6] = [
     include_str!("../../../crates/log/schemas/fields.txt"),
 ];
 
-static DESCRIPTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| lines().collect());
+static DESCRIPTIONS: LazyLock<BTreeMap<&str, &str>> =
+    LazyLock::new(|| description_entries().collect());
 
 /// Looks up a field's description under `Struct.Field`, and then under the field name alone.
 pub(super) fn description(struct_name: &str, field: &str) -> Option<&'static str> {
@@ -20,7 +21,7 @@ pub(super) fn description(struct_name: &str, field: &str) -> Option<&'static str
     exact.or_else(|| DESCRIPTIONS.get(field)).copied()
 }
 
-fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
+fn description_entries() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = TABLES.into_iter().flat_map(str::lines);
     lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "))
 }
@@ -33,19 +34,19 @@ mod tests {
     fn every_description_refers_to_an_existing_field() {
         let root = crate::workspace::root();
         let mut code = String::new();
-        for path in crate::source::files(&root, ".schema").unwrap() {
+        for path in crate::source::list_files(&root, ".schema").unwrap() {
             code.push_str(&std::fs::read_to_string(root.join(path)).unwrap());
         }
         let names: std::collections::BTreeSet<&str> =
             code.split(|c: char| !c.is_alphanumeric()).collect();
-        for (key, description) in lines() {
+        for (key, description) in description_entries() {
             assert!(key.split('.').all(|name| names.contains(name)), "no schema defines {key}");
             assert!(
                 description.ends_with('.'),
                 "the description of {key} does not end with a period"
             );
         }
-        assert_eq!(lines().count(), DESCRIPTIONS.len(), "a field is described twice");
+        assert_eq!(description_entries().count(), DESCRIPTIONS.len(), "a field is described twice");
     }
 
     #[test]

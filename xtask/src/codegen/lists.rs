@@ -8,7 +8,7 @@ use ottla_schema::{Message, rust_name};
 pub(crate) type ListGenerator = fn(&[Message]) -> (&'static str, String);
 
 /// Returns a macro that passes the names of all messages to another macro.
-pub(crate) fn for_each_message(messages: &[Message]) -> String {
+pub(crate) fn emit_for_each_message_macro(messages: &[Message]) -> String {
     let names: String = messages.iter().map(|m| format!("            {}\n", m.name)).collect();
     format!(
         "\n/// Calls `$m! {{ Name Name ... }}` with the types of all messages in [`generated`](crate::generated).\n\
@@ -16,7 +16,7 @@ pub(crate) fn for_each_message(messages: &[Message]) -> String {
     )
 }
 
-pub(crate) fn api_keys(messages: &[Message]) -> (&'static str, String) {
+pub(crate) fn emit_api_keys(messages: &[Message]) -> (&'static str, String) {
     let mut requests: Vec<&Message> =
         messages.iter().filter(|message| message.kind == "request").collect();
     requests.sort_by_key(|message| message.key);
@@ -151,7 +151,7 @@ impl std::fmt::Display for ApiKey {
 }
 "#;
 
-pub(crate) fn metadata_records(messages: &[Message]) -> (&'static str, String) {
+pub(crate) fn emit_metadata_records(messages: &[Message]) -> (&'static str, String) {
     let mut sorted: Vec<&Message> = messages.iter().collect();
     sorted.sort_by_key(|message| message.key);
     let rows: Vec<(String, i16)> = sorted
@@ -162,7 +162,7 @@ pub(crate) fn metadata_records(messages: &[Message]) -> (&'static str, String) {
 }
 
 /// Generates the enums of coordinator keys and values.
-pub(crate) fn coordinator_records(messages: &[Message]) -> (&'static str, String) {
+pub(crate) fn emit_coordinator_records(messages: &[Message]) -> (&'static str, String) {
     let rows = |kind: &str| -> Vec<(String, i16)> {
         let mut rows: Vec<_> = messages
             .iter()

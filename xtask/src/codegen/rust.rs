@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use ottla_schema::{Field, Message, Struct, Type, Versions};
 
 /// Returns the expression that tests whether the field differs from its default.
-pub(super) fn differs_from_default(field: &Field, place: &str) -> String {
+pub(super) fn non_default_condition(field: &Field, place: &str) -> String {
     let nullable = !field.nullable.is_empty();
     let default = field.default.as_deref();
     if nullable {
@@ -51,7 +51,7 @@ pub(super) fn default_value(field: &Field) -> String {
     }
 }
 
-pub(super) fn derives_default(inner: &Struct) -> bool {
+pub(super) fn can_derive_default(inner: &Struct) -> bool {
     inner.fields.iter().all(|field| {
         matches!(default_value(field).as_str(), "Default::default()" | "0" | "false" | "None")
     })
@@ -77,12 +77,17 @@ pub(super) fn min_size(message: &Message, ty: &Type) -> usize {
     };
     (message.versions.low..=message.versions.high)
         .filter(used)
-        .map(|version| min_size_in(message, ty, version, false))
+        .map(|version| min_size_in_version(message, ty, version, false))
         .min()
         .unwrap_or(1)
 }
 
-pub(super) fn min_size_in(message: &Message, ty: &Type, version: i16, nullable: bool) -> usize {
+pub(super) fn min_size_in_version(
+    message: &Message,
+    ty: &Type,
+    version: i16,
+    nullable: bool,
+) -> usize {
     let flexible = message.flexible.contains(version);
     match ty {
         Type::Plain("bool" | "int8") => 1,
@@ -101,7 +106,12 @@ pub(super) fn min_size_in(message: &Message, ty: &Type, version: i16, nullable: 
                 .iter()
                 .filter(|field| field.tag.is_none() && field.versions.contains(version))
                 .map(|field| {
-                    min_size_in(message, &field.ty, version, field.nullable.contains(version))
+                    min_size_in_version(
+                        message,
+                        &field.ty,
+                        version,
+                        field.nullable.contains(version),
+                    )
                 })
                 .sum();
             sum + usize::from(flexible)
@@ -123,13 +133,13 @@ pub(super) fn value_type(ty: &Type) -> String {
         Type::Plain("bytes") => "Bytes".to_owned(),
         Type::Plain("records") => "RecordData".to_owned(),
         Type::Plain("uuid") => "Uuid".to_owned(),
-        Type::Plain(plain) => primitive(plain).to_owned(),
+        Type::Plain(plain) => primitive_rust_type(plain).to_owned(),
         Type::Struct(name) => name.clone(),
         Type::Array(element) => format!("Vec<{}>", value_type(element)),
     }
 }
 
-pub(super) fn primitive(plain: &str) -> &'static str {
+pub(super) fn primitive_rust_type(plain: &str) -> &'static str {
     match plain {
         "bool" => "bool",
         "int8" => "i8",
@@ -144,13 +154,13 @@ pub(super) fn primitive(plain: &str) -> &'static str {
 }
 
 /// Returns a field's doc comment: its description, if there is one, and its versions.
-pub(super) fn doc(field: &Field, description: Option<&str>) -> String {
-    let mut text = format!("Versions {}", range(field.versions));
+pub(super) fn field_doc_comment(field: &Field, description: Option<&str>) -> String {
+    let mut text = format!("Versions {}", format_version_range(field.versions));
     if !field.nullable.is_empty() {
-        let _ = write!(text, ", may be null in {}", range(field.nullable));
+        let _ = write!(text, ", may be null in {}", format_version_range(field.nullable));
     }
     if let Some((tag, versions)) = field.tag {
-        let _ = write!(text, ", tag {tag} in {}", range(versions));
+        let _ = write!(text, ", tag {tag} in {}", format_version_range(versions));
     }
     if let Some(default) = &field.default {
         let _ = write!(text, ", default `{default}`");
@@ -163,7 +173,7 @@ pub(super) fn doc(field: &Field, description: Option<&str>) -> String {
     format!("{description}/// {text}.")
 }
 
-pub(super) fn range(versions: Versions) -> String {
+pub(super) fn format_version_range(versions: Versions) -> String {
     match versions.high {
         i16::MAX => format!("{}+", versions.low),
         high if high == versions.low => high.to_string(),

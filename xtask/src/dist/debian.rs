@@ -13,8 +13,9 @@ pub(super) fn pack(contents: &PackageContents<'_>, out: &Path) -> Result<PathBuf
     let (tree, architecture) = (PackageTree::new()?, contents.architecture);
     tree.copy(&workspace::root().join("packaging/debian"), ".")?;
     contents.install(&tree, "usr")?;
-    let size =
-        process::output(Command::new("du").args(["-sk", "--apparent-size"]).arg(tree.root()))?;
+    let size = process::capture_stdout(
+        Command::new("du").args(["-sk", "--apparent-size"]).arg(tree.root()),
+    )?;
     let control = std::fs::read_to_string(tree.entry_path("DEBIAN/control")?)?;
     let fields = [
         ("@VERSION@", VERSION),
@@ -31,6 +32,6 @@ pub(super) fn pack(contents: &PackageContents<'_>, out: &Path) -> Result<PathBuf
     let mut dpkg = Command::new("dpkg-deb");
     // Every dpkg version supports gzip.
     dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).args([tree.root(), &package]);
-    process::output(dpkg.env("SOURCE_DATE_EPOCH", source_date_epoch()))?;
+    process::capture_stdout(dpkg.env("SOURCE_DATE_EPOCH", source_date_epoch()))?;
     Ok(package)
 }

@@ -28,8 +28,8 @@ pub(super) fn pack(contents: &PackageContents<'_>, packages: &Path, out: &Path) 
     let (layout, name) = (PackageTree::new()?, format!("ottla:{VERSION}"));
     let (mut layers, mut diff_ids) = (Vec::new(), Vec::new());
     for tar in [
-        base_layer(packages, layout.entry_path("base.tar")?)?,
-        ottla_layer(contents, layout.entry_path("own.tar")?)?,
+        pack_base_layer(packages, layout.entry_path("base.tar")?)?,
+        pack_ottla_layer(contents, layout.entry_path("own.tar")?)?,
     ] {
         diff_ids.push(format!("sha256:{}", sha256(&tar)?));
         process::run(Command::new("gzip").arg("-n").arg(&tar))?;
@@ -42,7 +42,7 @@ pub(super) fn pack(contents: &PackageContents<'_>, packages: &Path, out: &Path) 
     let mut settings: Value =
         serde_json::from_str(include_str!("../../../packaging/image/config.json"))?;
     settings["Labels"]["org.opencontainers.image.version"] = VERSION.into();
-    let created = process::output(Command::new("date").args([
+    let created = process::capture_stdout(Command::new("date").args([
         "-u",
         "+%FT%TZ",
         "-d",
@@ -82,7 +82,7 @@ fn add_blob(layout: &PackageTree, file: &Path, kind: &str) -> Result<Value> {
     Ok(json!({"mediaType": media_type(kind), "digest": format!("sha256:{sum}"), "size": size}))
 }
 
-fn base_layer(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
+fn pack_base_layer(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
     let tree = PackageTree::new()?;
     tree.copy(packages, ".")?;
     let ca_certificates = std::fs::read_dir(tree.entry_path("usr/share/ca-certificates/mozilla")?)?;
@@ -108,7 +108,7 @@ fn base_layer(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
     tree.pack(archive)
 }
 
-fn ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathBuf> {
+fn pack_ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathBuf> {
     let tree = PackageTree::new()?;
     tree.copy(&workspace::root().join("packaging/image/etc"), "etc")?;
     tree.copy(contents.binary, "usr/bin/ottla")?;
@@ -126,7 +126,7 @@ fn ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathB
         (&["tmp"], ["--owner=0", "--mode=1777"]),
     ] {
         dirs.iter().try_for_each(|dir| std::fs::create_dir(tree.root().join(dir)))?;
-        process::run(tree.tar(&archive).arg("--append").args(permissions).args(dirs))?;
+        process::run(tree.tar_command(&archive).arg("--append").args(permissions).args(dirs))?;
     }
     Ok(archive)
 }

@@ -51,12 +51,14 @@ impl PackageTree {
             std::fs::read_dir(self.root())?.flatten().map(|entry| entry.file_name()).collect();
         names.sort();
         process::run(
-            self.tar(&archive).args(["--create", "--auto-compress", "--owner=0"]).args(names),
+            self.tar_command(&archive)
+                .args(["--create", "--auto-compress", "--owner=0"])
+                .args(names),
         )?;
         Ok(archive)
     }
 
-    pub(super) fn tar(&self, archive: &Path) -> Command {
+    pub(super) fn tar_command(&self, archive: &Path) -> Command {
         let mut tar = Command::new("tar");
         tar.current_dir(self.root()).args([
             "--sort=name",
@@ -72,7 +74,7 @@ impl PackageTree {
 /// Returns the Unix timestamp for all files: `SOURCE_DATE_EPOCH`, or else the time of the last commit.
 pub(super) fn source_date_epoch() -> String {
     let commit = || {
-        process::output(
+        process::capture_stdout(
             Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(workspace::root()),
         )
     };
@@ -82,6 +84,7 @@ pub(super) fn source_date_epoch() -> String {
 }
 
 pub(super) fn sha256(file: &Path) -> Result<String> {
-    let line = process::output(Command::new("sha256sum").stdin(std::fs::File::open(file)?))?;
+    let line =
+        process::capture_stdout(Command::new("sha256sum").stdin(std::fs::File::open(file)?))?;
     Ok(line.split(' ').next().context("sha256sum printed no checksum")?.to_owned())
 }

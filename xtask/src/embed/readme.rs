@@ -18,7 +18,7 @@ impl Readme {
     /// # Errors
     /// Fails on a relative link, which may point outside the package.
     pub(super) fn parse(text: &str, name: &str) -> Result<Self> {
-        if let Some(link) = relative_link(text) {
+        if let Some(link) = find_relative_link(text) {
             bail!("the relative link {link} is broken outside the repository");
         }
         let dependencies = code_blocks(text, "toml").map(|(_, block)| block);
@@ -50,7 +50,7 @@ fn code_blocks<'a>(text: &'a str, language: &str) -> impl Iterator<Item = (&'a s
     })
 }
 
-fn relative_link(text: &str) -> Option<&str> {
+fn find_relative_link(text: &str) -> Option<&str> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     targets.into_iter().find(|target| !target.starts_with("https://") && !target.starts_with('#'))
 }
@@ -76,7 +76,7 @@ fn wrap_in_main(example: &str) -> String {
 }
 
 /// Rewrites the dependencies on our crates to use a git repository instead of a registry.
-pub(super) fn with_git(dependencies: &str, url: &str) -> String {
+pub(super) fn to_git_dependencies(dependencies: &str, url: &str) -> String {
     let line = |line: &str| match line.split_once(" = ") {
         Some((name, _)) if name.starts_with("ottla-") => format!("{name} = {{ git = {url:?} }}\n"),
         _ => format!("{line}\n"),
@@ -103,14 +103,14 @@ mod tests {
 
     #[test]
     fn detects_relative_links() {
-        assert_eq!(relative_link("[a](https://a.example) [b](../b.md)"), Some("../b.md"));
-        assert_eq!(relative_link("[a](https://a.example) [b](#b)"), None);
+        assert_eq!(find_relative_link("[a](https://a.example) [b](../b.md)"), Some("../b.md"));
+        assert_eq!(find_relative_link("[a](https://a.example) [b](#b)"), None);
     }
 
     #[test]
     fn rewrites_our_crates_as_git_dependencies() {
         let text = "[dependencies]\nbytes = \"1\"\nottla-log = \"0.1\"\n";
         let expected = "[dependencies]\nbytes = \"1\"\nottla-log = { git = \"file:///r\" }\n";
-        assert_eq!(with_git(text, "file:///r"), expected);
+        assert_eq!(to_git_dependencies(text, "file:///r"), expected);
     }
 }

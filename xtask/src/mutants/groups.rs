@@ -90,8 +90,8 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "a snapshot omits the update that triggers it",
         file: "share/src/shard.rs",
-        find: "        stored.records.merge(&update);\n        snapshot(",
-        replace: "        stored.leader_epoch = leader_epoch;\n        snapshot(",
+        find: "        stored.records.merge(&update);\n        next_snapshot_change(",
+        replace: "        stored.leader_epoch = leader_epoch;\n        next_snapshot_change(",
         test: "it",
     },
     Mutant {
@@ -104,8 +104,8 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "a share-partition is assigned before it is initialized",
         file: "group/src/share/heartbeat.rs",
-        find: "let initialized = group.initialized();",
-        replace: "let mut initialized = group.initialized();\n        initialized.extend(group.uninitialized(&*self.topics.image, names));",
+        find: "let initialized = group.initialized_partitions();",
+        replace: "let mut initialized = group.initialized_partitions();\n        initialized.extend(group.uninitialized_partitions(&*self.topics.image, names));",
         test: "it",
     },
     Mutant {

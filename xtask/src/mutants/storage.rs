@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::{faults, process};
-use table::{MUTANTS, StorageMutant, Switch};
+use table::{MUTANTS, StorageMutant, SwitchableMutation};
 
 /// The environment variable that lists the enabled switches, as in `[0][7]`.
 const SWITCHES_VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
@@ -42,7 +42,7 @@ pub(super) fn run(
     );
     for (number, switch) in switches().into_iter().enumerate() {
         let path = source_copy.join("crates").join(switch.file);
-        std::fs::write(&path, with_switch(&std::fs::read_to_string(&path)?, switch, number)?)?;
+        std::fs::write(&path, apply_switch(&std::fs::read_to_string(&path)?, switch, number)?)?;
     }
     let (build, binary) = match harness {
         Harness::Simulation => {
@@ -56,8 +56,10 @@ pub(super) fn run(
     let (binary, mut missed) = (target.join(binary), Vec::new());
     for mutant in selected {
         let finding = match harness {
-            Harness::Simulation => simulate(&binary, mutant, limit)?,
-            Harness::Nodes => run_nodes(&binary, mutant, limit, &directory.join("faults.jsonl"))?,
+            Harness::Simulation => find_failing_seed(&binary, mutant, limit)?,
+            Harness::Nodes => {
+                find_failing_node_run(&binary, mutant, limit, &directory.join("faults.jsonl"))?
+            }
         };
         println!("{}\n    {}", mutant.name, finding.as_deref().unwrap_or("NOT FOUND"));
         missed.extend(finding.is_none().then_some(mutant.name));
@@ -67,7 +69,7 @@ pub(super) fn run(
 }
 
 /// Returns all distinct switches. A switch's number is its index.
-fn switches() -> Vec<&'static Switch> {
+fn switches() -> Vec<&'static SwitchableMutation> {
     let mut all = Vec::new();
     for switch in MUTANTS.iter().flat_map(|mutant| mutant.switches) {
         if !all.contains(&switch) {
@@ -77,8 +79,8 @@ fn switches() -> Vec<&'static Switch> {
     all
 }
 
-fn with_switch(source: &str, switch: &Switch, number: usize) -> Result<String> {
-    let Switch { file, find, replace } = switch;
+fn apply_switch(source: &str, switch: &SwitchableMutation, number: usize) -> Result<String> {
+    let SwitchableMutation { file, find, replace } = switch;
     let count = source.matches(find).count();
     ensure!(count == 1, "{file} contains `{find}` {count} times instead of once");
     let on =
@@ -93,33 +95,37 @@ fn enabled_switches(mutant: &StorageMutant) -> String {
 }
 
 /// Describes the first seed that fails with the bug, after checking that it passes without the bug.
-fn simulate(binary: &Path, mutant: &StorageMutant, limit: Duration) -> Result<Option<String>> {
+fn find_failing_seed(
+    binary: &Path,
+    mutant: &StorageMutant,
+    limit: Duration,
+) -> Result<Option<String>> {
     let mut search = Command::new(binary);
     search
         .args(["--seeds", "1000000000", "--failures", "1"])
         .env(SWITCHES_VARIABLE, enabled_switches(mutant));
     let (started, mut found) = (Instant::now(), None);
-    process::run_bounded(search.stderr(Stdio::null()), limit, |line| {
+    process::run_with_time_limit(search.stderr(Stdio::null()), limit, |line| {
         let failure = line.strip_prefix("seed ").and_then(|rest| rest.split_once(": "));
         if let (Some((seed, violation)), None) = (failure, &found) {
             found = Some((started.elapsed(), seed.to_owned(), violation.to_owned()));
         }
     })?;
     let Some((time, seed, violation)) = found else { return Ok(None) };
-    process::output(Command::new(binary).args(["--seed", &seed]))
+    process::capture_stdout(Command::new(binary).args(["--seed", &seed]))
         .with_context(|| format!("seed {seed} also fails without the bug"))?;
     Ok(Some(format!("{:.1} s, seed {seed}: {violation}", time.as_secs_f64())))
 }
 
 /// Describes the first run on real nodes that violates a guarantee.
-fn run_nodes(
+fn find_failing_node_run(
     binary: &Path,
     mutant: &StorageMutant,
     limit: Duration,
     record: &Path,
 ) -> Result<Option<String>> {
     std::fs::write(record, "")?;
-    let mut campaign = faults::campaign_command(binary, limit, record);
+    let mut campaign = faults::combined_test_command(binary, limit, record);
     let status =
         campaign.env(SWITCHES_VARIABLE, enabled_switches(mutant)).stdout(Stdio::null()).status()?;
     if status.success() {
@@ -141,7 +147,7 @@ mod tests {
         let root = crate::workspace::root();
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
         for switch in switches() {
-            with_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
+            apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
         let page = read("docs/testing.md");
         for StorageMutant { name, .. } in MUTANTS {

@@ -66,7 +66,7 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "a partial batch remains after ENOSPC",
         file: "partition/append.rs",
-        find: "active.trim(location)?;",
+        find: "active.trim_to_last_batch(location)?;",
         replace: "active.file(location)?;",
         test: "log",
     },
@@ -87,7 +87,7 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "truncation skips the offset index",
         file: "segment.rs",
-        find: "        self.index.keep_while(|entry| entry.offset < offset);\n",
+        find: "        self.index.retain_prefix(|entry| entry.offset < offset);\n",
         replace: "",
         test: "verify",
     },
@@ -117,7 +117,7 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
         file: "partition/relocate.rs",
         find: "        if self.truncations == source.truncations {",
         replace: "        if self.truncations <= source.truncations {",
-        test: "moves",
+        test: "relocate_model",
     },
     Mutant {
         name: "retention passes the high watermark",
@@ -150,8 +150,8 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "the last stable offset does not wait for the high watermark",
         file: "producer/mod.rs",
-        find: "self.first_open().into_iter().chain(unreplicated_transactions).min()",
-        replace: "{ let _: Option<Offset> = unreplicated_transactions; self.first_open() }",
+        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()",
+        replace: "{ let _: Option<Offset> = unreplicated_transactions; self.first_open_transaction_offset() }",
         test: "transactions",
     },
     Mutant {
@@ -166,14 +166,14 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
         file: "producer/mod.rs",
         find: "Admission::Guarded(guard) => self.verifications.is_guard_valid(producer_id, guard),",
         replace: "Admission::Guarded(_) => true,",
-        test: "guards",
+        test: "transaction_verification",
     },
     Mutant {
         name: "a verification stays valid after its transaction ends",
         file: "producer/verification.rs",
         find: "is_some_and(|entry| !is_for_next_transaction(entry))",
         replace: "is_some_and(|entry| is_for_next_transaction(entry) && !is_for_next_transaction(entry))",
-        test: "guards",
+        test: "transaction_verification",
     },
     Mutant {
         name: "the journal is not synced",

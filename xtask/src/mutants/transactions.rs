@@ -13,21 +13,21 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a marker has the epoch of the transaction that it ends",
         file: "txn/src/transaction.rs",
-        find: "            Producer { next_id, ..self.producer.bumped(true) }\n        } else {",
+        find: "            Producer { next_id, ..self.producer.with_bumped_epoch(true) }\n        } else {",
         replace: "            Producer { next_id, ..self.producer.with_same_epoch() }\n        } else {",
         test: "it",
     },
     Mutant {
         name: "a fenced producer keeps its epoch",
         file: "txn/src/transaction.rs",
-        find: "..self.producer.bumped(bumps) };",
+        find: "..self.producer.with_bumped_epoch(bumps) };",
         replace: "..self.producer.with_same_epoch() };",
         test: "it",
     },
     Mutant {
         name: "InitProducerId does not bump the epoch",
         file: "txn/src/transaction.rs",
-        find: "(None, _) => self.producer.bumped(false),",
+        find: "(None, _) => self.producer.with_bumped_epoch(false),",
         replace: "(None, _) => self.producer.with_same_epoch(),",
         test: "it",
     },
@@ -55,7 +55,7 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "AddPartitionsToTxn does not store the partitions",
         file: "txn/src/shard/partitions.rs",
-        find: "Ok(RequestOutcome::Change(Stage::Open(next), Response::AddPartitions(Ok(()))))",
+        find: "Ok(RequestOutcome::Change(TransactionMetadata::Open(next), Response::AddPartitions(Ok(()))))",
         replace: "Ok(RequestOutcome::Respond(Response::AddPartitions(Ok(drop(next)))))",
         test: "it",
     },
@@ -69,7 +69,7 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "the last stable offset passes an open transaction",
         file: "log/src/producer/mod.rs",
-        find: "self.first_open().into_iter().chain(unreplicated_transactions).min()",
+        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()",
         replace: "unreplicated_transactions",
         test: "it",
     },

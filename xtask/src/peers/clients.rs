@@ -26,14 +26,14 @@ struct PackageSet {
 }
 
 /// Fetches confluent-kafka, kafka-python and aiokafka into a virtual environment.
-pub(super) fn python(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_python_clients(workspace: &Workspace) -> Result<(), FetchError> {
     let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("requirements.txt"), dir);
     let lock = "crates/conformance/clients/python/requirements.txt";
     PackageSet { name: "python", lock, fetch }.prepare(workspace)
 }
 
 /// Fetches an old librdkafka into a separate virtual environment.
-pub(super) fn python_old(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_old_librdkafka(workspace: &Workspace) -> Result<(), FetchError> {
     let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("old.txt"), dir);
     PackageSet { name: "python-old", lock: "crates/conformance/clients/python/old.txt", fetch }
         .prepare(workspace)
@@ -47,13 +47,13 @@ fn install_wheels(lock: &Path, dir: &Path) -> Result<()> {
 }
 
 /// Fetches kafkajs and @platformatic/kafka, without running their install scripts.
-pub(super) fn node(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_nodejs_clients(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/node/package-lock.json";
     PackageSet { name: "node", lock, fetch: install_npm_packages }.prepare(workspace)
 }
 
 /// Fetches oidc-provider, without running its install scripts.
-pub(super) fn identity(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_oidc_provider(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/identity/package-lock.json";
     PackageSet { name: "identity", lock, fetch: install_npm_packages }.prepare(workspace)
 }
@@ -68,13 +68,13 @@ fn install_npm_packages(sources: &Path, dir: &Path) -> Result<()> {
 }
 
 /// Builds one program that contains franz-go, sarama and kafka-go.
-pub(super) fn go(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn build_go_clients(workspace: &Workspace) -> Result<(), FetchError> {
     build_go_program(workspace, "go", "crates/conformance/clients/go/go.sum")
 }
 
 /// Fetches Helm, and builds a program that parses manifests with Kubernetes' own types.
-pub(super) fn kubernetes(workspace: &Workspace) -> Result<(), FetchError> {
-    if !process::exists("micromamba") {
+pub(super) fn fetch_kubernetes_tools(workspace: &Workspace) -> Result<(), FetchError> {
+    if !process::is_on_path("micromamba") {
         return Err(FetchError::Other(
             "not found in PATH: micromamba, which is needed to fetch Helm".to_owned(),
         ));
@@ -124,38 +124,41 @@ fn build_go_program(
 }
 
 /// Fetches Debian's kcat.
-pub(super) fn kcat(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_kcat(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/kcat/packages.txt";
     PackageSet { name: "kcat", lock, fetch: unpack_debs }.prepare(workspace)
 }
 
 /// Fetches Debian's Prometheus and promtool.
-pub(super) fn prometheus(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_prometheus(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/prometheus/packages.txt";
     PackageSet { name: "prometheus", lock, fetch: unpack_debs }.prepare(workspace)
 }
 
 /// Fetches Debian's MIT Kerberos KDC and library.
-pub(super) fn kerberos(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_kerberos(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/kerberos/packages.txt";
     PackageSet { name: "kerberos", lock, fetch: unpack_debs }.prepare(workspace)
 }
 
 /// Fetches `mkfs.xfs`, for the full-disk and power failure tests.
-pub(super) fn xfs(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_xfs_tools(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/xfs/packages.txt";
     PackageSet { name: "xfs", lock, fetch: unpack_debs }.prepare(workspace)
 }
 
 /// Fetches the tools that validate and run the container image, and the image's base packages.
-pub(super) fn containers(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_container_tools(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/containers/packages.txt";
     PackageSet { name: "containers", lock, fetch: unpack_debs }.prepare(workspace)?;
-    image_base(workspace, if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })
+    fetch_image_base(workspace, if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })
 }
 
 /// Fetches the container image's libraries and shells.
-pub(super) fn image_base(workspace: &Workspace, architecture: &str) -> Result<(), FetchError> {
+pub(super) fn fetch_image_base(
+    workspace: &Workspace,
+    architecture: &str,
+) -> Result<(), FetchError> {
     let lock = "packaging/image/packages.txt";
     let base = match architecture {
         "arm64" => PackageSet {
@@ -173,7 +176,7 @@ pub(super) fn image_base(workspace: &Workspace, architecture: &str) -> Result<()
 }
 
 /// Fetches zig, which can link against any glibc version, and cargo-zigbuild.
-pub(super) fn linker(workspace: &Workspace) -> Result<(), FetchError> {
+pub(super) fn fetch_linker(workspace: &Workspace) -> Result<(), FetchError> {
     let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("linker.txt"), dir);
     PackageSet { name: "linker", lock: "packaging/linker.txt", fetch }.prepare(workspace)
 }
@@ -266,10 +269,10 @@ fn classify_error(message: String) -> FetchError {
 fn run_fetch_command(command: &mut Command) -> Result<()> {
     let mut lines = Vec::new();
     let mut with_stderr = Command::new("sh");
-    // Redirect stderr to stdout, because `run_bounded` captures only stdout.
+    // Redirect stderr to stdout, because `run_with_time_limit` captures only stdout.
     with_stderr.args(["-c", "exec \"$@\" 2>&1", "sh"]).arg(command.get_program());
     with_stderr.args(command.get_args());
-    let succeeded = process::run_bounded(&mut with_stderr, ATTEMPT_TIMEOUT, |line| {
+    let succeeded = process::run_with_time_limit(&mut with_stderr, ATTEMPT_TIMEOUT, |line| {
         lines.push(line.to_string());
     })?;
     let from = lines.len().saturating_sub(10);

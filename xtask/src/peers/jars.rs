@@ -165,7 +165,7 @@ impl JarSet {
 }
 
 /// Fetches the broker of an arbitrary Apache Kafka release, without a lock file, and returns its jar directory.
-pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
+pub(crate) fn fetch_kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
     let libs = workspace::peers_dir(workspace).join(format!("kafka-{version}/libs"));
     let (full_pom, pom) =
         (std::fs::read_to_string(workspace.root.join(KAFKA.pom))?, libs.with_file_name("pom.xml"));
@@ -178,7 +178,7 @@ pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<Path
 
 /// Describes the differences between two lists of checksums.
 fn differences(lock: &str, found: &str) -> Vec<String> {
-    let (lock, found) = (by_name(lock), by_name(found));
+    let (lock, found) = (checksums_by_name(lock), checksums_by_name(found));
     let names: BTreeSet<&str> = lock.keys().chain(found.keys()).copied().collect();
     let describe = |name: &str| match (lock.get(name), found.get(name)) {
         (Some(expected), Some(sum)) if expected == sum => None,
@@ -189,7 +189,7 @@ fn differences(lock: &str, found: &str) -> Vec<String> {
     names.into_iter().filter_map(describe).collect()
 }
 
-fn by_name(list: &str) -> BTreeMap<&str, &str> {
+fn checksums_by_name(list: &str) -> BTreeMap<&str, &str> {
     let pairs = list.lines().filter_map(|line| line.split_once("  "));
     pairs.map(|(sum, name)| (name, sum)).collect()
 }
@@ -201,7 +201,7 @@ fn run_maven(pom: &Path, libs: &Path, version: Option<&str>) -> Result<()> {
     command.arg(format!("-DoutputDirectory={}", libs.display())).arg("-DincludeScope=runtime");
     command.args(version.map(|version| format!("-Dkafka.version={version}")));
     let mut last_error = String::new();
-    let succeeded = process::run_bounded(&mut command, ATTEMPT_TIMEOUT, |line| {
+    let succeeded = process::run_with_time_limit(&mut command, ATTEMPT_TIMEOUT, |line| {
         if line.contains("Copying ") || line.contains("Downloading") {
             eprintln!("{line}");
         }

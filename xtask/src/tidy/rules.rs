@@ -234,7 +234,7 @@ fn check_core_purity(source: &Source, violations: &mut Vec<Violation>) {
 }
 
 /// Reports exceptions that no code needs any more.
-pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violation>) {
+pub(super) fn check_unused_exceptions(sources: &[Source], violations: &mut Vec<Violation>) {
     let used = |path: &str, word: &str| {
         let mut matching = sources.iter().filter(|source| source.path.starts_with(path));
         matching.any(|source| source.production_code().contains(word))
@@ -253,7 +253,7 @@ pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violati
 
 /// Where unsafe code is allowed. The testkit needs it for a counting allocator and an ioctl that simulates power loss.
 const UNSAFE_PATHS: [&str; 3] =
-    ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power.rs"];
+    ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power_cut_disk.rs"];
 
 fn check_unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
     if UNSAFE_PATHS.iter().any(|path| source.path.starts_with(path)) {
@@ -339,7 +339,7 @@ mod tests {
     fn an_exception_is_reported_until_it_is_used() {
         let is_reported = |sources: &[Source]| {
             let mut found = Vec::new();
-            unused_exceptions(sources, &mut found);
+            check_unused_exceptions(sources, &mut found);
             found.iter().any(|it| it.location == "crates/sys/")
         };
         let user = Source::parse("crates/sys/src/a.rs", "unsafe fn f() {}\n".to_owned());

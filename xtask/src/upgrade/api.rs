@@ -15,7 +15,7 @@ use self::syntax::{TypeRenderer, elements, str_value, variant};
 use crate::{dag, process};
 
 /// Generates the contents of `api.txt` for the embeddable crates of the workspace at `source`.
-pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
+pub(super) fn generate_api_usages(source: &Path, target: &Path) -> Result<String> {
     let names = std::fs::read_dir(source.join("crates"))?
         .flatten()
         .filter_map(|entry| entry.file_name().into_string().ok());
@@ -33,7 +33,7 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
         let json: Value =
             serde_json::from_slice(&std::fs::read(target.join(format!("doc/ottla_{name}.json")))?)?;
         let mut found = Vec::new();
-        walk(&json, &json["root"], &format!("ottla_{name}"), &mut found);
+        collect_item_paths(&json, &json["root"], &format!("ottla_{name}"), &mut found);
         found.sort_by_key(|(path, _)| (path.len(), path.clone()));
         for (path, id) in found.iter().filter(|(_, id)| json["index"][id].is_object()) {
             public.entry(json["paths"][id]["path"].to_string()).or_insert_with(|| path.clone());
@@ -55,7 +55,7 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
 }
 
 /// The lines of `uses` that no other release beside `baseline_dir` has. The tests compile the files of all releases.
-pub(super) fn new_uses(uses: &str, baseline_dir: &Path) -> Result<String> {
+pub(super) fn filter_new_usages(uses: &str, baseline_dir: &Path) -> Result<String> {
     let mut recorded = String::new();
     for entry in std::fs::read_dir(baseline_dir.join(".."))? {
         let file = entry?.path().join("api.txt");
@@ -68,7 +68,7 @@ pub(super) fn new_uses(uses: &str, baseline_dir: &Path) -> Result<String> {
 }
 
 /// Collects the paths under a module, with the ids of their items.
-fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, String)>) {
+fn collect_item_paths(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, String)>) {
     for id in elements(&json["index"][module.to_string()]["inner"]["module"]["items"]) {
         let item = &json["index"][id.to_string()];
         let export = item["inner"].get("use").unwrap_or(item);
@@ -77,7 +77,7 @@ fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, Strin
             child_path = format!("{path}::{}", str_value(&export["name"]));
             found.push((child_path.clone(), export["id"].to_string()));
         }
-        walk(json, &export["id"], &child_path, found);
+        collect_item_paths(json, &export["id"], &child_path, found);
     }
 }
 
@@ -110,7 +110,7 @@ fn item_usage(mut syntax: TypeRenderer<'_>, item: &Value) -> Vec<String> {
                     let with_static_lifetime = |name: String| name.replace('&', "&'static ");
                     let with_static_lifetime =
                         |name| with_static_lifetime(name).replace("'static '", "'");
-                    traits.extend(syntax.path(&entry["trait"]).map(with_static_lifetime));
+                    traits.extend(syntax.render_path(&entry["trait"]).map(with_static_lifetime));
                 }
             }
             let traits = traits.into_iter().reduce(|entry, other| format!("{entry} + {other}"));
@@ -157,7 +157,7 @@ fn member_usage(
     outer: &[&Value],
 ) -> Option<String> {
     let (item_kind, inner) = variant(&item["inner"]);
-    let (generics, bounds) = syntax.generics(&[outer, &[&inner["generics"]]].concat())?;
+    let (generics, bounds) = syntax.render_generics(&[outer, &[&inner["generics"]]].concat())?;
     if item_kind != "function" {
         return (item_kind != "assoc_type").then(|| {
             format!(
@@ -185,13 +185,13 @@ fn member_usage(
 /// Generates code that destructures a struct or each enum variant, plus an exhaustive match if user code can write one.
 fn destructuring_usage(syntax: &TypeRenderer<'_>, item: &Value) -> Option<Vec<String>> {
     let (path, (item_kind, inner)) = (&syntax.self_type, variant(&item["inner"]));
-    let (generics, bounds) = syntax.generics(&[&inner["generics"]])?;
+    let (generics, bounds) = syntax.render_generics(&[&inner["generics"]])?;
     let parameter_names: Vec<_> = elements(&inner["generics"]["params"])
         .map(|parameter| str_value(&parameter["name"]))
         .collect();
     let head = format!(
         "fn f{generics}(it: &{path}{}){bounds}",
-        syntax::enclosed("<", &parameter_names, ">")
+        syntax::join_in_delimiters("<", &parameter_names, ">")
     );
     let is_non_exhaustive = |item: &Value| item["attrs"].to_string().contains("non_exhaustive");
     let variants = elements(&inner["variants"])

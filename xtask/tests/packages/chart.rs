@@ -8,7 +8,9 @@ use ottla_testkit::{TempDir, peers_dir, run_with_timeout};
 use serde_json::Value;
 
 use crate::container::{Container, LaunchOptions, Network};
-use crate::{TIMEOUT, documented_commands, output, packages, should_skip, tool};
+use crate::{
+    TIMEOUT, capture_stdout, documented_commands, packages_dir, should_skip, tool_command,
+};
 
 /// Renders the manifests that the command in docs/install.md would install, with these extra flags.
 fn render(flags: &str) -> Result<String> {
@@ -17,11 +19,11 @@ fn render(flags: &str) -> Result<String> {
         .lines()
         .find_map(|line| line.strip_prefix("helm install "))
         .context("docs/install.md has no `helm install` command")?;
-    output(
-        tool("sh")
+    capture_stdout(
+        tool_command("sh")
             .arg("-c")
             .arg(format!("helm template {arguments} {flags}"))
-            .current_dir(packages()?),
+            .current_dir(packages_dir()?),
     )
 }
 
@@ -119,12 +121,17 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
         .join("\n")
         .replace("kubectl exec -i events-broker-0 --", "")
         .replace("kubectl exec events-broker-0 --", "");
-    assert_eq!(first.sh(&exec_commands)?, "greetings created, 1 partition, 3 replicas\nhello\n");
-    first.sh("ottla metrics list >/dev/null; wget -O - localhost:9404/metrics 2>&1 | grep 401")?;
+    assert_eq!(
+        first.run_script(&exec_commands)?,
+        "greetings created, 1 partition, 3 replicas\nhello\n"
+    );
+    first.run_script(
+        "ottla metrics list >/dev/null; wget -O - localhost:9404/metrics 2>&1 | grep 401",
+    )?;
     first.stop()?;
     let mut restarted = network.start(&pods[at].0)?;
     restarted.wait_for(&pods[at].1)?;
-    restarted.sh("ottla cluster health").map(drop)
+    restarted.run_script("ottla cluster health").map(drop)
 }
 
 /// Returns the container that a kubelet would start for one pod of a StatefulSet, and a script that runs its probes.

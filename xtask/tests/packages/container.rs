@@ -10,17 +10,18 @@ use anyhow::{Context, Result, ensure};
 use ottla_testkit::{Process, TempDir, wait_until};
 use serde_json::{Value, json};
 
-use crate::{ARCHITECTURE, TIMEOUT, output, packages, shared_dir, tool};
+use crate::{ARCHITECTURE, TIMEOUT, capture_stdout, packages_dir, shared_dir, tool_command};
 
 /// Returns the directory in which skopeo and umoci unpacked the image: `bundle`, with the image config in `image.json`.
 fn unpacked_image() -> Result<&'static Path> {
     static IMAGE_DIR: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     shared_dir(&IMAGE_DIR, "image", |dir| {
-        let archive = packages()?
+        let archive = packages_dir()?
             .join(format!("ottla-image-{}-{ARCHITECTURE}.tar", env!("CARGO_PKG_VERSION")));
         let script = r#"skopeo --insecure-policy copy "oci-archive:$0" oci:layout:it && umoci unpack --image layout:it bundle &&
                         skopeo inspect --config --raw "docker-archive:$0" > image.json"#;
-        output(tool("sh").args(["-c", script]).arg(archive).current_dir(dir)).map(drop)
+        capture_stdout(tool_command("sh").args(["-c", script]).arg(archive).current_dir(dir))
+            .map(drop)
     })
 }
 
@@ -37,10 +38,12 @@ struct Namespace {
 impl Namespace {
     fn new(log: &Path) -> Result<Self> {
         let script = "ip link set lo up && echo made && exec cat";
-        let (holder, _input) =
-            Process::start_with_stdin(tool("unshare").args(["--net", "sh", "-c", script]), log)?;
+        let (holder, _input) = Process::start_with_stdin(
+            tool_command("unshare").args(["--net", "sh", "-c", script]),
+            log,
+        )?;
         wait_until("a namespace", TIMEOUT, || holder.output().contains("made"))
-            .with_context(|| holder.tail())?;
+            .with_context(|| holder.output_tail())?;
         Ok(Self { holder, _input })
     }
 
@@ -49,8 +52,12 @@ impl Namespace {
     }
 
     fn run(&self, script: &str) -> Result<()> {
-        output(tool("nsenter").arg(format!("--net={}", self.path())).args(["sh", "-ec", script]))
-            .map(drop)
+        capture_stdout(
+            tool_command("nsenter")
+                .arg(format!("--net={}", self.path()))
+                .args(["sh", "-ec", script]),
+        )
+        .map(drop)
     }
 }
 
@@ -103,7 +110,7 @@ impl Network {
             // As in Docker, a new volume starts as a copy of the image's directory, including its owner.
             let volume =
                 self.dir.path().join(format!("{}{}", options.host, mount_point.replace('/', "-")));
-            output(
+            capture_stdout(
                 Command::new("cp")
                     .arg("-aT")
                     .arg(unpacked_image()?.join(format!("bundle/rootfs{mount_point}")))
@@ -117,7 +124,7 @@ impl Network {
     /// Creates a writable `/tmp` mount for one host.
     pub(crate) fn tmp_mount(&self, host: &str) -> Result<(String, PathBuf)> {
         let dir = self.dir.path().join(format!("{host}-tmp"));
-        output(
+        capture_stdout(
             Command::new("cp")
                 .arg("-aT")
                 .arg(unpacked_image()?.join("bundle/rootfs/tmp"))
@@ -164,7 +171,7 @@ pub(crate) struct Container {
 }
 
 fn runc(dir: &TempDir, arguments: &[&str]) -> Command {
-    let mut runc = tool("runc");
+    let mut runc = tool_command("runc");
     runc.current_dir(dir.path())
         .args(["--root", "state"])
         .args(arguments)
@@ -183,16 +190,16 @@ impl Container {
         Ok(container)
     }
 
-    pub(crate) fn sh(&self, script: &str) -> Result<String> {
-        output(runc(&self.dir, &["exec"]).args(["sh", "-ec", script]))
-            .with_context(|| self.process.tail())
+    pub(crate) fn run_script(&self, script: &str) -> Result<String> {
+        capture_stdout(runc(&self.dir, &["exec"]).args(["sh", "-ec", script]))
+            .with_context(|| self.process.output_tail())
     }
 
     /// Retries a script until it succeeds.
     pub(crate) fn wait_for(&mut self, script: &str) -> Result<()> {
         let mut last = Ok(());
         let _ = wait_until(script, TIMEOUT, || {
-            last = self.sh(script).map(drop);
+            last = self.run_script(script).map(drop);
             last.is_ok() || self.process.exit_status().is_some()
         });
         last
@@ -208,14 +215,14 @@ impl Container {
 
     /// Like `docker stop`: sends SIGTERM to the init process, which must exit successfully.
     pub(crate) fn stop(mut self) -> Result<()> {
-        output(&mut runc(&self.dir, &["kill"]))?;
-        ensure!(self.process.wait(TIMEOUT)?.success(), "{}", self.process.tail());
+        capture_stdout(&mut runc(&self.dir, &["kill"]))?;
+        ensure!(self.process.wait(TIMEOUT)?.success(), "{}", self.process.output_tail());
         Ok(())
     }
 }
 
 impl Drop for Container {
     fn drop(&mut self) {
-        let _ = output(&mut runc(&self.dir, &["delete", "--force"]));
+        let _ = capture_stdout(&mut runc(&self.dir, &["delete", "--force"]));
     }
 }

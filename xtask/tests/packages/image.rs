@@ -8,7 +8,9 @@ use ottla_testkit::wait_until;
 use serde_json::Value;
 
 use crate::container::{LaunchOptions, Network};
-use crate::{TIMEOUT, documented_commands, output, packages, should_skip, tool};
+use crate::{
+    TIMEOUT, capture_stdout, documented_commands, packages_dir, should_skip, tool_command,
+};
 
 #[test]
 fn documented_commands_store_a_record_that_survives_the_container() -> Result<()> {
@@ -25,7 +27,7 @@ fn documented_commands_store_a_record_that_survives_the_container() -> Result<()
     };
     let image =
         format!("docker-archive:{}:{}", last_word("docker load")?, last_word("docker run")?);
-    output(tool("skopeo").args(["inspect", &image]).current_dir(packages()?))?;
+    capture_stdout(tool_command("skopeo").args(["inspect", &image]).current_dir(packages_dir()?))?;
     let exec_commands: Vec<_> =
         commands.lines().filter(|line| line.contains("docker exec")).collect();
     let exec_commands = exec_commands
@@ -40,16 +42,20 @@ fn documented_commands_store_a_record_that_survives_the_container() -> Result<()
         let mut container = network.start(&options)?;
         container.wait_healthy()?;
         assert_eq!(
-            container.sh(&exec_commands)?.lines().filter(|line| *line == "hello").count(),
+            container.run_script(&exec_commands)?.lines().filter(|line| *line == "hello").count(),
             expected
         );
         assert_eq!(
-            container.sh(
+            container.run_script(
                 "id -un; /opt/kafka/bin/kafka-topics.sh --bootstrap-server localhost:9092 --list"
             )?,
             "appuser\ngreetings\n"
         );
-        ensure!(!container.process.output().contains("WARN"), "{}", container.process.tail());
+        ensure!(
+            !container.process.output().contains("WARN"),
+            "{}",
+            container.process.output_tail()
+        );
         container.stop()?;
     }
     Ok(())
@@ -139,13 +145,14 @@ fn testcontainers_starts_it_as_apache_and_confluent_image() -> Result<()> {
         let script = format!(
             "#!/bin/bash\nexport KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092,BROKER://{vendor}:9093\n/etc/{vendor}/docker/run"
         );
-        container.sh(&format!("cd /tmp; echo '{script}' > new; chmod +x new; mv new start"))?;
+        container
+            .run_script(&format!("cd /tmp; echo '{script}' > new; chmod +x new; mv new start"))?;
         let line = "Transitioning from RECOVERY to RUNNING";
         wait_until(line, TIMEOUT, || container.process.output().contains(line))
-            .with_context(|| container.process.tail())?;
+            .with_context(|| container.process.output_tail())?;
         let smoke_test = "ottla cluster id; echo one | kafka-console-producer --bootstrap-server localhost:9092 --topic t
                     ottla consume t --group g --from-beginning --count 1";
-        assert_eq!(container.sh(smoke_test)?, format!("{id}\none\n"));
+        assert_eq!(container.run_script(smoke_test)?, format!("{id}\none\n"));
     }
     Ok(())
 }
@@ -164,9 +171,9 @@ fn kafka_scripts_run_a_node_as_a_daemon() -> Result<()> {
         command,
         mounts: [network.tmp_mount("box")?].into(),
     })?;
-    container.sh("kafka-server-start.sh -daemon /etc/kafka/docker/server.properties --override log.dirs=/tmp/data")?;
+    container.run_script("kafka-server-start.sh -daemon /etc/kafka/docker/server.properties --override log.dirs=/tmp/data")?;
     container.wait_healthy()?;
-    container.sh("kafka-server-stop.sh --process-role=controller | grep 'No kafka server'; kafka-server-stop.sh --node 2 | grep USAGE")?;
-    container.sh("ottla cluster health; kafka-server-stop.sh")?;
+    container.run_script("kafka-server-stop.sh --process-role=controller | grep 'No kafka server'; kafka-server-stop.sh --node 2 | grep USAGE")?;
+    container.run_script("ottla cluster health; kafka-server-stop.sh")?;
     container.wait_for("grep ' stopped' /tmp/logs/kafkaServer.out")
 }

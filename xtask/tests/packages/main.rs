@@ -6,8 +6,8 @@
 
 mod chart;
 mod container;
+mod host_install;
 mod image;
-mod machine;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -28,7 +28,7 @@ fn should_skip(peer: &str) -> bool {
         .find(|peer| !peers_dir().join(peer).join("fetched.lock").exists());
     match missing {
         Some(peer) => report_skip(&test, peer, "the peer has not been fetched"),
-        None if output(Command::new("unshare").args(["--net", "true"])).is_err() => {
+        None if capture_stdout(Command::new("unshare").args(["--net", "true"])).is_err() => {
             report_skip(&test, peer, "namespaces require root")
         }
         None => return false,
@@ -37,7 +37,7 @@ fn should_skip(peer: &str) -> bool {
 }
 
 /// Runs a command, which must succeed, and returns its stdout.
-fn output(command: &mut Command) -> Result<String> {
+fn capture_stdout(command: &mut Command) -> Result<String> {
     let result = run_with_timeout(command, "", TIMEOUT)?;
     ensure!(
         result.code == Some(0),
@@ -50,7 +50,7 @@ fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Returns a command for a program from the fetched tools or the host.
-fn tool(program: &str) -> Command {
+fn tool_command(program: &str) -> Command {
     let (tools, helm) =
         (peers_dir().join("containers").display().to_string(), peers_dir().join("helm/conda/bin"));
     let libraries = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
@@ -67,15 +67,15 @@ fn tool(program: &str) -> Command {
 }
 
 /// Returns a directory with the packages, which are copied from `OTTLA_PACKAGES` or else built on first use.
-fn packages() -> Result<&'static Path> {
+fn packages_dir() -> Result<&'static Path> {
     static PACKAGES_DIR: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     shared_dir(&PACKAGES_DIR, "packages", |dir| {
         if let Some(prebuilt) = std::env::var_os("OTTLA_PACKAGES") {
-            return output(Command::new("cp").arg("-RT").arg(prebuilt).arg(dir)).map(drop);
+            return capture_stdout(Command::new("cp").arg("-RT").arg(prebuilt).arg(dir)).map(drop);
         }
         let binary = dir.join("stripped");
-        output(Command::new("strip").arg(ottla_binary()?).arg("-o").arg(&binary))?;
-        output(
+        capture_stdout(Command::new("strip").arg(ottla_binary()?).arg("-o").arg(&binary))?;
+        capture_stdout(
             Command::new(env!("CARGO_BIN_EXE_xtask"))
                 .args(["dist", "--binary"])
                 .arg(&binary)

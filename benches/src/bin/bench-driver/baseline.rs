@@ -100,7 +100,7 @@ fn handle_requests(
     followers
         .iter_mut()
         .try_for_each(|follower| follower.read_exact(&mut vec![0; response_bytes]))?;
-    batch.store.publish(written);
+    batch.store.make_visible_up_to(written);
     let mut out = Vec::new();
     for response in parts {
         out.extend(u32::try_from(response.iter().map(Part::len).sum::<usize>())?.to_be_bytes());

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ottla_codec::{RecordData, decode_exact};
 use ottla_conformance::RawClient;
-use ottla_conformance::load::PRODUCE_VERSION;
+use ottla_conformance::produce_requests::PRODUCE_VERSION;
 use ottla_protocol::{
     ApiKey, FetchRequest, FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     ListOffsetsRequest, ListOffsetsResponse, ProduceResponse, fetch_request, list_offsets_request,
@@ -31,7 +31,7 @@ pub(crate) enum OffsetBound {
 }
 
 /// Fails if the Produce response has an error for any partition.
-pub(crate) fn check(response: &ProduceResponse) -> Result<()> {
+pub(crate) fn check_produce_response(response: &ProduceResponse) -> Result<()> {
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     ensure!(partitions.all(|partition| partition.error_code == 0), "produce failed: {response:?}");
     Ok(())
@@ -45,11 +45,11 @@ pub(crate) fn read_response(mut stream: impl Read) -> Result<()> {
     stream.read_exact(&mut response)?;
     ensure!(5 < response.len(), "the response has only {} bytes", response.len());
     // Skip the 5-byte response header: the correlation id and an empty tag buffer.
-    check(&decode_exact(Bytes::from(response).slice(5..), PRODUCE_VERSION)?)
+    check_produce_response(&decode_exact(Bytes::from(response).slice(5..), PRODUCE_VERSION)?)
 }
 
 /// Returns a partition's earliest or latest offset.
-pub(crate) fn offset(
+pub(crate) fn look_up_offset(
     client: &mut RawClient,
     topic_partition: (&str, i32),
     end: OffsetBound,
@@ -149,7 +149,7 @@ pub(crate) fn wait_for_coordinator(client: &mut RawClient, group: &str) -> Resul
 }
 
 /// Blocks until `due` has elapsed since `start`. Kernel timers fire about 50 microseconds late.
-pub(crate) fn wait_for_due(start: Instant, due: Duration) {
+pub(crate) fn sleep_until_due(start: Instant, due: Duration) {
     while let Some(early) = due.checked_sub(start.elapsed()) {
         thread::park_timeout(early);
     }
@@ -189,7 +189,7 @@ impl fmt::Display for Percentiles {
 }
 
 /// Takes latencies in nanoseconds, and returns their percentiles in microseconds as a JSON object.
-pub(crate) fn percentiles(nanos: Vec<u64>) -> Result<Value> {
+pub(crate) fn percentiles_json(nanos: Vec<u64>) -> Result<Value> {
     ensure!(!nanos.is_empty(), "nothing was measured");
     Ok(Percentiles::of(nanos.into_iter().map(|nanos| nanos / 1000).collect()).json())
 }
@@ -202,7 +202,7 @@ mod tests {
     fn percentiles_are_computed_from_unsorted_input() {
         let nanos = (1..=1000).rev().map(|micros| micros * 1000 + 999).collect();
         let expected = json!({"count": 1000, "p50": 501, "p99": 991, "p999": 1000, "max": 1000});
-        assert_eq!(percentiles(nanos).unwrap(), expected);
-        assert!(percentiles(Vec::new()).is_err());
+        assert_eq!(percentiles_json(nanos).unwrap(), expected);
+        assert!(percentiles_json(Vec::new()).is_err());
     }
 }

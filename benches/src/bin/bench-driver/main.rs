@@ -7,9 +7,9 @@
 
 mod baseline;
 mod client;
-mod joins;
+mod group_joins;
 mod overload;
-mod queues;
+mod share_groups;
 
 use anyhow::{Result, bail};
 
@@ -18,9 +18,9 @@ fn main() -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &arguments[..] {
         ["baseline", rest @ ..] => baseline::run(rest),
-        ["joins", rest @ ..] => joins::run(rest),
+        ["joins", rest @ ..] => group_joins::run(rest),
         ["overload", rest @ ..] => overload::run(rest),
-        ["queues", rest @ ..] => queues::run(rest),
+        ["queues", rest @ ..] => share_groups::run(rest),
         _ => bail!("usage: bench-driver baseline|joins|overload|queues ..."),
     }
 }

@@ -23,8 +23,8 @@ mod verify;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use ottla_conformance::load::produce_batch;
-use ottla_conformance::stuck;
+use ottla_conformance::produce_requests::build_produce_request_with_batch;
+use ottla_conformance::stalled_connections;
 use ottla_protocol::ProduceRequest;
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
@@ -52,8 +52,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     let capacity = producers.stop()?;
     eprintln!("capacity: {:?}, probe {capacity_probe}", capacity.rates());
     let stalled = {
-        let consumers = stuck::connect_stalled(bootstrap, "large", 1000)?;
-        let half_open = stuck::connect_half_open(bootstrap, 1000)?;
+        let consumers = stalled_connections::connect_stalled(bootstrap, "large", 1000)?;
+        let half_open = stalled_connections::connect_half_open(bootstrap, 1000)?;
         let latency = probe.measure(STALLED_DURATION);
         eprintln!(
             "with {} stalled and half-open connections: {latency}",
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
 fn produce_request(topic: &str, partition: i32, value: &[u8]) -> Result<ProduceRequest> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(now_millis()), None, Some(value));
-    Ok(produce_batch((topic, partition), -1, builder.build()?))
+    Ok(build_produce_request_with_batch((topic, partition), -1, builder.build()?))
 }
 
 fn now_millis() -> i64 {

@@ -55,13 +55,13 @@ pub(super) struct Table {
     entries: Vec<Entry>,
     /// The common prefix of all names.
     common_prefix: Box<str>,
-    /// For each entry, the first eight bytes of its name after the common prefix, packed by [`head`]. The binary search
-    /// runs on this compact array, which avoids most string comparisons.
+    /// For each entry, the first eight bytes of its name after the common prefix, packed by [`prefix_sort_key`]. The
+    /// binary search runs on this compact array, which avoids most string comparisons.
     heads: Vec<u64>,
 }
 
 /// Packs the first eight bytes into an integer that sorts like the string.
-fn head(text: &[u8]) -> u64 {
+fn prefix_sort_key(text: &[u8]) -> u64 {
     let bytes = std::array::from_fn(|at| text.get(at).copied().unwrap_or_default());
     u64::from_be_bytes(bytes)
 }
@@ -126,13 +126,13 @@ impl Table {
         self.common_prefix = common_prefix(&first.name, &last.name).into();
         let suffixes =
             self.entries.iter().map(|entry| entry.name.as_bytes().get(self.common_prefix.len()..));
-        self.heads = suffixes.map(|rest| head(rest.unwrap_or_default())).collect();
+        self.heads = suffixes.map(|rest| prefix_sort_key(rest.unwrap_or_default())).collect();
     }
 
     /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Returns `None` if there
     /// is no such entry, or if `name` does not start with `common_prefix`.
-    fn nearest(&self, name: &str) -> Option<(&Entry, bool)> {
-        let head = head(name.strip_prefix(&*self.common_prefix)?.as_bytes());
+    fn entry_at_or_before(&self, name: &str) -> Option<(&Entry, bool)> {
+        let head = prefix_sort_key(name.strip_prefix(&*self.common_prefix)?.as_bytes());
         let after = self.heads.partition_point(|&other| other <= head);
         let last = self.entries.get(after.checked_sub(1)?)?;
         match (*last.name).cmp(name) {
@@ -159,13 +159,13 @@ impl Table {
     }
 
     /// Calls `visit` with the rules that apply to `name`, most specific first, until it returns `Some`.
-    fn find<'a, T>(
+    fn find_in_applicable_rules<'a, T>(
         &'a self,
         name: &str,
         mut visit: impl FnMut(&'a [Rule]) -> Option<T>,
     ) -> Option<T> {
         // Every prefix of `name` that has rules is either the nearest entry or one of its ancestors.
-        let nearest = if self.entries.is_empty() { None } else { self.nearest(name) };
+        let nearest = if self.entries.is_empty() { None } else { self.entry_at_or_before(name) };
         if let Some((nearest, is_exact)) = nearest {
             if is_exact && let Some(found) = visit(&nearest.literal) {
                 return Some(found);
@@ -186,19 +186,19 @@ impl Table {
 
     /// Whether any rule applies to `name`, regardless of operation, host and permission type.
     pub(super) fn has_rules_for(&self, name: &str) -> bool {
-        self.find(name, |rules| rules.first()).is_some()
+        self.find_in_applicable_rules(name, |rules| rules.first()).is_some()
     }
 
     /// Returns the ACL that denies the operation, if any. Otherwise sets `allowed` to the most specific ACL that allows
     /// it, unless `allowed` is already set.
-    pub(super) fn decide<'a>(
+    pub(super) fn find_deny_or_record_allow<'a>(
         &'a self,
         name: &str,
         operation: Operation,
         host: &str,
         allowed: &mut Option<&'a Acl>,
     ) -> Option<&'a Acl> {
-        self.find(name, |rules| {
+        self.find_in_applicable_rules(name, |rules| {
             for rule in rules.iter().filter(|rule| rule.applies_to(operation, host)) {
                 match rule.permission {
                     Permission::Deny => return Some(&rule.stored.acl),
@@ -212,7 +212,7 @@ impl Table {
     /// The ACLs that apply to this name, operation and host, most specific first.
     pub(super) fn matching_acls(&self, name: &str, operation: Operation, host: &str) -> Vec<&Acl> {
         let mut acls = Vec::new();
-        self.find(name, |rules| {
+        self.find_in_applicable_rules(name, |rules| {
             let rules = rules.iter().filter(|rule| rule.applies_to(operation, host));
             acls.extend(rules.map(|rule| &rule.stored.acl));
             None::<()>

@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::java::{BacktrackLimitExceeded, NAME_MAX, Pattern, Replacement};
+use super::java_regex::{BacktrackLimitExceeded, NAME_MAX, Pattern, Replacement};
 use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "sasl.kerberos.principal.to.local.rules";

@@ -1,6 +1,6 @@
 //! `ssl.principal.mapping.rules`: maps a client certificate's distinguished name to a principal name.
 
-use super::java::{Pattern, Replacement};
+use super::java_regex::{Pattern, Replacement};
 use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "ssl.principal.mapping.rules";
@@ -108,7 +108,7 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::java::NAME_MAX;
+    use super::super::java_regex::NAME_MAX;
     use super::*;
 
     const DUKE: &str = "CN=Duke,OU=ServiceUsers,O=Org,C=US";

@@ -9,7 +9,7 @@ use base64::Engine;
 use ottla_types::{Secret, WallTime};
 use serde_json::{Map, Value};
 
-use super::grant::form_encoded;
+use super::grant::form_encode;
 use super::jwt::BASE64;
 
 /// The claims of an assertion: Kafka's `sasl.oauthbearer.assertion.claim.*`.
@@ -120,7 +120,7 @@ impl AssertionRole {
         fields.push(("scope", scope));
         let pairs = fields
             .into_iter()
-            .filter_map(|(name, value)| Some(format!("{name}={}", form_encoded(value?))));
+            .filter_map(|(name, value)| Some(format!("{name}={}", form_encode(value?))));
         pairs.collect::<Vec<_>>().join("&").into()
     }
 }
@@ -134,7 +134,7 @@ mod tests {
     use super::super::jwt::Jwt;
     use super::*;
 
-    fn write(template: &str) -> Result<UnsignedAssertion, InvalidTemplate> {
+    fn assertion_from_template(template: &str) -> Result<UnsignedAssertion, InvalidTemplate> {
         let claims = AssertionClaims {
             issuer: Some("ada".into()),
             subject: None,
@@ -149,14 +149,14 @@ mod tests {
     #[test]
     fn template_overrides_audience_but_not_timestamps_or_algorithm() {
         let template = r#"{"header":{"kid":"k","alg":"none"},"payload":{"aud":["a"],"exp":1}}"#;
-        let token = write(template).unwrap().signed(b"sign");
+        let token = assertion_from_template(template).unwrap().signed(b"sign");
         let token = Jwt::parse(token.expose()).unwrap();
         assert_eq!(Value::Object(token.header), json!({"kid": "k", "alg": "ES256", "typ": "JWT"}));
         let expected = json!({"iss": "ada", "aud": ["a"], "iat": 1000, "exp": 1300, "nbf": 940});
         assert_eq!(Value::Object(token.claims.0), expected);
         assert_eq!(token.signature, b"sign");
         for invalid in ["", "[]", r#"{"header":1}"#] {
-            assert!(write(invalid).is_err(), "{invalid}");
+            assert!(assertion_from_template(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -27,24 +27,28 @@ pub struct ClientCredentials {
 impl ClientCredentials {
     /// The value of the `Authorization` header.
     pub fn authorization(&self) -> Secret {
-        let secret = Secret::from(self.encoded(self.secret.expose()));
-        let pair = Secret::from(format!("{}:{}", self.encoded(&self.id), secret.expose()));
+        let secret = Secret::from(self.form_encode_if_enabled(self.secret.expose()));
+        let pair =
+            Secret::from(format!("{}:{}", self.form_encode_if_enabled(&self.id), secret.expose()));
         format!("Basic {}", STANDARD.encode(pair.expose())).into()
     }
 
     /// The request body, an HTML form.
     pub fn body(&self) -> String {
-        let scope = self.scope.as_deref().map(|scope| format!("&scope={}", self.encoded(scope)));
+        let scope = self
+            .scope
+            .as_deref()
+            .map(|scope| format!("&scope={}", self.form_encode_if_enabled(scope)));
         format!("grant_type=client_credentials{}", scope.unwrap_or_default())
     }
 
-    fn encoded(&self, text: &str) -> String {
-        if self.url_encoded { form_encoded(text) } else { text.to_owned() }
+    fn form_encode_if_enabled(&self, text: &str) -> String {
+        if self.url_encoded { form_encode(text) } else { text.to_owned() }
     }
 }
 
 /// Encodes `text` as Java's `URLEncoder` does.
-pub(super) fn form_encoded(text: &str) -> String {
+pub(super) fn form_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

@@ -28,13 +28,14 @@ pub(super) struct Jwt<'a> {
 
 impl<'a> Jwt<'a> {
     pub(super) fn parse(token: &'a str) -> Result<Self, OAuthError> {
-        let malformed = || OAuthError::token("not a JWT with three Base64-encoded parts");
+        let malformed = || OAuthError::invalid_token("not a JWT with three Base64-encoded parts");
         let (signing_input, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) = signing_input.split_once('.').ok_or_else(malformed)?;
         let object = |part| {
             let bytes = BASE64.decode(part).map_err(|_| malformed())?;
-            serde_json::from_slice(&bytes)
-                .map_err(|_| OAuthError::token("the header or payload is not a JSON object"))
+            serde_json::from_slice(&bytes).map_err(|_| {
+                OAuthError::invalid_token("the header or payload is not a JSON object")
+            })
         };
         let signature = BASE64.decode(signature).map_err(|_| malformed())?;
         Ok(Self {
@@ -61,16 +62,17 @@ impl Claims {
     /// Returns a required, non-blank string claim.
     pub(super) fn required_string(&self, name: &str) -> Result<&str, OAuthError> {
         let text = self.get(name).and_then(Value::as_str);
-        text.filter(|text| !text.trim().is_empty())
-            .ok_or_else(|| OAuthError::token(format!("claim `{name}` is missing or not a string")))
+        text.filter(|text| !text.trim().is_empty()).ok_or_else(|| {
+            OAuthError::invalid_token(format!("claim `{name}` is missing or not a string"))
+        })
     }
 
     /// Returns a time claim in seconds since the Unix epoch, possibly fractional.
-    pub(super) fn seconds(&self, name: &str) -> Result<Option<f64>, OAuthError> {
+    pub(super) fn epoch_seconds(&self, name: &str) -> Result<Option<f64>, OAuthError> {
         let value = self.get(name).map(|value| {
             value
                 .as_f64()
-                .ok_or_else(|| OAuthError::token(format!("claim `{name}` is not a number")))
+                .ok_or_else(|| OAuthError::invalid_token(format!("claim `{name}` is not a number")))
         });
         value.transpose()
     }
@@ -78,7 +80,9 @@ impl Claims {
     /// Returns a claim that is either a list of strings or a single string.
     pub(super) fn strings(&self, name: &str) -> Result<Vec<&str>, OAuthError> {
         let error = || {
-            OAuthError::token(format!("claim `{name}` is neither a string nor a list of strings"))
+            OAuthError::invalid_token(format!(
+                "claim `{name}` is neither a string nor a list of strings"
+            ))
         };
         match self.get(name) {
             None => Ok(Vec::new()),

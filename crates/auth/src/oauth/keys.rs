@@ -84,7 +84,7 @@ impl JsonWebKeys {
         {
             Ok(())
         } else {
-            Err(OAuthError::token("signature verification failed"))
+            Err(OAuthError::invalid_token("signature verification failed"))
         }
     }
 
@@ -96,13 +96,15 @@ impl JsonWebKeys {
         let algorithm = jwt.header("alg").unwrap_or_default();
         if !Key::ALGORITHMS.contains(&algorithm) {
             let supported = Key::ALGORITHMS.join(", ");
-            return Err(OAuthError::token(format!(
+            return Err(OAuthError::invalid_token(format!(
                 "unsupported signature algorithm `{}`; expected one of {supported}",
                 sanitize(algorithm)
             )));
         }
         if jwt.header.contains_key("crit") {
-            return Err(OAuthError::token("the header requires an unsupported extension (`crit`)"));
+            return Err(OAuthError::invalid_token(
+                "the header requires an unsupported extension (`crit`)",
+            ));
         }
         let id = jwt.header("kid");
         let is_candidate = move |key: &&Key| {

@@ -56,7 +56,7 @@ impl KeyRefresh {
     }
 
     /// Expedites the next fetch because a token is signed with an unknown key. Returns the new due time.
-    pub fn hurry(&mut self, now: MonoTime) -> MonoTime {
+    pub fn expedite(&mut self, now: MonoTime) -> MonoTime {
         let earliest = now.max(self.cooldown_end);
         // If the provider is down, a retry is already scheduled, and clients must not shorten its backoff.
         if self.failures == 0 && earliest < self.due {
@@ -66,8 +66,14 @@ impl KeyRefresh {
         self.due
     }
 
+    /// Deprecated alias of [`Self::expedite`].
+    #[deprecated(since = "0.1.2", note = "renamed to `expedite`")]
+    pub fn hurry(&mut self, now: MonoTime) -> MonoTime {
+        self.expedite(now)
+    }
+
     /// Records a successful fetch. `keys_changed` is true if the fetched keys differ from the previous ones.
-    pub fn fetched(&mut self, keys_changed: bool, now: MonoTime) {
+    pub fn record_success(&mut self, keys_changed: bool, now: MonoTime) {
         self.cooldown = match (keys_changed, self.is_expedited) {
             (true, _) => INITIAL_COOLDOWN,
             (false, true) => (self.cooldown * 2).min(MAX_COOLDOWN),
@@ -78,14 +84,26 @@ impl KeyRefresh {
         self.due = now.after(self.times.interval);
     }
 
+    /// Deprecated alias of [`Self::record_success`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_success`")]
+    pub fn fetched(&mut self, keys_changed: bool, now: MonoTime) {
+        self.record_success(keys_changed, now)
+    }
+
     /// Records a failed fetch. Returns the number of consecutive failures.
-    pub fn failed(&mut self, now: MonoTime) -> u32 {
+    pub fn record_failure(&mut self, now: MonoTime) -> u32 {
         let multiplier = 2_u32.saturating_pow(self.failures);
         let backoff = self.times.retry_first.saturating_mul(multiplier).min(self.times.retry_max);
         self.failures = self.failures.saturating_add(1);
         self.is_expedited = false;
         self.due = now.after(backoff);
         self.failures
+    }
+
+    /// Deprecated alias of [`Self::record_failure`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_failure`")]
+    pub fn failed(&mut self, now: MonoTime) -> u32 {
+        self.record_failure(now)
     }
 }
 
@@ -99,57 +117,57 @@ mod tests {
         MonoTime::from_millis(seconds * 1_000)
     }
 
-    fn refresh() -> KeyRefresh {
+    fn new_key_refresh() -> KeyRefresh {
         let (retry_first, retry_max) = (Duration::from_millis(100), Duration::from_secs(10));
         KeyRefresh::new(RefreshTimes { interval: HOUR, retry_first, retry_max }, at(0))
     }
 
     #[test]
     fn keys_are_refreshed_periodically_and_on_unknown_key() {
-        let mut refresh = refresh();
+        let mut refresh = new_key_refresh();
         assert_eq!(refresh.due(), at(0));
-        refresh.fetched(true, at(0));
+        refresh.record_success(true, at(0));
         assert_eq!(refresh.due(), at(3600));
-        assert_eq!(refresh.hurry(at(100)), at(100));
-        assert_eq!(refresh.hurry(at(101)), at(100));
-        refresh.fetched(true, at(101));
+        assert_eq!(refresh.expedite(at(100)), at(100));
+        assert_eq!(refresh.expedite(at(101)), at(100));
+        refresh.record_success(true, at(101));
         assert_eq!(refresh.due(), at(3701));
         // The next expedited fetch waits for the one-second cooldown.
-        assert_eq!(refresh.hurry(at(101)), at(102));
+        assert_eq!(refresh.expedite(at(101)), at(102));
     }
 
     #[test]
     fn bogus_key_ids_cause_at_most_one_fetch_per_minute() {
-        let mut refresh = refresh();
-        refresh.fetched(true, at(0));
+        let mut refresh = new_key_refresh();
+        refresh.record_success(true, at(0));
         let mut fetches = Vec::new();
         for second in 1..600 {
             // Clients present unknown keys continuously.
-            if refresh.hurry(at(second)) <= at(second) {
-                refresh.fetched(false, at(second));
+            if refresh.expedite(at(second)) <= at(second) {
+                refresh.record_success(false, at(second));
                 fetches.push(second);
             }
         }
         assert_eq!(fetches[..7], [1, 3, 7, 15, 31, 63, 123]);
         assert_eq!(fetches.len(), 14);
         // A fetch that returns new keys resets the cooldown.
-        refresh.fetched(true, at(600));
-        assert_eq!(refresh.hurry(at(600)), at(601));
+        refresh.record_success(true, at(600));
+        assert_eq!(refresh.expedite(at(600)), at(601));
     }
 
     #[test]
     fn failed_fetches_back_off_exponentially_regardless_of_clients() {
-        let mut refresh = refresh();
+        let mut refresh = new_key_refresh();
         let mut now = at(0);
         let mut backoffs = Vec::new();
         for failures in 1..=9 {
-            assert_eq!(refresh.failed(now), failures);
-            assert_eq!(refresh.hurry(now), refresh.due());
+            assert_eq!(refresh.record_failure(now), failures);
+            assert_eq!(refresh.expedite(now), refresh.due());
             backoffs.push(refresh.due().since(now).as_millis());
             now = refresh.due();
         }
         assert_eq!(backoffs, [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]);
-        refresh.fetched(false, now);
+        refresh.record_success(false, now);
         assert_eq!(refresh.due(), now.after(HOUR));
     }
 }

@@ -24,9 +24,9 @@ impl TokenLifetime {
     /// Fails if the token is not a JWT or has no expiration time.
     pub fn of(token: &Secret) -> Result<Self, OAuthError> {
         let jwt = Jwt::parse(token.expose())?;
-        let expires = jwt.claims.seconds("exp")?;
-        let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
-        let issued = jwt.claims.seconds("iat")?.map(to_wall_time);
+        let expires = jwt.claims.epoch_seconds("exp")?;
+        let expires = expires.ok_or_else(|| OAuthError::invalid_token("claim `exp` is missing"))?;
+        let issued = jwt.claims.epoch_seconds("iat")?.map(to_wall_time);
         Ok(Self { issued, expires: to_wall_time(expires) })
     }
 }
@@ -63,7 +63,7 @@ impl TokenRenewal {
     const MIN_DELAY: Duration = Duration::from_secs(1);
 
     /// Returns the delay until the next refresh. `random` is a random number between 0 and 1.
-    pub fn wait(&self, life: TokenLifetime, now: WallTime, random: f64) -> Duration {
+    pub fn refresh_delay(&self, life: TokenLifetime, now: WallTime, random: f64) -> Duration {
         if life.expires < now {
             return Self::AFTER_FAILURE;
         }
@@ -77,6 +77,12 @@ impl TokenRenewal {
         let start = life.issued.unwrap_or(now);
         let proposed = start.plus(duration_between(start, life.expires).mul_f64(fraction));
         duration_between(now, proposed).min(remaining - self.buffer).max(self.min_period)
+    }
+
+    /// Deprecated alias of [`Self::refresh_delay`].
+    #[deprecated(since = "0.1.2", note = "renamed to `refresh_delay`")]
+    pub fn wait(&self, life: TokenLifetime, now: WallTime, random: f64) -> Duration {
+        self.refresh_delay(life, now, random)
     }
 }
 
@@ -104,10 +110,16 @@ impl Default for LoginRetry {
 
 impl LoginRetry {
     /// Returns the backoff after `failures` failures, or `None` once the elapsed `since_first` reaches `total`.
-    pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
+    pub fn next_backoff(&self, failures: u32, since_first: Duration) -> Option<Duration> {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let remaining = self.total.saturating_sub(since_first);
         Some(pause.min(remaining)).filter(|pause| !pause.is_zero())
+    }
+
+    /// Deprecated alias of [`Self::next_backoff`].
+    #[deprecated(since = "0.1.2", note = "renamed to `next_backoff`")]
+    pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
+        self.next_backoff(failures, since_first)
     }
 }
 
@@ -118,10 +130,10 @@ mod tests {
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
     /// Seconds until the refresh of a token that is `age` seconds old and expires in `remaining` seconds.
-    fn wait(age: u64, remaining: u64, random: f64) -> u64 {
+    fn seconds_until_refresh(age: u64, remaining: u64, random: f64) -> u64 {
         let issued = Some(NOW.minus(Duration::from_secs(age)));
         let life = TokenLifetime { issued, expires: NOW.plus(Duration::from_secs(remaining)) };
-        TokenRenewal::default().wait(life, NOW, random).as_secs()
+        TokenRenewal::default().refresh_delay(life, NOW, random).as_secs()
     }
 
     #[test]
@@ -138,25 +150,37 @@ mod tests {
             (0, 10, 0.5, 8),
             (100, 0, 0.0, 1),
         ] {
-            assert_eq!(wait(age, remaining, random), expected, "{age} {remaining} {random}");
+            assert_eq!(
+                seconds_until_refresh(age, remaining, random),
+                expected,
+                "{age} {remaining} {random}"
+            );
         }
         let nan_factor = TokenRenewal { window_factor: f64::NAN, ..TokenRenewal::default() };
         let life = TokenLifetime { issued: None, expires: NOW.plus(Duration::from_secs(3600)) };
-        assert_eq!(nan_factor.wait(life, NOW, 0.0), nan_factor.min_period);
+        assert_eq!(nan_factor.refresh_delay(life, NOW, 0.0), nan_factor.min_period);
         let expired = TokenLifetime { issued: None, expires: NOW.minus(Duration::from_secs(1)) };
-        assert_eq!(TokenRenewal::default().wait(expired, NOW, 0.0), TokenRenewal::AFTER_FAILURE);
+        assert_eq!(
+            TokenRenewal::default().refresh_delay(expired, NOW, 0.0),
+            TokenRenewal::AFTER_FAILURE
+        );
     }
 
     #[test]
     fn retries_stop_when_total_time_is_exhausted() {
         let retry = LoginRetry::default();
         let (mut elapsed, mut pauses) = (Duration::ZERO, Vec::new());
-        while let Some(pause) = retry.pause(u32::try_from(pauses.len()).unwrap() + 1, elapsed) {
+        while let Some(pause) =
+            retry.next_backoff(u32::try_from(pauses.len()).unwrap() + 1, elapsed)
+        {
             pauses.push(pause.as_millis());
             elapsed += pause;
         }
         assert_eq!(pauses, [100, 200, 400, 800, 1600, 3200, 3700]);
-        assert_eq!(LoginRetry { first: Duration::ZERO, ..retry }.pause(1, Duration::ZERO), None);
+        assert_eq!(
+            LoginRetry { first: Duration::ZERO, ..retry }.next_backoff(1, Duration::ZERO),
+            None
+        );
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl SignedTokens {
         let audience_matches =
             audiences.iter().any(|audience| self.audiences.iter().any(|a| a == audience));
         if !audience_matches && (claims.get("aud").is_some() || !self.audiences.is_empty()) {
-            return Err(OAuthError::token(format!(
+            return Err(OAuthError::invalid_token(format!(
                 "the audience is {audiences:?}, but `sasl.oauthbearer.expected.audience` is {:?}",
                 self.audiences
             )));
@@ -77,7 +77,7 @@ impl SignedTokens {
         if let Some(issuer) = &self.issuer
             && claims.required_string("iss")? != issuer
         {
-            return Err(OAuthError::token(
+            return Err(OAuthError::invalid_token(
                 "the issuer does not match `sasl.oauthbearer.expected.issuer`",
             ));
         }
@@ -92,7 +92,9 @@ impl SignedTokens {
         };
         for part in parts {
             if part.trim().is_empty() || !scope.insert(part.trim().to_owned()) {
-                return Err(OAuthError::token("the scope contains a blank or duplicate value"));
+                return Err(OAuthError::invalid_token(
+                    "the scope contains a blank or duplicate value",
+                ));
             }
         }
         Ok(OAuthToken { user, scope, expires, issued: Some(issued) })
@@ -105,18 +107,21 @@ impl SignedTokens {
         now: WallTime,
     ) -> Result<(WallTime, WallTime), OAuthError> {
         // Compare whole seconds, as the RFC and Kafka do.
-        let time = |name| Ok(claims.seconds(name)?.map(|seconds| to_wall_time(seconds.trunc())));
-        let missing = |name| OAuthError::token(format!("claim `{name}` is missing"));
+        let time =
+            |name| Ok(claims.epoch_seconds(name)?.map(|seconds| to_wall_time(seconds.trunc())));
+        let missing = |name| OAuthError::invalid_token(format!("claim `{name}` is missing"));
         let expires = time("exp")?.ok_or_else(|| missing("exp"))?;
         let issued = time("iat")?.ok_or_else(|| missing("iat"))?;
         if expires <= now.minus(self.clock_skew) {
-            return Err(OAuthError::token("it has expired"));
+            return Err(OAuthError::invalid_token("it has expired"));
         }
         if time("nbf")?.is_some_and(|start| start > now.plus(self.clock_skew) || start > expires) {
-            return Err(OAuthError::token("it is not valid yet (`nbf`): check for clock skew"));
+            return Err(OAuthError::invalid_token(
+                "it is not valid yet (`nbf`): check for clock skew",
+            ));
         }
         if issued > expires {
-            return Err(OAuthError::token("it expires before it was issued"));
+            return Err(OAuthError::invalid_token("it expires before it was issued"));
         }
         Ok((expires, issued))
     }

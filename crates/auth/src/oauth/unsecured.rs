@@ -49,7 +49,7 @@ impl UnsecuredTokens {
         let option_or = |name, default: &str| option(module, name).unwrap_or(default).to_owned();
         let skew = option_or("unsecuredValidatorAllowableClockSkewMs", "0");
         let skew = skew.parse().map_err(|_| {
-            OAuthError::token(
+            OAuthError::invalid_token(
                 "option `unsecuredValidatorAllowableClockSkewMs` must be a number of milliseconds",
             )
         })?;
@@ -72,22 +72,24 @@ impl UnsecuredTokens {
     pub fn check(&self, token: &str, now: WallTime) -> Result<OAuthToken, OAuthError> {
         let jwt = Jwt::parse(token)?;
         if jwt.header("alg") != Some("none") || !jwt.signature.is_empty() {
-            return Err(OAuthError::token(
+            return Err(OAuthError::invalid_token(
                 "it is signed, but the broker is configured for unsecured tokens",
             ));
         }
         let user = jwt.claims.required_string(&self.user_claim)?.to_owned();
-        let expires = jwt.claims.seconds("exp")?;
-        let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
-        let issued = jwt.claims.seconds("iat")?;
+        let expires = jwt.claims.epoch_seconds("exp")?;
+        let expires = expires.ok_or_else(|| OAuthError::invalid_token("claim `exp` is missing"))?;
+        let issued = jwt.claims.epoch_seconds("iat")?;
         if issued.is_some_and(|issued| to_wall_time(issued) > now.plus(self.clock_skew)) {
-            return Err(OAuthError::token("it was issued in the future: check for clock skew"));
+            return Err(OAuthError::invalid_token(
+                "it was issued in the future: check for clock skew",
+            ));
         }
         if to_wall_time(expires) <= now.minus(self.clock_skew) {
-            return Err(OAuthError::token("it has expired"));
+            return Err(OAuthError::invalid_token("it has expired"));
         }
         if issued.is_some_and(|issued| expires <= issued) {
-            return Err(OAuthError::token("it expires before it was issued"));
+            return Err(OAuthError::invalid_token("it expires before it was issued"));
         }
         // A string claim is a single scope value, even if it contains spaces.
         let scope = jwt.claims.strings(&self.scope_claim)?;
@@ -112,7 +114,7 @@ impl UnsecuredTokens {
 ///
 /// Fails if an option is invalid, such as a number claim that is not numeric.
 pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAuthError> {
-    let invalid = |name: &str| OAuthError::token(format!("option `{name}` is invalid"));
+    let invalid = |name: &str| OAuthError::invalid_token(format!("option `{name}` is invalid"));
     #[expect(
         clippy::cast_precision_loss,
         reason = "current timestamps in milliseconds fit in an f64"
@@ -179,7 +181,7 @@ mod tests {
         let expiry = NOW.plus(Duration::from_secs(60));
         assert_eq!(
             validator.check(token.expose(), expiry),
-            Err(OAuthError::token("it has expired"))
+            Err(OAuthError::invalid_token("it has expired"))
         );
     }
 

@@ -29,10 +29,10 @@ impl ScramClient {
         is_token: bool,
         random: &NonceBytes,
     ) -> (Vec<u8>, Self) {
-        Self::start_with(mechanism, user, password, is_token, &base64(random))
+        Self::start_with_nonce(mechanism, user, password, is_token, &base64(random))
     }
 
-    pub(super) fn start_with(
+    pub(super) fn start_with_nonce(
         mechanism: ScramMechanism,
         user: &str,
         password: Secret,

@@ -121,10 +121,10 @@ impl ScramServer {
         decoy: &ScramDecoy,
         random: &NonceBytes,
     ) -> Result<(Vec<u8>, ScramChallenge), ScramError> {
-        self.challenge_with(credential, decoy, &base64(random))
+        self.challenge_with_nonce(credential, decoy, &base64(random))
     }
 
-    fn challenge_with(
+    fn challenge_with_nonce(
         self,
         credential: Option<ScramCredential>,
         decoy: &ScramDecoy,
@@ -210,17 +210,17 @@ mod tests {
     const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
 
     /// The messages of an exchange that uses the user, password, salt and nonces from RFC 7677.
-    fn exchange(mechanism: ScramMechanism) -> Vec<String> {
+    fn rfc_7677_messages(mechanism: ScramMechanism) -> Vec<String> {
         use base64::{Engine, engine::general_purpose::STANDARD};
         let salt = STANDARD.decode(SALT).unwrap();
         let credential = ScramCredential::new(mechanism, b"pencil", &salt, 4_096);
         let (first, client) =
-            ScramClient::start_with(mechanism, "user", "pencil".into(), false, CLIENT_NONCE);
+            ScramClient::start_with_nonce(mechanism, "user", "pencil".into(), false, CLIENT_NONCE);
         let server = ScramServer::start(mechanism, &first).unwrap();
         assert_eq!((server.user(), server.is_by_token()), ("user", false));
         let decoy = ScramDecoy::new(b"secret", 4_096);
         let (challenge, server) =
-            server.challenge_with(Some(credential), &decoy, SERVER_NONCE).unwrap();
+            server.challenge_with_nonce(Some(credential), &decoy, SERVER_NONCE).unwrap();
         let (last, client) = client.answer(&challenge).unwrap();
         let response = server.finish(&last).unwrap();
         client.verify(&response).unwrap();
@@ -236,13 +236,13 @@ mod tests {
             format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
             "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_owned(),
         ];
-        assert_eq!(exchange(ScramMechanism::Sha256), expected);
+        assert_eq!(rfc_7677_messages(ScramMechanism::Sha256), expected);
     }
 
     /// No RFC has a SHA-512 example. These values were computed by Kafka 4.3.1 for the same user and nonces.
     #[test]
     fn sha_512_signatures_match_kafka() {
-        let messages = exchange(ScramMechanism::Sha512);
+        let messages = rfc_7677_messages(ScramMechanism::Sha512);
         let proof = "p=gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==";
         assert!(messages[2].ends_with(proof), "{}", messages[2]);
         let server_final = "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==";

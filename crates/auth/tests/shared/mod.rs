@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 
 /// A marker contained in every password, key and token in these tests, and nowhere else.
 pub(crate) const SECRET_MARKER: &str = "hunter2";
@@ -15,7 +15,7 @@ pub(crate) fn with_random(file: &str, test: &str, default_cases: u64, check: imp
     let command = format!("OTTLA_SEED={seed} cargo test -p ottla-auth --test {file} {test}");
     let _replay = ReplayHint::new(command);
     let mut random = Random::new(seed);
-    for _ in 0..cases(default_cases) {
+    for _ in 0..case_count(default_cases) {
         check(&mut random);
     }
 }

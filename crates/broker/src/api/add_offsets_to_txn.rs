@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, OFFSETS_TOPIC, txn_error};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, OFFSETS_TOPIC, txn_error_code};
 use ottla_protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ApiKey};
-use ottla_txn::{Partitions, Request, Response, TransactionVersion, TxnError};
+use ottla_txn::{AddPartitionsToTxn, Request, Response, TransactionVersion, TxnError};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicName, TopicPartition};
 
 use crate::coordinator_reply::IntoReply;
@@ -30,7 +30,7 @@ pub(crate) fn handle(
         Some((producer, topic)) => {
             let partition =
                 TopicPartition::new(topic, coordinators.groups.partition_for(&request.group_id));
-            coordinators.transactions.submit(Request::AddPartitions(Partitions {
+            coordinators.transactions.submit(Request::AddPartitions(AddPartitionsToTxn {
                 id: (&*request.transactional_id).into(),
                 producer,
                 partitions: [partition].into(),
@@ -45,7 +45,7 @@ pub(crate) fn handle(
         let Response::AddPartitions(result) = response else {
             unreachable!("expected an AddPartitions response")
         };
-        let code = result.err().map_or(ErrorCode::None, txn_error);
+        let code = result.err().map_or(ErrorCode::None, txn_error_code);
         let code = downgrade_error(ApiKey::AddOffsetsToTxn, version, code);
         AddOffsetsToTxnResponse { error_code: code.code(), ..Default::default() }
     })

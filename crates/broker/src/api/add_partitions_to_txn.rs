@@ -18,7 +18,7 @@ use ottla_protocol::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 };
-use ottla_txn::{Partitions, Request, Response, TransactionVersion};
+use ottla_txn::{AddPartitionsToTxn, Request, Response, TransactionVersion};
 use ottla_types::{
     ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition,
 };
@@ -186,7 +186,7 @@ fn send_to_coordinator(
         TransactionVersion::V2
     };
     let id = (&*transaction.transactional_id).into();
-    let partitions = Partitions { id, producer, partitions, version };
+    let partitions = AddPartitionsToTxn { id, producer, partitions, version };
     coordinators.transactions.submit(match transaction.verify_only {
         true => Request::VerifyPartitions(partitions),
         false => Request::AddPartitions(partitions),

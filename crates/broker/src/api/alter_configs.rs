@@ -107,7 +107,7 @@ impl AlterRequest for IncrementalAlterConfigsRequest {
         let entries = self.resources.iter().map(|resource| AlteredResource {
             kind: resource.resource_type,
             name: &resource.resource_name,
-            changes: changes_of(resource),
+            changes: incremental_changes(resource),
         });
         entries.collect()
     }
@@ -120,7 +120,7 @@ impl AlterRequest for IncrementalAlterConfigsRequest {
 }
 
 /// The changes of a resource in IncrementalAlterConfigs.
-pub(crate) fn changes_of(
+pub(crate) fn incremental_changes(
     resource: &incremental_alter_configs_request::AlterConfigsResource,
 ) -> Vec<ConfigChange<'_>> {
     let entries = resource.configs.iter().map(|config| ConfigChange {
@@ -173,8 +173,9 @@ pub(crate) fn handle<Q: AlterRequest>(
     let mut results = local.iter();
     to_forward.retain(|| results.next().is_some_and(Option::is_none));
     let all_local = local.iter().all(Option::is_some);
-    let is_security_change =
-        |(resource, local): (_, &LocalResult)| local.is_none() && changes_security(resource);
+    let is_security_change = |(resource, local): (_, &LocalResult)| {
+        local.is_none() && affects_security_configs(resource)
+    };
     let needs_reload =
         !request.validate_only() && resources.iter().zip(&local).any(is_security_change);
     let parts_to_reload = needs_reload.then(|| parts.clone());
@@ -252,7 +253,7 @@ fn preprocess(
         .iter()
         .map(|resource| {
             if resources.iter().filter(|other| same(resource, other)).count() > 1 {
-                return Err(invalid("Each resource must appear at most once.".to_owned()));
+                return Err(invalid_request("Each resource must appear at most once.".to_owned()));
             }
             check_changes(&resource.changes)?;
             match ConfigKind::from_code(resource.kind) {
@@ -265,13 +266,13 @@ fn preprocess(
                     broker_loggers::alter(parts, ctx, name, changes, validate_only).map(|()| true)
                 }
                 Some(ConfigKind::Broker) => {
-                    check_broker(parts, ctx, resource, mode).map(|()| false)
+                    validate_broker_configs(parts, ctx, resource, mode).map(|()| false)
                 }
                 Some(ConfigKind::Topic | ConfigKind::ClientMetrics | ConfigKind::Group) => {
                     Ok(false)
                 }
                 Some(ConfigKind::BrokerLogger) | None => {
-                    Err(invalid(format!("Unknown resource type {}", resource.kind)))
+                    Err(invalid_request(format!("Unknown resource type {}", resource.kind)))
                 }
             }
         })
@@ -286,18 +287,18 @@ fn preprocess(
 fn check_changes(changes: &[ConfigChange<'_>]) -> Result<(), Rejection> {
     let mut names = BTreeSet::new();
     if !changes.iter().all(|change| names.insert(change.name)) {
-        return Err(invalid("Error due to duplicate config keys".to_owned()));
+        return Err(invalid_request("Error due to duplicate config keys".to_owned()));
     }
     let is_null = |change: &&ConfigChange<'_>| change.op != DELETE && change.value.is_none();
     let nulls: Vec<&str> = changes.iter().filter(is_null).map(|change| change.name).collect();
     if nulls.is_empty() {
         return Ok(());
     }
-    Err(invalid(format!("Null value not supported for : {}", nulls.join(", "))))
+    Err(invalid_request(format!("Null value not supported for : {}", nulls.join(", "))))
 }
 
 /// Checks that the broker's configs would be valid after the change.
-fn check_broker(
+fn validate_broker_configs(
     parts: &NodeParts,
     ctx: &RequestContext,
     altered: &AlteredResource<'_>,
@@ -328,14 +329,15 @@ fn check_broker(
                 let new = apply_list_op(name, old, value, *op == APPEND)?;
                 configs.insert((*name).to_owned(), new);
             }
-            other => return Err(invalid(format!("Unknown operations type {other}"))),
+            other => return Err(invalid_request(format!("Unknown operations type {other}"))),
         }
     }
     let layers = node.layers.load();
-    layers.validate_change(target, &configs).map_err(|error| invalid(error.to_string()))?;
+    layers.validate_change(target, &configs).map_err(|error| invalid_request(error.to_string()))?;
     let changed = layers.with_target(target, &configs);
     // AlterConfigs also removes the configs that the request omits.
-    if !changes_security(altered) && !changed_keys(&layers, &changed).any(affects_listeners) {
+    if !affects_security_configs(altered) && !changed_keys(&layers, &changed).any(affects_listeners)
+    {
         return Ok(());
     }
     // Validation errors reveal which files exist on this host, so authorize here instead of leaving it to the
@@ -345,10 +347,10 @@ fn check_broker(
         return Err(Rejection::with_static_message(code, code.message()));
     }
     validate_security(parts, &changed, &Vec::from_iter(altered.changes.iter().map(|it| it.name)))
-        .map_err(invalid)
+        .map_err(invalid_request)
 }
 
-fn changes_security(resource: &AlteredResource<'_>) -> bool {
+fn affects_security_configs(resource: &AlteredResource<'_>) -> bool {
     resource.kind == ConfigKind::Broker.code()
         && resource.changes.iter().any(|change| affects_listeners(change.name))
 }
@@ -362,8 +364,10 @@ pub(crate) fn remove_invalid_security_changes<Q: AlterRequest>(
 ) -> Vec<(ResourceKey, ResourceResult)> {
     let node_id = parts.node.id().to_string();
     let check = |resource: &AlteredResource<'_>| {
-        let is_checked = !ctx.forwarded && resource.name == node_id && changes_security(resource);
-        let rejection = is_checked.then(|| check_broker(parts, ctx, resource, Q::MODE).err())??;
+        let is_checked =
+            !ctx.forwarded && resource.name == node_id && affects_security_configs(resource);
+        let rejection =
+            is_checked.then(|| validate_broker_configs(parts, ctx, resource, Q::MODE).err())??;
         Some((
             (resource.kind, Str::from(resource.name)),
             (rejection.code.code(), rejection.message().map(Str::from)),
@@ -404,6 +408,6 @@ fn apply_list_op(
     Ok(items.join(","))
 }
 
-fn invalid(text: String) -> Rejection {
+fn invalid_request(text: String) -> Rejection {
     Rejection::with_message(ErrorCode::InvalidRequest, text)
 }

@@ -24,7 +24,7 @@ pub(super) fn describe(
     name: &str,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     if name.is_empty() {
-        return Err(invalid("Broker id must not be empty".to_owned()));
+        return Err(invalid_request("Broker id must not be empty".to_owned()));
     }
     check_node_id(name, node, "Broker")?;
     let Some(levels) = log_levels else { return Ok(Vec::new()) };
@@ -94,14 +94,14 @@ fn validate_changes<'a>(
                 1 => {
                     exists(logger)?;
                     match logger == ROOT_LOGGER {
-                        true => Err(invalid(format!(
+                        true => Err(invalid_request(format!(
                             "Removing the log level of the {ROOT_LOGGER} logger is not allowed"
                         ))),
                         false => Ok((logger, None)),
                     }
                 }
-                2 => Err(invalid(format!("APPEND {NOT_ALLOWED}"))),
-                3 => Err(invalid(format!("SUBTRACT {NOT_ALLOWED}"))),
+                2 => Err(invalid_request(format!("APPEND {NOT_ALLOWED}"))),
+                3 => Err(invalid_request(format!("SUBTRACT {NOT_ALLOWED}"))),
                 // Kafka 4.3 fails on an unknown operation, with this error.
                 _ => Err(Rejection::new(ErrorCode::UnknownServerError)),
             }
@@ -129,13 +129,13 @@ pub(super) fn check_node_id(name: &str, node: &NodeContext, label: &str) -> Resu
         Ok(id) if id == node_id => Ok(()),
         Ok(_) => {
             let text = format!("Unexpected broker id, expected {node_id}, but received {name}");
-            Err(invalid(text))
+            Err(invalid_request(text))
         }
-        Err(_) => Err(invalid(format!("{label} id must be an integer, but it is: {name}"))),
+        Err(_) => Err(invalid_request(format!("{label} id must be an integer, but it is: {name}"))),
     }
 }
 
-fn invalid(text: String) -> Rejection {
+fn invalid_request(text: String) -> Rejection {
     Rejection::with_message(ErrorCode::InvalidRequest, text)
 }
 
@@ -160,7 +160,7 @@ mod tests {
         fn set(&self, _logger: &str, _level: Option<LogLevel>) {}
     }
 
-    fn check(input: TestChanges<'_>) -> String {
+    fn validate_to_string(input: TestChanges<'_>) -> String {
         let change = |&(name, op, value)| ConfigChange { name, op, value: Some(value) };
         let changes: Vec<ConfigChange<'_>> = input.iter().map(change).collect();
         match validate_changes(&TwoLoggers, &changes) {
@@ -201,7 +201,7 @@ mod tests {
             (&[("root", 9, "")], "UnknownServerError -"),
         ];
         for (input, expected) in table {
-            assert_eq!(check(input), *expected);
+            assert_eq!(validate_to_string(input), *expected);
         }
     }
 }

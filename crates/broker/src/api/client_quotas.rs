@@ -35,7 +35,7 @@ pub(crate) fn handle(
     let entries = image
         .quotas()
         .iter()
-        .filter(|(entity, _)| matches(&entity.0, &request))
+        .filter(|(entity, _)| entity_matches_filter(&entity.0, &request))
         .map(|(entity, values)| EntryData {
             entity: entity
                 .0
@@ -99,7 +99,7 @@ fn validate_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, Strin
     Ok(())
 }
 
-fn matches(
+fn entity_matches_filter(
     entity: &BTreeMap<String, Option<String>>,
     request: &DescribeClientQuotasRequest,
 ) -> bool {

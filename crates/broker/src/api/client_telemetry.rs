@@ -100,7 +100,7 @@ fn push(
         node.clock.now(),
     )?;
     let codec = u16::try_from(request.compression_type).ok().and_then(Compression::from_id);
-    let codec = codec.ok_or_else(|| clients.reject_codec(id))?;
+    let codec = codec.ok_or_else(|| clients.reject_unsupported_compression(id))?;
     let max_bytes = node.config.load().telemetry_max_bytes;
     let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
     if max_bytes < request.metrics.len() {
@@ -127,7 +127,7 @@ fn client_properties(
         ("client_id", ctx.client_id_or_empty().to_owned()),
         ("client_software_name", name.to_string()),
         ("client_software_version", version.to_string()),
-        ("client_source_address", ottla_net::java_text(ctx.peer)),
+        ("client_source_address", ottla_net::format_like_java(ctx.peer)),
         ("client_source_port", ctx.peer.port().to_string()),
     ]
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{
     ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupId, Request, RequestRejection,
     Response,
@@ -56,7 +56,7 @@ pub(crate) fn handle(
                 }
             },
             Err(RequestRejection { error, message }) => {
-                group_error(&id, group_code(Some(error)), message)
+                group_error(&id, group_wire_code(Some(error)), message)
             }
         }));
         ConsumerGroupDescribeResponse { groups, ..Default::default() }
@@ -106,7 +106,7 @@ fn described_group(
         group_epoch: group.epoch.0,
         assignment_epoch: group.assignment_epoch.0,
         assignor_name: Str::from(group.assignor),
-        members: group.members.into_iter().map(member).collect(),
+        members: group.members.into_iter().map(member_to_wire).collect(),
         ..Default::default()
     };
     if let Some(ctx) = requester {
@@ -115,7 +115,7 @@ fn described_group(
     described_group
 }
 
-fn member(member: ConsumerMember) -> Member {
+fn member_to_wire(member: ConsumerMember) -> Member {
     Member {
         member_id: Str::from(member.member.as_str()),
         instance_id: member.instance.as_deref().map(Str::from),

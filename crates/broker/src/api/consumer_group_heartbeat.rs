@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{
     Assignor, ConsumerGroupHeartbeat, Epoch, GroupId, HeartbeatKind, Request, RequestRejection,
     Response, TopicView,
@@ -155,7 +155,7 @@ fn to_heartbeat(
         assignor: request.server_assignor.as_deref().and_then(Assignor::named),
         owned: request.topic_partitions.map(|topics| topics.into_iter().map(topic).collect()),
         client_id: ctx.client_id_or_empty().to_owned(),
-        client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
+        client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     }
 }
 
@@ -165,7 +165,7 @@ fn to_response(response: Response) -> ConsumerGroupHeartbeatResponse {
     };
     let heartbeat = match result {
         Err(RequestRejection { error, message }) => {
-            return error_response(group_code(Some(error)), message);
+            return error_response(group_wire_code(Some(error)), message);
         }
         Ok(heartbeat) => heartbeat,
     };

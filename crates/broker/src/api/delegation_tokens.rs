@@ -78,7 +78,7 @@ pub(crate) fn create(
     let authorized = checked.map_err(ApiError::from);
     send_to_controller(authorized, parts.controller.as_ref(), controller_request, move |result| {
         match result {
-            Ok(Response::TokenCreated(created)) => created_response(&created, version),
+            Ok(Response::TokenCreated(created)) => create_token_response(&created, version),
             other => {
                 let error = other.err().unwrap_or_else(unexpected_response);
                 let (principal_type, principal_name) = split_principal(&owner);
@@ -97,7 +97,7 @@ pub(crate) fn create(
     })
 }
 
-fn created_response(created: &CreatedToken, version: i16) -> CreateDelegationTokenResponse {
+fn create_token_response(created: &CreatedToken, version: i16) -> CreateDelegationTokenResponse {
     let CreatedToken { id, hmac, token } = created;
     let (principal_type, principal_name) = split_principal(&token.owner);
     let response = CreateDelegationTokenResponse {

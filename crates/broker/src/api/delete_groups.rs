@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, Request, Response};
 use ottla_protocol::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
@@ -39,7 +39,7 @@ pub(crate) fn handle(
     Reply::Later(Box::pin(async move {
         // Delete the share-partition state before the group, which holds the only list of its partitions.
         for group in share_groups {
-            let deleted = coordinators.shares.delete(&group, None).await;
+            let deleted = coordinators.shares.delete_group_state(&group, None).await;
             match deleted.and_then(|topics| topics.into_iter().try_for_each(|(_, result)| result)) {
                 Ok(()) => groups.push(group),
                 Err(rejection) => rejected.push(group_result(&group, rejection.code.code())),
@@ -80,8 +80,9 @@ fn to_response(responses: Vec<Response>) -> DeleteGroupsResponse {
             unreachable!("expected a DeleteGroups response")
         };
         let groups = groups.into_iter();
-        results
-            .extend(groups.map(|(group, deleted)| group_result(&group, group_code(deleted.err()))));
+        results.extend(
+            groups.map(|(group, deleted)| group_result(&group, group_wire_code(deleted.err()))),
+        );
     }
     DeleteGroupsResponse { results, ..Default::default() }
 }

@@ -120,12 +120,12 @@ async fn wait_for_low_watermark(
 ) -> Result<(), ErrorCode> {
     loop {
         let wait = RequestWaiter::new(1);
-        partition.wake_at_change(&wait);
+        partition.wake_on_next_change(&wait);
         if start <= low_watermark(node, partition)? {
             return Ok(());
         }
-        let remaining = node.clock.until(deadline);
-        if tokio::time::timeout(remaining, wait.done()).await.is_err() {
+        let remaining = node.clock.time_until(deadline);
+        if tokio::time::timeout(remaining, wait.wait_until_done()).await.is_err() {
             return Err(ErrorCode::RequestTimedOut);
         }
     }
@@ -149,7 +149,7 @@ fn delete(
         .map_err(|rejection| rejection.code)?;
     // Report the timeout: with offset -1, succeeding would leave unsynced records that Kafka would have deleted.
     let is_uncommitted = end > Some(leader.high_watermark());
-    if timed_out && is_uncommitted && leader.unsynced_end().is_some() {
+    if timed_out && is_uncommitted && leader.end_awaiting_local_sync().is_some() {
         return Err(ErrorCode::RequestTimedOut);
     }
     // Keep the records that were produced during the wait.

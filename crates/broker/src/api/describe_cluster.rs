@@ -87,9 +87,9 @@ fn describe(
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-type Nodes = (Option<NodeId>, Vec<DescribeClusterBroker>);
+type ControllerIdAndNodes = (Option<NodeId>, Vec<DescribeClusterBroker>);
 
-fn brokers(node: &NodeContext, ctx: &RequestContext, with_fenced: bool) -> Nodes {
+fn brokers(node: &NodeContext, ctx: &RequestContext, with_fenced: bool) -> ControllerIdAndNodes {
     let image = node.image.load();
     let brokers = image
         .brokers()
@@ -109,7 +109,11 @@ fn brokers(node: &NodeContext, ctx: &RequestContext, with_fenced: bool) -> Nodes
     (any_alive_broker(node, &image), brokers)
 }
 
-fn controllers(node: &NodeContext, quorum: &QuorumHandle, ctx: &RequestContext) -> Nodes {
+fn controllers(
+    node: &NodeContext,
+    quorum: &QuorumHandle,
+    ctx: &RequestContext,
+) -> ControllerIdAndNodes {
     let image = node.image.load();
     let nodes = image
         .controllers()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{DescribedGroup as Described, GroupError, GroupId, Request, Response};
 use ottla_protocol::describe_groups_request::DescribeGroupsRequest;
 use ottla_protocol::describe_groups_response::{
@@ -72,7 +72,7 @@ fn described_group(
         member_assignment: member.assignment,
     });
     let mut described_group = DescribedGroup {
-        error_code: group_code(error),
+        error_code: group_wire_code(error),
         error_message: message.map(Str::from),
         group_id: Str::from(group.group.as_str()),
         group_state: Str::from_static(group.state),

@@ -35,7 +35,7 @@ pub(crate) fn handle(
     // A cursor must point at one of the requested topics.
     let is_unrequested = |topic: &String| !request.topics.is_empty() && !names.contains(topic);
     if start.as_ref().is_some_and(|(topic, partition)| *partition < 0 || is_unrequested(topic)) {
-        return Reply::Now(invalid_cursor(&request.topics));
+        return Reply::Now(invalid_cursor_response(&request.topics));
     }
     let limit = node.config.load().fetch.describe_partitions_max;
     let mut remaining = usize::try_from(request.response_partition_limit.max(1))
@@ -78,7 +78,7 @@ fn cursor(topic: &str, partition_index: i32) -> Cursor {
 }
 
 /// The response to an invalid cursor: every requested topic gets the error.
-fn invalid_cursor(topics: &[TopicRequest]) -> DescribeTopicPartitionsResponse {
+fn invalid_cursor_response(topics: &[TopicRequest]) -> DescribeTopicPartitionsResponse {
     let invalid_cursor = |topic: &TopicRequest| topic_error(&topic.name, ErrorCode::InvalidRequest);
     DescribeTopicPartitionsResponse {
         topics: topics.iter().map(invalid_cursor).collect(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error_code};
 use ottla_protocol::DescribeTransactionsRequest;
 use ottla_protocol::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
@@ -46,7 +46,10 @@ fn transaction_state(result: Result<Box<DescribedTransaction>, TxnError>) -> Tra
     let described = match result {
         Ok(described) => described,
         Err(error) => {
-            return TransactionState { error_code: txn_error(error).code(), ..Default::default() };
+            return TransactionState {
+                error_code: txn_error_code(error).code(),
+                ..Default::default()
+            };
         }
     };
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();

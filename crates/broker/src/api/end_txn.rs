@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, txn_error};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, txn_error_code};
 use ottla_protocol::{ApiKey, EndTxnRequest, EndTxnResponse};
 use ottla_txn::{EndTxn, Outcome, Request, Response, TransactionVersion, TxnError};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
@@ -53,7 +53,7 @@ pub(crate) fn handle(
                 }
             }
             Err(error) => {
-                error_response(downgrade_error(ApiKey::EndTxn, version, txn_error(error)))
+                error_response(downgrade_error(ApiKey::EndTxn, version, txn_error_code(error)))
             }
         }
     })

@@ -57,7 +57,7 @@ pub(crate) fn handle(
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
     // While the ACLs are loading, return NOT_CONTROLLER: the broker retries that, but not an authorization failure.
-    if ctx.permissions.awaits_acls() {
+    if ctx.permissions.is_waiting_for_acls() {
         return Reply::Now(error_response(ErrorCode::NotController));
     }
     // The principal in the envelope is trusted, so only brokers may send one.

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_codec::{Few, FileRange, RecordData, Str};
+use ottla_codec::{FileRange, InlineVec, RecordData, Str};
 use ottla_node_context::NodeContext;
 use ottla_partitions::{
     ChangedPartitions, FetchIsolation, Partition, PartitionKey, PendingCommits, QuotaSide,
-    ReadOutcome, ReadSpec, Reader, RequestWaiter, TopicKey,
+    ReadOutcome, ReadSpec, ReaderKind, RequestWaiter, TopicKey,
 };
 use ottla_protocol::fetch_request::FetchRequest;
 use ottla_protocol::fetch_response::FetchResponse;
@@ -45,13 +45,14 @@ pub(crate) fn handle(
     request: FetchRequest,
 ) -> Reply<FetchResponse> {
     let uses_ids = ctx.version >= 13;
-    let (targets, forgotten) = read_targets(&request, uses_ids);
+    let (targets, forgotten) = parse_targets(&request, uses_ids);
     let session = (request.session_id, request.session_epoch);
     let now = parts.node.clock.now();
-    let context = match parts.sessions.lock().context(now, session, uses_ids, targets, &forgotten) {
-        Ok(context) => context,
-        Err(code) => return Reply::Now(error_response(code)),
-    };
+    let context =
+        match parts.sessions.lock().resolve_context(now, session, uses_ids, targets, &forgotten) {
+            Ok(context) => context,
+            Err(code) => return Reply::Now(error_response(code)),
+        };
     let replica = FetchingReplica::from_request(&parts.node, &request, ctx.version);
     let denied = DeniedTopics::authorize(&parts.node, ctx, replica.is_some(), context.targets());
     let max_bytes =
@@ -92,7 +93,7 @@ pub(crate) fn handle(
         }
         let mut read = match fetch.changed.clone() {
             Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
-            None => fetch.wait(deadline).await,
+            None => fetch.wait_for_data(deadline).await,
         };
         // Authorize again: the client chooses how long to wait, and its permissions may have been revoked meanwhile.
         let targets = fetch.context.targets();
@@ -123,7 +124,8 @@ fn max_response_bytes(
 ) -> usize {
     let config = node.config.load();
     let configured = usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX);
-    let allowed = if replica.is_none() { quotas.fetch_max(ctx, &config.quotas) } else { None };
+    let allowed =
+        if replica.is_none() { quotas.max_fetch_bytes(ctx, &config.quotas) } else { None };
     configured.min(allowed.unwrap_or(usize::MAX))
 }
 
@@ -136,7 +138,7 @@ pub(crate) fn replica_id(request: &FetchRequest, version: i16) -> Option<NodeId>
 }
 
 /// Whether metrics attribute the request to a client or a follower.
-pub(crate) fn sender(ctx: &RequestContext, request: &FetchRequest) -> RequestSender {
+pub(crate) fn request_sender(ctx: &RequestContext, request: &FetchRequest) -> RequestSender {
     replica_id(request, ctx.version).map_or(RequestSender::Client, |_| RequestSender::Follower)
 }
 
@@ -161,7 +163,7 @@ impl FetchingReplica {
         Some(Self { node, epoch, may_join_isr })
     }
 
-    fn fetch_state(self, params: &FetchParams) -> Option<FollowerFetch> {
+    fn to_follower_fetch(self, params: &FetchParams) -> Option<FollowerFetch> {
         Some(FollowerFetch {
             node: self.node,
             broker_epoch: self.epoch,
@@ -183,7 +185,10 @@ fn error_response(code: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: code.code(), ..Default::default() }
 }
 
-fn read_targets(request: &FetchRequest, uses_ids: bool) -> (Few<FetchTarget>, Vec<PartitionKey>) {
+fn parse_targets(
+    request: &FetchRequest,
+    uses_ids: bool,
+) -> (InlineVec<FetchTarget>, Vec<PartitionKey>) {
     let key = |id, name: &Str| {
         if uses_ids { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(name.clone()) }
     };
@@ -217,13 +222,13 @@ fn read_targets(request: &FetchRequest, uses_ids: bool) -> (Few<FetchTarget>, Ve
 }
 
 /// Deduplicates partitions. A repeated partition keeps its first position and its last parameters.
-fn dedup_targets(targets: Few<FetchTarget>) -> Few<FetchTarget> {
+fn dedup_targets(targets: InlineVec<FetchTarget>) -> InlineVec<FetchTarget> {
     let mut seen = HashSet::new();
     if targets.len() < 2 || targets.iter().all(|target| seen.insert(&target.key)) {
         return targets;
     }
     let mut indexes = HashMap::new();
-    let mut unique: Few<FetchTarget> = Few::with_capacity(targets.len());
+    let mut unique: InlineVec<FetchTarget> = InlineVec::with_capacity(targets.len());
     for target in targets {
         let index = *indexes.entry(target.key.clone()).or_insert(unique.len());
         match unique.get_mut(index) {
@@ -254,7 +259,7 @@ struct PendingFetch {
 /// Result of reading all partitions once.
 #[derive(Default)]
 struct ReadResult {
-    outcomes: Few<(PartitionKey, Result<ReadOutcome, ErrorCode>)>,
+    outcomes: InlineVec<(PartitionKey, Result<ReadOutcome, ErrorCode>)>,
     bytes: usize,
     /// The part of `bytes` that counts against the leader's replication throttle.
     throttled: usize,
@@ -271,11 +276,11 @@ impl PendingFetch {
     /// is not in the page cache.
     fn read(&self, first: bool) -> ReadResult {
         let targets = self.context.targets();
-        let outcomes = Few::with_capacity(targets.len());
+        let outcomes = InlineVec::with_capacity(targets.len());
         let mut read = ReadResult { outcomes, ..ReadResult::default() };
         for target in targets {
             let remaining = self.max_bytes.saturating_sub(read.bytes);
-            let outcome = self.read_one(target, remaining, read.bytes == 0, first);
+            let outcome = self.read_partition(target, remaining, read.bytes == 0, first);
             match &outcome {
                 Ok(found) => {
                     read.bytes +=
@@ -293,7 +298,7 @@ impl PendingFetch {
         read
     }
 
-    fn read_one(
+    fn read_partition(
         &self,
         target: &FetchTarget,
         remaining: usize,
@@ -306,12 +311,12 @@ impl PendingFetch {
             partition.subscribe(changed, &target.key);
         }
         let reader = match self.replica {
-            None => Reader::Consumer {
+            None => ReaderKind::Consumer {
                 may_read_follower: FETCH_FROM_FOLLOWER_VERSION <= self.ctx.version,
             },
             Some(replica) => {
-                let state = first.then(|| replica.fetch_state(&target.params)).flatten();
-                Reader::Replica(
+                let state = first.then(|| replica.to_follower_fetch(&target.params)).flatten();
+                ReaderKind::Replica(
                     replica.node,
                     state.map(|state| (state, self.parts.node.clock.now())),
                 )
@@ -425,12 +430,12 @@ impl PendingFetch {
     }
 
     /// Reads again after every change until there is enough data or the deadline has passed.
-    async fn wait(&self, deadline: MonoTime) -> ReadResult {
+    async fn wait_for_data(&self, deadline: MonoTime) -> ReadResult {
         loop {
             let wait = RequestWaiter::new(1);
             for target in self.context.targets() {
                 if let Ok(partition) = self.find_partition(&target.key) {
-                    partition.wake_at_change(&wait);
+                    partition.wake_on_next_change(&wait);
                 }
             }
             // Data may have arrived between the last read and the registration.
@@ -439,8 +444,8 @@ impl PendingFetch {
                 return read;
             }
             drop(read);
-            let remaining = self.parts.node.clock.until(deadline);
-            if tokio::time::timeout(remaining, wait.done()).await.is_err() {
+            let remaining = self.parts.node.clock.time_until(deadline);
+            if tokio::time::timeout(remaining, wait.wait_until_done()).await.is_err() {
                 self.parts
                     .telemetry
                     .requests
@@ -450,7 +455,7 @@ impl PendingFetch {
         }
     }
 
-    /// Like [`Self::wait`], for a follower: reads only the changed partitions.
+    /// Like [`Self::wait_for_data`], for a follower: reads only the changed partitions.
     async fn wait_as_replica(
         &mut self,
         changed: &ChangedPartitions,
@@ -472,14 +477,14 @@ impl PendingFetch {
         // Just after a leader change, wait only briefly: the follower cannot add new partitions until its next fetch.
         let new_followers = parts.replicas.new_followers.changed.notified();
         let now = parts.node.clock.now();
-        let deadline = match parts.replicas.new_followers.are_expected(now) {
+        let deadline = match parts.replicas.new_followers.expects_new_followers(now) {
             true => deadline.min(now.after(NEW_PARTITION_WAIT)),
             false => deadline,
         };
         tokio::select! {
-            () = changed.changed() => false,
+            () = changed.wait_for_change() => false,
             () = new_followers => true,
-            () = tokio::time::sleep(parts.node.clock.until(deadline)) => {
+            () = tokio::time::sleep(parts.node.clock.time_until(deadline)) => {
                 parts.telemetry.requests.record_expired(ExpiredOperation::Fetch(RequestSender::Follower));
                 true
             }

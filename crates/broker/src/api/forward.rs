@@ -28,7 +28,7 @@ where
         match forwarder.forward(&envelope).await {
             Ok(data) => match decode_response::<R>(&ctx, data) {
                 Ok(response) => {
-                    forwarder.wait_until_published().await;
+                    forwarder.wait_for_committed_metadata().await;
                     Reply::Now(response)
                 }
                 Err(error) => Reply::Close(error.to_string().into()),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, Heartbeat, Request, Response};
 use ottla_protocol::heartbeat_request::HeartbeatRequest;
 use ottla_protocol::heartbeat_response::HeartbeatResponse;
@@ -33,5 +33,5 @@ fn to_response(response: Response) -> HeartbeatResponse {
     let Response::Heartbeat(result) = response else {
         unreachable!("expected a Heartbeat response")
     };
-    HeartbeatResponse { error_code: group_code(result.err()), ..Default::default() }
+    HeartbeatResponse { error_code: group_wire_code(result.err()), ..Default::default() }
 }

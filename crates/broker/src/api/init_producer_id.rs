@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use ottla_auth::{Operation, ResourceType};
-use ottla_coordinator_service::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error_code};
 use ottla_protocol::ApiKey;
 use ottla_protocol::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::init_producer_id_response::InitProducerIdResponse;
@@ -42,7 +42,7 @@ pub(crate) fn handle(
                 unreachable!("expected an InitProducerId response")
             };
             let to_code =
-                |error| downgrade_error(ApiKey::InitProducerId, version, txn_error(error));
+                |error| downgrade_error(ApiKey::InitProducerId, version, txn_error_code(error));
             to_response(result.map_err(to_code))
         });
     }

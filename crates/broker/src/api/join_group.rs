@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, JoinGroup, JoinGroupResponse as Joined, Request, Response};
 use ottla_protocol::join_group_request::JoinGroupRequest;
 use ottla_protocol::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
@@ -54,7 +54,7 @@ fn to_join_request(
         instance: request.group_instance_id.map(|id| id.as_str().into()),
         client_id: ctx.client_id_or_empty().to_owned(),
         // This is how Java formats an address without a host name.
-        client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
+        client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
         session_timeout: duration_from_millis(request.session_timeout_ms),
         rebalance_timeout: duration_from_millis(rebalance_timeout),
         protocol_type: request.protocol_type.as_str().into(),
@@ -98,7 +98,7 @@ fn to_response(response: Response, version: i16) -> JoinGroupResponse {
         metadata: member.metadata,
     });
     JoinGroupResponse {
-        error_code: group_code(joined.error),
+        error_code: group_wire_code(joined.error),
         generation_id: Generation::option_to_wire(joined.generation),
         protocol_type: joined.protocol_type.as_deref().map(Str::from),
         protocol_name,

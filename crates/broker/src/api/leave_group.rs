@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, LeaveGroup, LeavingMember, Request, Response};
 use ottla_protocol::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use ottla_protocol::leave_group_response::{LeaveGroupResponse, MemberResponse};
@@ -48,15 +48,15 @@ fn to_response(response: Response, version: i16) -> LeaveGroupResponse {
     if version < BATCHED_VERSION {
         // Older versions have a single member, whose error becomes the top-level error.
         let error = left.error.or_else(|| left.members.first().and_then(|member| member.error));
-        return LeaveGroupResponse { error_code: group_code(error), ..Default::default() };
+        return LeaveGroupResponse { error_code: group_wire_code(error), ..Default::default() };
     }
     let members = left.members.into_iter().map(|member| MemberResponse {
         member_id: Str::from(member.member.as_str()),
         group_instance_id: member.instance.as_deref().map(Str::from),
-        error_code: group_code(member.error),
+        error_code: group_wire_code(member.error),
     });
     LeaveGroupResponse {
-        error_code: group_code(left.error),
+        error_code: group_wire_code(left.error),
         members: members.collect(),
         ..Default::default()
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupError, ListGroups, ListedGroup as Listed, Request, Response};
 use ottla_protocol::list_groups_request::ListGroupsRequest;
 use ottla_protocol::list_groups_response::{ListGroupsResponse, ListedGroup};
@@ -43,7 +43,7 @@ fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
             Ok(listed) => groups.extend(listed.into_iter().map(group_to_wire)),
             Err(GroupError::NotCoordinator) => {}
             Err(error) => {
-                let error_code = group_code(Some(error));
+                let error_code = group_wire_code(Some(error));
                 return ListGroupsResponse { error_code, ..Default::default() };
             }
         }

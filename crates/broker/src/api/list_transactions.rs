@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error_code};
 use ottla_group::compile_regex;
 use ottla_protocol::ListTransactionsRequest;
 use ottla_protocol::list_transactions_response::{ListTransactionsResponse, TransactionState};
@@ -54,7 +54,7 @@ pub(crate) fn handle(
                 // Another broker has become the coordinator of this partition since the request arrived.
                 Err(TxnError::NotCoordinator) => {}
                 Err(error) => {
-                    let error_code = txn_error(error).code();
+                    let error_code = txn_error_code(error).code();
                     return ListTransactionsResponse { error_code, ..Default::default() };
                 }
             }

@@ -33,10 +33,10 @@ pub(crate) fn describe(
             .iter()
             .any(|requested| requested.topic == topic && requested.partitions.contains(&partition)),
     };
-    let views = replicas.directories.views();
+    let views = replicas.directories.directory_views();
     // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
-    let reports_cordoned = version.is_some_and(|version| version.cordoned_directories());
+    let reports_cordoned = version.is_some_and(|version| version.supports_cordoned_directories());
     let is_offline = |(dir_index, view): (usize, &DirectoryView)| view.offline.then_some(dir_index);
     let offline: Vec<usize> = views.iter().enumerate().filter_map(is_offline).collect();
     let mut results: Vec<_> = views
@@ -64,7 +64,7 @@ pub(crate) fn describe(
             partition_size: size(stats.bytes),
             ..Default::default()
         };
-        add(partition.directory(), &name.topic, described);
+        add(partition.dir_index(), &name.topic, described);
     }
     for MoveView { partition, target, end, bytes } in replicas.directories.move_views() {
         let (name, stats) = (partition.topic_partition(), partition.stats());
@@ -127,7 +127,7 @@ fn alter_replica_dir(
     let index = PartitionIndex::from_wire(partition).ok_or_else(unknown)?;
     let name = TopicName::parse(topic).map_err(|_| unknown())?;
     let name = TopicPartition::new(name, index);
-    let target = replicas.directories.check_target(path, &name).map_err(MoveError::code)?;
+    let target = replicas.directories.resolve_target_dir(path, &name).map_err(MoveError::code)?;
     let hosted = replicas.partitions.find(None, topic);
     match replicas.partition_or_error(hosted.as_ref(), None, topic, partition) {
         Ok(replica) if replica.stats().failed => Err(ErrorCode::KafkaStorageError),

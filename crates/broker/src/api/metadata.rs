@@ -226,7 +226,10 @@ fn describe_topic(
 
 fn partition_to_wire(view: PartitionView, version: i16) -> MetadataResponsePartition {
     MetadataResponsePartition {
-        error_code: view.leader.err().map_or(0, |problem| problem_code(problem, version).code()),
+        error_code: view
+            .leader
+            .err()
+            .map_or(0, |problem| replica_error_code(problem, version).code()),
         partition_index: PartitionIndex::to_wire(view.partition),
         leader_id: NodeId::option_to_wire(view.leader.ok()),
         leader_epoch: LeaderEpoch::to_wire(view.leader_epoch),
@@ -236,7 +239,7 @@ fn partition_to_wire(view: PartitionView, version: i16) -> MetadataResponseParti
     }
 }
 
-fn problem_code(problem: ReplicaProblem, version: i16) -> ErrorCode {
+fn replica_error_code(problem: ReplicaProblem, version: i16) -> ErrorCode {
     match problem {
         ReplicaProblem::NoListener => {
             downgrade_error(ApiKey::Metadata, version, ErrorCode::ListenerNotFound)

@@ -52,7 +52,7 @@ pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 pub(crate) mod write_txn_markers;
 
-mod outcome;
+mod response_fields;
 mod route;
 
 use ottla_protocol::ApiKey;
@@ -237,7 +237,7 @@ As in Kafka, Produce versions 0 to 2 are advertised for librdkafka but rejected.
 ";
 
     #[test]
-    fn the_api_page_is_current() {
+    fn api_docs_page_matches_advertised_versions() {
         let mut rows: BTreeMap<_, [String; 2]> = BTreeMap::new();
         for (column, kind) in
             [ListenerKind::Broker, ListenerKind::Controller].into_iter().enumerate()

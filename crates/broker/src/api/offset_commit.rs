@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{
     CommittedOffset, GroupId, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Request,
     Response,
@@ -22,7 +22,7 @@ use ottla_protocol::offset_commit_response::{
 };
 use ottla_types::{ErrorCode, Generation, LeaderEpoch, PartitionIndex, TopicId};
 
-use crate::api::by_topic::ByTopic;
+use crate::api::by_topic::ResponseTopics;
 use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
@@ -144,7 +144,7 @@ pub(super) fn to_response(
     };
     for topic in topics {
         for (index, result) in topic.partitions {
-            let code = group_code(result.err());
+            let code = group_wire_code(result.err());
             builder.add(&topic.topic, topic.topic_id, index.to_wire(), code);
         }
     }
@@ -154,23 +154,24 @@ pub(super) fn to_response(
 /// Builds the response: first the partitions rejected here, then the coordinator's results.
 pub(super) struct CommitResponseBuilder {
     by_id: bool,
-    topics: ByTopic<(TopicId, String), OffsetCommitResponseTopic>,
+    topics: ResponseTopics<(TopicId, String), OffsetCommitResponseTopic>,
 }
 
 impl CommitResponseBuilder {
     /// Creates an empty builder. `by_id` is set if the request identifies topics by id.
     pub(super) fn new(by_id: bool) -> Self {
-        Self { by_id, topics: ByTopic::new() }
+        Self { by_id, topics: ResponseTopics::new() }
     }
 
     pub(super) fn add(&mut self, name: &str, id: TopicId, partition_index: i32, error_code: i16) {
         // The response carries either the id or the name, depending on its version.
         let (id, name) = if self.by_id { (id, "") } else { (TopicId::default(), name) };
-        let topic = self.topics.topic((id, name.to_owned()), || OffsetCommitResponseTopic {
-            name: Str::from(name),
-            topic_id: id.0,
-            ..Default::default()
-        });
+        let topic =
+            self.topics.get_or_insert_with((id, name.to_owned()), || OffsetCommitResponseTopic {
+                name: Str::from(name),
+                topic_id: id.0,
+                ..Default::default()
+            });
         if let Some(topic) = topic {
             topic.partitions.push(OffsetCommitResponsePartition { partition_index, error_code });
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, OffsetDelete, Request, Response, Topic};
 use ottla_node_context::NodeContext;
 use ottla_protocol::offset_delete_request::OffsetDeleteRequest;
@@ -12,11 +12,11 @@ use ottla_protocol::offset_delete_response::{
 };
 use ottla_types::{ErrorCode, PartitionIndex};
 
-use crate::api::by_topic::ByTopic;
+use crate::api::by_topic::ResponseTopics;
 use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-type TopicResults = ByTopic<String, OffsetDeleteResponseTopic>;
+type TopicResults = ResponseTopics<String, OffsetDeleteResponseTopic>;
 
 pub(crate) fn handle(
     (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
@@ -63,14 +63,14 @@ fn to_response(response: Response, rejected: TopicResults) -> OffsetDeleteRespon
     let deleted = match result {
         Ok(deleted) => deleted,
         Err(error) => {
-            let error_code = group_code(Some(error));
+            let error_code = group_wire_code(Some(error));
             return OffsetDeleteResponse { error_code, ..Default::default() };
         }
     };
     let mut topics = rejected;
     for topic in deleted {
         for (index, result) in topic.partitions {
-            add_result(&mut topics, &topic.topic, index.to_wire(), group_code(result.err()));
+            add_result(&mut topics, &topic.topic, index.to_wire(), group_wire_code(result.err()));
         }
     }
     OffsetDeleteResponse { topics: topics.into_topics(), ..Default::default() }
@@ -78,7 +78,7 @@ fn to_response(response: Response, rejected: TopicResults) -> OffsetDeleteRespon
 
 fn add_result(topics: &mut TopicResults, name: &str, partition_index: i32, error_code: i16) {
     let make = || OffsetDeleteResponseTopic { name: Str::from(name), ..Default::default() };
-    if let Some(topic) = topics.topic(name.to_owned(), make) {
+    if let Some(topic) = topics.get_or_insert_with(name.to_owned(), make) {
         topic.partitions.push(OffsetDeleteResponsePartition { partition_index, error_code });
     }
 }

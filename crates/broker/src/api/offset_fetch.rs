@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, group_code};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, group_wire_code};
 use ottla_group::{
     Epoch, GroupError, GroupId, MemberId, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult,
     OffsetValue, Request, Response,
@@ -41,12 +41,12 @@ pub(crate) fn handle(
     let version = ctx.version;
     let image = node.image.load_full();
     let require_stable = request.require_stable;
-    let pending = request_groups(request, version).into_iter();
+    let pending = into_requested_groups(request, version).into_iter();
     let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
     // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
     // stale. An exactly-once application that read them would process records twice. Offset commits already fail in
     // this state, because they are not replicated; only reads need this check. Kafka has no such check.
-    let may_be_stale = require_stable && node.is_isolated();
+    let may_be_stale = require_stable && node.may_be_fenced();
     let pending = plans.iter().map(|plan| {
         let group = plan.group.clone();
         let topics = plan.to_fetch.clone();
@@ -58,7 +58,9 @@ pub(crate) fn handle(
             return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
         }
         if may_be_stale {
-            return CoordinatorResponse::Ready(request.refuse(GroupError::NotCoordinator));
+            return CoordinatorResponse::Ready(
+                request.into_rejection_response(GroupError::NotCoordinator),
+            );
         }
         coordinators.groups.submit(&group, request)
     });
@@ -71,7 +73,10 @@ pub(crate) fn handle(
 }
 
 /// Extracts the groups from a request of any version.
-fn request_groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
+fn into_requested_groups(
+    request: OffsetFetchRequest,
+    version: i16,
+) -> Vec<OffsetFetchRequestGroup> {
     if version >= BATCHED_VERSION {
         return request.groups;
     }
@@ -139,7 +144,9 @@ fn plan_group(
                 plan.failed.push(OffsetFetchResponseTopics {
                     name: topic.name.detached(),
                     topic_id: topic.topic_id,
-                    partitions: indexes.map(|index| no_offset(*index, code.code())).collect(),
+                    partitions: indexes
+                        .map(|index| partition_without_offset(*index, code.code()))
+                        .collect(),
                 });
                 continue;
             }
@@ -169,7 +176,7 @@ fn group_response(
     };
     let result = match plan.denied {
         Some(code) => Err(code.code()),
-        None => result.map_err(|error| group_code(Some(error))),
+        None => result.map_err(|error| group_wire_code(Some(error))),
     };
     let group_id = Str::from(plan.group.as_str());
     let topics = match (result, plan.to_fetch) {
@@ -201,7 +208,10 @@ fn repeat_group_error(
     let topic = |(name, topic_id, indexes): (Str, Uuid, Vec<i32>)| OffsetFetchResponseTopics {
         name,
         topic_id,
-        partitions: indexes.into_iter().map(|index| no_offset(index, code)).collect(),
+        partitions: indexes
+            .into_iter()
+            .map(|index| partition_without_offset(index, code))
+            .collect(),
     };
     requested.into_iter().map(topic).collect()
 }
@@ -233,7 +243,7 @@ fn partition_results(
 ) -> Vec<OffsetFetchResponsePartitions> {
     let mut found = found.partitions.into_iter();
     let result_for = |index: &i32| match PartitionIndex::from_wire(*index) {
-        None => no_offset(*index, 0),
+        None => partition_without_offset(*index, 0),
         Some(_) => partition_to_wire(*index, found.next().map_or(Ok(None), |(_, result)| result)),
     };
     requested.iter().map(result_for).collect()
@@ -244,8 +254,8 @@ fn partition_to_wire(
     result: Result<Option<OffsetValue>, GroupError>,
 ) -> OffsetFetchResponsePartitions {
     match result {
-        Ok(None) => no_offset(index, 0),
-        Err(error) => no_offset(index, group_code(Some(error))),
+        Ok(None) => partition_without_offset(index, 0),
+        Err(error) => partition_without_offset(index, group_wire_code(Some(error))),
         Ok(Some(value)) => OffsetFetchResponsePartitions {
             partition_index: index,
             committed_offset: value.offset.0,
@@ -256,7 +266,10 @@ fn partition_to_wire(
     }
 }
 
-fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartitions {
+fn partition_without_offset(
+    partition_index: i32,
+    error_code: i16,
+) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: -1,
@@ -324,18 +337,18 @@ mod tests {
         }
     }
 
-    fn run(version: i16, result: Result<(), GroupError>) -> String {
-        run_as(None, version, result)
+    fn fetch_to_string(version: i16, result: Result<(), GroupError>) -> String {
+        fetch_to_string_with_acls(None, version, result)
     }
 
-    fn run_as(
+    fn fetch_to_string_with_acls(
         acls: Option<GrantedAcls<'_>>,
         version: i16,
         result: Result<(), GroupError>,
     ) -> String {
         let ctx = request_context(ApiKey::OffsetFetch, version, acls);
         let image = ClusterImage::new();
-        let group_request = request_groups(request(version), version).remove(0);
+        let group_request = into_requested_groups(request(version), version).remove(0);
         let plan = plan_group(&image, group_request, &ctx);
         let to_fetch = plan.to_fetch.clone().unwrap();
         let value = OffsetValue {
@@ -384,24 +397,27 @@ mod tests {
         let (low, high) = OffsetFetchResponse::VERSIONS;
         assert_eq!((low, high), (1, 10));
         for version in low..BATCHED_VERSION {
-            assert_eq!(run(version, Ok(())), "top 0 t--1:-1/0 t-2:7/0");
+            assert_eq!(fetch_to_string(version, Ok(())), "top 0 t--1:-1/0 t-2:7/0");
         }
         for version in BATCHED_VERSION..TOPIC_IDS_VERSION {
-            assert_eq!(run(version, Ok(())), "top 0 group g 0 t--1:-1/0 t-2:7/0");
+            assert_eq!(fetch_to_string(version, Ok(())), "top 0 group g 0 t--1:-1/0 t-2:7/0");
         }
         // Version 10 requests topics by id, and the id is unknown.
-        assert_eq!(run(10, Ok(())), "top 0 group g 0 --1:-1/100 -2:-1/100");
+        assert_eq!(fetch_to_string(10, Ok(())), "top 0 group g 0 --1:-1/100 -2:-1/100");
     }
 
     #[test]
     fn unauthorized_group_or_topic_is_denied() {
-        assert_eq!(run_as(Some(&[]), 1, Ok(())), "top 0 t--1:-1/30 t-2:-1/30");
-        assert_eq!(run_as(Some(&[]), 7, Ok(())), "top 30");
-        assert_eq!(run_as(Some(&[]), 9, Ok(())), "top 0 group g 30");
+        assert_eq!(fetch_to_string_with_acls(Some(&[]), 1, Ok(())), "top 0 t--1:-1/30 t-2:-1/30");
+        assert_eq!(fetch_to_string_with_acls(Some(&[]), 7, Ok(())), "top 30");
+        assert_eq!(fetch_to_string_with_acls(Some(&[]), 9, Ok(())), "top 0 group g 30");
         let describe_group = [(Operation::Describe, ResourceType::Group, "g")];
-        assert_eq!(run_as(Some(&describe_group), 7, Ok(())), "top 0 t--1:-1/29 t-2:-1/29");
         assert_eq!(
-            run_as(Some(&describe_group), 9, Ok(())),
+            fetch_to_string_with_acls(Some(&describe_group), 7, Ok(())),
+            "top 0 t--1:-1/29 t-2:-1/29"
+        );
+        assert_eq!(
+            fetch_to_string_with_acls(Some(&describe_group), 9, Ok(())),
             "top 0 group g 0 t--1:-1/29 t-2:-1/29"
         );
     }
@@ -409,9 +425,9 @@ mod tests {
     #[test]
     fn group_error_location_depends_on_the_version() {
         let error = Err(GroupError::NotCoordinator);
-        assert_eq!(run(1, error), "top 0 t--1:-1/16 t-2:-1/16");
-        assert_eq!(run(2, error), "top 16");
-        assert_eq!(run(7, error), "top 16");
-        assert_eq!(run(8, error), "top 0 group g 16");
+        assert_eq!(fetch_to_string(1, error), "top 0 t--1:-1/16 t-2:-1/16");
+        assert_eq!(fetch_to_string(2, error), "top 16");
+        assert_eq!(fetch_to_string(7, error), "top 16");
+        assert_eq!(fetch_to_string(8, error), "top 0 group g 16");
     }
 }

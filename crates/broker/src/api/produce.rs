@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_codec::{Few, Str};
+use ottla_codec::{InlineVec, Str};
 use ottla_log::Admission;
 use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
@@ -38,7 +38,7 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ProduceRequest,
 ) -> Reply<ProduceResponse> {
-    let mut replies = handle_pipelined(parts, Few::from_buf([(ctx, request)]));
+    let mut replies = handle_pipelined(parts, InlineVec::from_buf([(ctx, request)]));
     replies.pop().unwrap_or(Reply::Nothing)
 }
 
@@ -46,14 +46,14 @@ pub(crate) fn handle(
 /// are written together.
 pub(crate) fn handle_pipelined(
     parts: &Arc<NodeParts>,
-    requests: Few<(&RequestContext, ProduceRequest)>,
-) -> Few<Reply<ProduceResponse>> {
-    let mut appends = Few::new();
-    let mut states: Few<ProduceState> = requests
+    requests: InlineVec<(&RequestContext, ProduceRequest)>,
+) -> InlineVec<Reply<ProduceResponse>> {
+    let mut appends = InlineVec::new();
+    let mut states: InlineVec<ProduceState> = requests
         .into_iter()
         .enumerate()
         .map(|(request_index, (ctx, request))| {
-            ProduceState::begin(parts, ctx, request_index, request, &mut appends)
+            ProduceState::validate_and_queue(parts, ctx, request_index, request, &mut appends)
         })
         .collect();
     // The sort is stable, so a partition's batches keep their order.
@@ -61,13 +61,13 @@ pub(crate) fn handle_pipelined(
     let mut appends = appends.into_iter().peekable();
     while let Some(first) = appends.next() {
         let partition = first.partition.clone();
-        let mut run = Few::from_buf([first]);
+        let mut run = InlineVec::from_buf([first]);
         while let Some(next) = appends.next_if(|next| Arc::ptr_eq(&next.partition, &partition)) {
             run.push(next);
         }
-        append_run(&parts.node, &parts.replicas, &partition, run, &mut states);
+        append_to_partition(&parts.node, &parts.replicas, &partition, run, &mut states);
     }
-    states.into_iter().map(|state| state.reply(parts)).collect()
+    states.into_iter().map(|state| state.verify_then_reply(parts)).collect()
 }
 
 /// A batch waiting to be appended to a partition.
@@ -105,12 +105,12 @@ struct ProduceState {
 
 impl ProduceState {
     /// Runs the checks that precede the append, and adds the batches that pass to `appends`.
-    fn begin(
+    fn validate_and_queue(
         parts: &Arc<NodeParts>,
         ctx: &RequestContext,
         request_index: usize,
         request: ProduceRequest,
-        appends: &mut Few<PendingAppend>,
+        appends: &mut InlineVec<PendingAppend>,
     ) -> Self {
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or_default());
         let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
@@ -135,10 +135,10 @@ impl ProduceState {
         let txn_denied =
             !txn_authorized && transaction::has_transactional_batch(&request.topic_data);
         let topics = request.topic_data.into_iter();
-        let mut txn_appends = Few::new();
+        let mut txn_appends = InlineVec::new();
         let target = if id.is_some() { &mut txn_appends } else { &mut *appends };
         for topic in topics.filter(|topic| !topic.partition_data.is_empty()) {
-            state.begin_topic(parts, ctx, txn_denied, topic, target);
+            state.validate_and_queue_topic(parts, ctx, txn_denied, topic, target);
         }
         if let Some(id) = id {
             match transaction::begin_verification(
@@ -155,13 +155,13 @@ impl ProduceState {
         state
     }
 
-    fn begin_topic(
+    fn validate_and_queue_topic(
         &mut self,
         parts: &NodeParts,
         ctx: &RequestContext,
         txn_denied: bool,
         topic: TopicProduceData,
-        appends: &mut Few<PendingAppend>,
+        appends: &mut InlineVec<PendingAppend>,
     ) {
         let (acks, replicas) = (self.acks, &parts.replicas);
         let topic_index = self.response.responses.len();
@@ -171,7 +171,7 @@ impl ProduceState {
             true => Err(ErrorCode::TransactionalIdAuthorizationFailed),
             false => ctx.check_topic_by_id_or_name(&parts.node, id, &topic.name),
         };
-        let mut entries = Few::with_capacity(topic.partition_data.len());
+        let mut entries = InlineVec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let size = data.records.as_ref().map_or(0, ottla_codec::RecordData::len);
             let records = data.records.and_then(|records| records.as_bytes().cloned());
@@ -269,15 +269,17 @@ impl ProduceState {
         }
     }
 
-    fn reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
+    fn verify_then_reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
         if self.has_null_records {
             return Reply::Close("Produce request has a partition with null records".into());
         }
-        let Some(verification) = self.verification.take() else { return self.respond(parts) };
+        let Some(verification) = self.verification.take() else {
+            return self.reply_after_appends(parts);
+        };
         let parts = parts.clone();
         Reply::Later(Box::pin(async move {
-            verification.append(&parts, &mut self).await;
-            match self.respond(&parts) {
+            verification.verify_and_append(&parts, &mut self).await;
+            match self.reply_after_appends(&parts) {
                 Reply::Later(wait) => wait.await,
                 ready => ready,
             }
@@ -285,7 +287,7 @@ impl ProduceState {
     }
 
     /// Builds the reply after all appends.
-    fn respond(self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
+    fn reply_after_appends(self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
         let Self { version, listener, acks, timeout, mut response, pending_acks, failed, .. } =
             self;
         if acks == Some(Acks::None) {
@@ -318,16 +320,16 @@ impl ProduceState {
 }
 
 /// Appends the batches of one partition.
-fn append_run(
+fn append_to_partition(
     node: &NodeContext,
     replicas: &ReplicaManager,
     partition: &Arc<Partition>,
-    run: Few<PendingAppend>,
+    run: InlineVec<PendingAppend>,
     states: &mut [ProduceState],
 ) {
     let positions =
         run.iter().map(|append| (append.request, append.position, append.batch.records.len()));
-    let positions: Few<_> = positions.collect();
+    let positions: InlineVec<_> = positions.collect();
     let batches = run.into_iter().map(|append| append.batch);
     let outcomes = partition.append_from_client(batches, node.clock.wall());
     for ((request, position, size), outcome) in positions.into_iter().zip(outcomes) {
@@ -396,7 +398,7 @@ async fn wait_for_high_watermark(
         waiter.partition.wake_at_high_watermark(waiter.appended.last_offset.next(), &wait);
     }
     // A timeout is a normal outcome: the result of each partition is checked below.
-    if tokio::time::timeout(timeout, wait.done()).await.is_err() {
+    if tokio::time::timeout(timeout, wait.wait_until_done()).await.is_err() {
         telemetry.requests.record_expired(ExpiredOperation::Produce);
     }
     for PendingAck { partition, position, appended } in pending_acks {
@@ -404,7 +406,7 @@ async fn wait_for_high_watermark(
         if let Err(code) = partition.check_committed(&appended) {
             // Kafka clients do not look for a new leader after a timeout. If this broker has lost contact with the
             // controller, another broker may be the leader, so return an error that triggers a metadata refresh.
-            let may_be_stale_leader = code == ErrorCode::RequestTimedOut && node.is_isolated();
+            let may_be_stale_leader = code == ErrorCode::RequestTimedOut && node.may_be_fenced();
             let code = if may_be_stale_leader { ErrorCode::NotLeaderOrFollower } else { code };
             entry.error_code = code.code();
         }

@@ -28,7 +28,7 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
     match ctx.api {
         ApiKey::Produce => serve(parts, ctx, body, api::produce::handle),
         ApiKey::Fetch => {
-            serve_with_sender(parts, ctx, body, api::fetch::sender, api::fetch::handle)
+            serve_with_sender(parts, ctx, body, api::fetch::request_sender, api::fetch::handle)
         }
         ApiKey::ListOffsets => serve(parts, ctx, body, api::list_offsets::handle),
         ApiKey::Metadata => serve(parts, ctx, body, api::metadata::handle),
@@ -188,7 +188,9 @@ fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
     match ctx.api {
         ApiKey::DescribeCluster => serve(parts, ctx, body, cluster::describe),
         ApiKey::Envelope => serve(parts, ctx, body, api::envelope::handle),
-        ApiKey::Fetch => serve_with_sender(parts, ctx, body, api::fetch::sender, fetch::fetch),
+        ApiKey::Fetch => {
+            serve_with_sender(parts, ctx, body, api::fetch::request_sender, fetch::fetch)
+        }
         ApiKey::FetchSnapshot => serve(parts, ctx, body, fetch::fetch_snapshot),
         ApiKey::BrokerRegistration => serve(parts, ctx, body, registration::register_broker),
         ApiKey::BrokerHeartbeat => serve(parts, ctx, body, registration::heartbeat),
@@ -206,7 +208,7 @@ fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
         ApiKey::AlterPartitionReassignments => serve(parts, ctx, body, reassign::alter),
         ApiKey::ListPartitionReassignments => serve(parts, ctx, body, reassign::list),
         ApiKey::IncrementalAlterConfigs => serve(parts, ctx, body, configs::incremental_alter),
-        ApiKey::AlterConfigs => serve(parts, ctx, body, configs::replace),
+        ApiKey::AlterConfigs => serve(parts, ctx, body, configs::legacy_alter),
         ApiKey::AlterClientQuotas => serve(parts, ctx, body, configs::alter_quotas),
         ApiKey::UpdateFeatures => serve(parts, ctx, body, cluster::update_features),
         ApiKey::DescribeQuorum => serve(parts, ctx, body, quorum::describe),

@@ -41,7 +41,7 @@ pub(crate) fn handshake(
     let now = parts.node.clock.now();
     let accepts_handshake = session.auth_state.lock().accepts_handshake(session.last_reauth, now);
     let Some(listener_auth) =
-        parts.authentication.sasl(&ctx.listener).filter(|_| accepts_handshake)
+        parts.authentication.sasl_listener_auth(&ctx.listener).filter(|_| accepts_handshake)
     else {
         let response = SaslHandshakeResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
@@ -59,7 +59,7 @@ pub(crate) fn handshake(
         AuthOutcome::Failed.record(&parts.node.metrics, &ctx.listener);
         let reason =
             format!("failed authentication: unsupported SASL mechanism {:?}", &*request.mechanism);
-        return Handled::Now(close_after(reply, reason));
+        return Handled::Now(send_then_close(reply, reason));
     };
     let mut auth_state = session.auth_state.lock();
     let previous = match &*auth_state {
@@ -105,7 +105,7 @@ fn auth_response(
     request: &SaslAuthenticateRequest,
     timer: RequestTimer,
 ) -> Handled {
-    match advance(parts, session, &ctx.connection, &request.auth_bytes) {
+    match advance_and_record_outcome(parts, session, &ctx.connection, &request.auth_bytes) {
         Ok((message, lifetime)) => {
             let lifetime = lifetime.map_or(0, |time| time.as_millis());
             let response = SaslAuthenticateResponse {
@@ -122,7 +122,7 @@ fn auth_response(
                 ..Default::default()
             };
             let auth_response =
-                close_after(dispatch::encode_response(ctx, response, timer), failure.cause);
+                send_then_close(dispatch::encode_response(ctx, response, timer), failure.cause);
             send_delayed(parts.authentication.failure_delay, auth_response)
         }
     }
@@ -155,7 +155,7 @@ fn handle_raw_message(
     connection: &ConnectionContext,
     frame: &Bytes,
 ) -> Handled {
-    match advance(parts, session, connection, frame) {
+    match advance_and_record_outcome(parts, session, connection, frame) {
         Ok((message, _)) => {
             let mut response = Frame::default();
             response.push(Part::Bytes(message.into()));
@@ -179,8 +179,10 @@ fn wait_for_key_refresh(
         &*session.auth_state.lock(),
         AuthState::Exchanging { exchange: SaslExchange::First(Mechanism::OAuth), .. }
     );
-    let listener_auth =
-        parts.authentication.sasl(&connection.listener).filter(|_| is_first_oauth_message)?;
+    let listener_auth = parts
+        .authentication
+        .sasl_listener_auth(&connection.listener)
+        .filter(|_| is_first_oauth_message)?;
     let message = OAuthMessage::parse(message).ok()?;
     listener_auth
         .issuer()?
@@ -212,7 +214,7 @@ impl AuthFailure {
 
 /// Processes the client's next SASL message. Returns the broker's reply and, once the client is authenticated, the
 /// session lifetime if it is limited.
-fn advance(
+fn advance_and_record_outcome(
     parts: &NodeParts,
     session: &ClientSession,
     connection: &ConnectionContext,
@@ -220,7 +222,7 @@ fn advance(
 ) -> Result<(Vec<u8>, Option<Duration>), AuthFailure> {
     let mut auth_state = session.auth_state.lock();
     let is_reauth = matches!(*auth_state, AuthState::Exchanging { previous: Some(_), .. });
-    let result = step(parts, &mut auth_state, connection, message);
+    let result = advance_exchange(parts, &mut auth_state, connection, message);
     let outcome = match (&*auth_state, is_reauth) {
         (AuthState::Exchanging { .. }, _) => return result,
         (AuthState::Authenticated { .. }, false) => AuthOutcome::Succeeded,
@@ -232,7 +234,7 @@ fn advance(
     result
 }
 
-fn step(
+fn advance_exchange(
     parts: &NodeParts,
     auth_state: &mut AuthState,
     connection: &ConnectionContext,
@@ -260,7 +262,7 @@ fn step(
         return Err(AuthFailure::new(text.clone(), &text));
     }
     let authentication = &parts.authentication;
-    let listener_auth = authentication.sasl(&connection.listener);
+    let listener_auth = authentication.sasl_listener_auth(&connection.listener);
     let Some(listener_auth) =
         listener_auth.filter(|listener_auth| listener_auth.mechanism(mechanism.name()).is_some())
     else {
@@ -304,7 +306,7 @@ fn step(
 }
 
 /// Closes the connection after sending the response.
-fn close_after(response: ServiceResponse, reason: String) -> ServiceResponse {
+fn send_then_close(response: ServiceResponse, reason: String) -> ServiceResponse {
     match response {
         ServiceResponse::Send(parts) => ServiceResponse::SendAndClose(parts, reason.into()),
         other => other,

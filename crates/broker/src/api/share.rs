@@ -11,7 +11,7 @@ use ottla_coordinator_service::{SHARE_TOPIC, SharePartitionManager};
 use ottla_partitions::Rejection;
 use ottla_types::{ErrorCode, TopicName};
 
-use super::outcome::{error_fields, error_response, to_wire_millis};
+use super::response_fields::{error_fields, error_response, to_wire_millis};
 use crate::parts::NodeParts;
 use crate::request::RequestContext;
 

@@ -11,7 +11,7 @@ use ottla_protocol::streams_group_describe_response::{
 };
 use ottla_protocol::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
-use super::outcome::error_response;
+use super::response_fields::error_response;
 use super::streams_group_heartbeat::{check_group, topology_topics};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};

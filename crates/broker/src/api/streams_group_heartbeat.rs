@@ -24,7 +24,7 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, TopicName};
 
-use super::outcome::{error_response, to_wire_millis};
+use super::response_fields::{error_response, to_wire_millis};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
@@ -148,7 +148,9 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
         &request.warmup_tasks,
     ]);
     let owned = lists.flat_map(|(role, list)| {
-        list.iter().flatten().flat_map(move |ids| role.of(&ids.subtopology_id, &ids.partitions))
+        list.iter()
+            .flatten()
+            .flat_map(move |ids| role.expand_to_tasks(&ids.subtopology_id, &ids.partitions))
     });
     let task_offset = |entry: &wire_request::TaskOffset| {
         (
@@ -182,7 +184,7 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
         endpoints_epoch: request.endpoint_information_epoch,
         shuts_down: request.shutdown_application,
         client_id: ctx.client_id_or_empty().to_owned(),
-        client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
+        client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupId, Request, Response, SyncGroup};
 use ottla_protocol::sync_group_request::SyncGroupRequest;
 use ottla_protocol::sync_group_response::SyncGroupResponse;
@@ -50,7 +50,7 @@ fn to_response(response: Response) -> SyncGroupResponse {
         unreachable!("expected a SyncGroup response")
     };
     SyncGroupResponse {
-        error_code: group_code(synced.error),
+        error_code: group_wire_code(synced.error),
         protocol_type: synced.protocol_type.as_deref().map(Str::from),
         protocol_name: synced.protocol_name.as_deref().map(Str::from),
         assignment: synced.assignment,

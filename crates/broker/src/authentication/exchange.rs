@@ -255,7 +255,7 @@ fn verify_oauth_token(
 ) -> Result<AuthenticatedUser, OAuthError> {
     let message = OAuthMessage::parse(message)?;
     let token = match (context.issuer, context.modules.first()) {
-        (Some(issuer), _) => issuer.check(message.token.expose(), context.now)?,
+        (Some(issuer), _) => issuer.validate_token(message.token.expose(), context.now)?,
         (None, Some(module)) => {
             UnsecuredTokens::from_module(module)?.check(message.token.expose(), context.now)?
         }

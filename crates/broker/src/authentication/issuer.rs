@@ -88,7 +88,11 @@ impl Issuer {
     }
 
     /// Validates a token.
-    pub(crate) fn check(&self, token: &str, now: WallTime) -> Result<OAuthToken, OAuthError> {
+    pub(crate) fn validate_token(
+        &self,
+        token: &str,
+        now: WallTime,
+    ) -> Result<OAuthToken, OAuthError> {
         let keys = self.keys.load();
         let keys = keys.as_ref().ok_or_else(|| {
             OAuthError::Token(format!("the JWKS has not been fetched from {} yet", self.endpoint))
@@ -108,7 +112,7 @@ impl Issuer {
             return None;
         }
         let mut fetch_count = self.fetch_count.subscribe();
-        let due = self.refresh.lock().hurry(now.mono);
+        let due = self.refresh.lock().expedite(now.mono);
         self.wakeup.notify_one();
         (due.since(now.mono) < KEY_WAIT_TIMEOUT).then_some(async move {
             // If nothing is fetched in time, the token is rejected.
@@ -119,7 +123,7 @@ impl Issuer {
     /// Refreshes the JWKS whenever a fetch is due.
     pub(crate) async fn refresh_keys(self: Arc<Self>, clock: Clock) {
         loop {
-            let wait = clock.until(self.refresh.lock().due());
+            let wait = clock.time_until(self.refresh.lock().due());
             if wait.is_zero() {
                 self.fetch(clock).await;
                 continue;
@@ -135,7 +139,7 @@ impl Issuer {
         let (listener, from) = (&self.listener, &self.endpoint);
         let document = from.get().await;
         let document = document.map_err(|error| {
-            format!("{}{}", ottla_types::with_causes(&error), certificate_hint(&error))
+            format!("{}{}", ottla_types::format_with_causes(&error), certificate_hint(&error))
         });
         let keys = document.and_then(|document| {
             JsonWebKeys::parse(&String::from_utf8_lossy(&document))
@@ -149,11 +153,11 @@ impl Issuer {
                     tracing::info!(%listener, %from, keys = keys.len(), "loaded the JWKS");
                     self.keys.store(Some(Arc::new(keys)));
                 }
-                self.refresh.lock().fetched(is_changed, clock.now());
+                self.refresh.lock().record_success(is_changed, clock.now());
                 self.fetch_count.send_modify(|count| *count += 1);
             }
             Err(error) => {
-                let failures = self.refresh.lock().failed(clock.now());
+                let failures = self.refresh.lock().record_failure(clock.now());
                 // Avoid logging every attempt during a long outage.
                 if !failures.is_power_of_two() {
                     return;

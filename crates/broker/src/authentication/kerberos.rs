@@ -72,11 +72,11 @@ impl GssapiState {
                 }
                 // A client that does not request mutual authentication gets no token back.
                 if step.message.is_empty() {
-                    return layer_offer(context);
+                    return offer_security_layer(context);
                 }
                 Ok(GssapiStep::Next(Self::Ack(context), step.message))
             }
-            Self::Ack(context) if message.is_empty() => layer_offer(context),
+            Self::Ack(context) if message.is_empty() => offer_security_layer(context),
             Self::Ack(_) => Err("expected an empty message from the client".to_owned()),
             Self::LayerChoice(mut context) => {
                 let choice = context.unwrap(message).map_err(|error| error.to_string())?;
@@ -96,7 +96,7 @@ impl GssapiState {
     }
 }
 
-fn layer_offer(mut context: GssContext) -> Result<GssapiStep, String> {
+fn offer_security_layer(mut context: GssContext) -> Result<GssapiStep, String> {
     let layer_offer = context.wrap(&SECURITY_LAYER_OFFER).map_err(|error| error.to_string())?;
     Ok(GssapiStep::Next(GssapiState::LayerChoice(context), layer_offer))
 }

@@ -47,7 +47,7 @@ impl AclStore {
         added: impl IntoIterator<Item = (Uuid, Acl)>,
     ) {
         let mut collected = self.collected.lock();
-        collected.change(removed, added);
+        collected.apply_changes(removed, added);
         if self.is_loaded() {
             self.current.store(Arc::new(AclState::Loaded(collected.clone())));
         }
@@ -64,7 +64,7 @@ impl AclStore {
         matches!(**self.current(), AclState::Loaded(_))
     }
 
-    pub(super) async fn loaded(&self) {
+    pub(super) async fn wait_until_loaded(&self) {
         // This cannot fail: the store owns the sender.
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
     }

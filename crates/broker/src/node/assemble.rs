@@ -152,7 +152,7 @@ pub(super) fn start_controller_tasks(
             replicas: parts.replicas.clone(),
             forwarder: forwarder.clone(),
             listeners: advertised,
-            previous_epoch: parts.replicas.directories.previous_epoch(),
+            previous_epoch: parts.replicas.directories.clean_shutdown_epoch(),
         })
     });
     (lifecycle, tasks)

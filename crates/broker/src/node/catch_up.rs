@@ -31,7 +31,8 @@ pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
     let controller = image.controllers().get(&node.id());
     // The active controller, and a controller that cannot register in this metadata version, instead check that the
     // image has reached the current leader epoch.
-    let relies_on_epoch = status.active || !node.is_broker() && !version.controller_registration();
+    let relies_on_epoch =
+        status.active || !node.is_broker() && !version.supports_controller_registration();
     image.is_registered(node.id(), incarnation)
         || controller.is_some_and(|registration| registration.incarnation == incarnation)
         || relies_on_epoch && status.leader.is_some() && image.epoch() == status.epoch

@@ -8,7 +8,7 @@ use ottla_config::{BrokerConfig, RawConfigs, RevocationConfig};
 use ottla_metrics::{Registry, label, table};
 use ottla_node_context::{ListenerSecurityError, tls_settings};
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
-use ottla_types::{WallTime, with_causes};
+use ottla_types::{WallTime, format_with_causes};
 use tokio::task::JoinHandle;
 
 use super::catch_up::has_caught_up;
@@ -82,7 +82,7 @@ fn warn_about_ignored_suites(listener: &str, settings: &TlsSettings) {
 
 /// Applies changed TLS settings and loads the certificates of added listeners. Returns the names of the listeners for
 /// which this failed; they keep their previous certificates.
-pub(super) fn apply(
+pub(super) fn apply_tls_settings(
     parts: &NodeParts,
     config: &BrokerConfig,
     texts: &RawConfigs,
@@ -142,7 +142,7 @@ fn log_reload(listener: &str, reloaded: Result<bool, TlsError>) {
         Ok(true) => tracing::info!(%listener, "reloaded TLS certificates"),
         Ok(false) => {}
         Err(error) => {
-            tracing::error!(%listener, error = %with_causes(&error), "failed to reload TLS certificates; keeping the previous ones")
+            tracing::error!(%listener, error = %format_with_causes(&error), "failed to reload TLS certificates; keeping the previous ones")
         }
     }
 }
@@ -152,7 +152,7 @@ fn register_expiry_metrics(certificates: &Certificates, registry: &Registry) {
     for (listener, tls) in certificates {
         let (tls, labels) =
             (Arc::downgrade(tls), label::ListenerName { listener: listener.as_str() });
-        registry.computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
+        registry.register_computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
             tls.upgrade()
                 .and_then(|tls| tls.certificate())
                 .map_or(f64::NAN, |certificate| to_epoch_seconds(certificate.expires))
@@ -166,7 +166,7 @@ fn to_epoch_seconds(time: WallTime) -> f64 {
 }
 
 /// Periodically reloads changed certificate files for new connections, and warns about expiring certificates.
-pub(super) fn watch(parts: &Arc<NodeParts>) -> JoinHandle<()> {
+pub(super) fn spawn_reload_task(parts: &Arc<NodeParts>) -> JoinHandle<()> {
     register_expiry_metrics(&parts.certificates.load(), &parts.node.metrics);
     let parts = parts.clone();
     tokio::spawn(async move {
@@ -212,7 +212,9 @@ fn warn_about_expiry(parts: &NodeParts, warnings: &mut ExpiryWarnings) {
                 continue;
             };
             let issuer = crl.issuer();
-            if warnings.is_due(&format!("{listener} {issuer} {}", next_update < now), now) {
+            if warnings
+                .mark_logged_if_due(&format!("{listener} {issuer} {}", next_update < now), now)
+            {
                 let state = if next_update < now { "has expired" } else { "expires within a day" };
                 tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates from this \
                      CA will be rejected");
@@ -241,11 +243,11 @@ struct ExpiryWarnings(BTreeMap<String, WallTime>);
 impl ExpiryWarnings {
     /// Returns the remaining days if a warning is due.
     fn days_left_if_due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
-        (days < RENEWAL_DAYS && self.is_due(listener, now)).then_some(days)
+        (days < RENEWAL_DAYS && self.mark_logged_if_due(listener, now)).then_some(days)
     }
 
     /// Whether the warning with this key is due. If so, it is marked as logged.
-    fn is_due(&mut self, key: &str, now: WallTime) -> bool {
+    fn mark_logged_if_due(&mut self, key: &str, now: WallTime) -> bool {
         let is_due = self.0.get(key).is_none_or(|logged| logged.plus(WARNING_INTERVAL) <= now);
         if is_due {
             self.0.insert(key.to_owned(), now);

@@ -7,7 +7,7 @@ use ottla_config::{BrokerConfig, Listener};
 use ottla_metadata_service::lifecycle::AdvertisedListener;
 use ottla_net::{ListenersHandle, run_blocking};
 use ottla_tls::ServerTls;
-use ottla_types::with_causes;
+use ottla_types::format_with_causes;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -31,7 +31,7 @@ pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Resu
     let mut added =
         changed.listeners.all.iter().filter(is_added).filter(|it| !reuses_removed_port(it));
     added.try_for_each(|listener| {
-        bind_one(changed, listener, None).map(drop).map_err(|error| with_causes(&error))
+        bind_one(changed, listener, None).map(drop).map_err(|error| format_with_causes(&error))
     })
 }
 
@@ -118,7 +118,7 @@ impl ListenerReconciler {
             tracing::info!(listener = removed.name, "closed the listener and its connections");
         }
         for (listener, tls) in desired.iter().filter(|it| !contains_listener(&previous, it)) {
-            match run_blocking(|| self.add(&config, listener, tls.clone())) {
+            match run_blocking(|| self.open_listener(&config, listener, tls.clone())) {
                 Ok(()) => {
                     self.open.push((listener.clone(), tls.clone()));
                     is_changed = true;
@@ -140,7 +140,7 @@ impl ListenerReconciler {
         self.open.len() == desired.len()
     }
 
-    fn add(
+    fn open_listener(
         &self,
         config: &BrokerConfig,
         listener: &Listener,
@@ -150,7 +150,7 @@ impl ListenerReconciler {
         if listener.protocol.has_tls() != tls.is_some() {
             return Err("its security settings have not been applied".to_owned());
         }
-        let bound = bind_one(config, listener, tls).map_err(|error| with_causes(&error))?;
+        let bound = bind_one(config, listener, tls).map_err(|error| format_with_causes(&error))?;
         tracing::info!("listening on {} ({name})", bound.address());
         if config.listeners.advertised.iter().all(|it| it.name != *name) {
             tracing::warn!(

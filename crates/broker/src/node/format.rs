@@ -7,7 +7,7 @@ use ottla_log::{FsStorage, LogDirectory};
 use ottla_metadata::Bootstrap;
 use ottla_node_context::Clock;
 use ottla_partitions::{ConfiguredDirectory, OpenedDirectory};
-use ottla_types::{Blame, DirectoryId};
+use ottla_types::{DirectoryId, ErrorOrigin};
 
 use super::StartError;
 use crate::storage::{self, FormatOptions, InitialVoterSource, StorageError};
@@ -107,7 +107,7 @@ pub(super) fn take_clean_shutdown_markers(
 /// that release would assume a crash, and the broker would lose its status as an eligible leader replica.
 pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], error: &StartError) {
     let is_other_release =
-        matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
+        matches!(error, StartError::Quorum(error) if error.blame() == ErrorOrigin::Operator);
     if !is_other_release && !matches!(error, StartError::Level(_)) {
         return;
     }
@@ -122,7 +122,7 @@ pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], er
 
 /// Sorts the directories into `log.dirs` order. Also returns the dedicated metadata log directory, if any, which must
 /// stay open to hold its lock.
-pub(super) fn in_configured_order(
+pub(super) fn sort_by_log_dirs_order(
     config: &BrokerConfig,
     mut directories: Vec<OpenedDirectory>,
     mut failed: Vec<(String, std::io::Error)>,

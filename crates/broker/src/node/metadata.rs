@@ -85,7 +85,7 @@ pub(super) fn open_metadata(
         return Ok(OpenedMetadata { disk: files, replica_key, role });
     }
     let quorum = Quorum::open(quorum_config(config, bound, cluster_id, replica_key), &disk, now)?;
-    if quorum.adopted() {
+    if quorum.has_adopted_directory() {
         tracing::info!("taking over a metadata log written by another Kafka implementation");
     }
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
@@ -191,7 +191,7 @@ fn controller_config(config: &BrokerConfig, cluster_id: &str) -> ControllerConfi
 /// Applies a new image to configs, ACLs, partitions and coordinators, then publishes it to the request handlers. `last`
 /// is the last image that was applied to partitions; returns whether this one was. A broker's partitions skip images
 /// until one contains this process's registration, because older images may show leaderships that it has lost.
-pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage) -> bool {
+pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &SharedImage) -> bool {
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
     parts.replicas.directories.add_retries(&mut delta, image);
@@ -215,7 +215,7 @@ pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage)
         apply_configs(parts, settings, image, own_configs_written);
         parts.authorization.apply(settings);
         if applies_to_partitions && node.is_broker() {
-            parts.replicas.apply(&delta, image);
+            parts.replicas.apply_metadata(&delta, image);
             parts.coordinators.apply(&delta, image);
         }
     }
@@ -228,14 +228,14 @@ pub(super) fn spawn_partition_retries(parts: &NodeParts, publisher: Publisher) -
     let directories = parts.replicas.directories.clone();
     tokio::spawn(async move {
         loop {
-            directories.retry_due().await;
+            directories.wait_for_due_retries().await;
             publisher.republish();
         }
     })
 }
 
 /// Starts the task that maintains the reserved space of a dedicated metadata log directory.
-pub(super) fn maintain_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
+pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHandle<()> {
     let (reserve, dir) =
         (directory.log.reserve().clone(), directory.log.path().display().to_string());
     tokio::spawn(async move {
@@ -247,7 +247,7 @@ pub(super) fn maintain_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
             {
                 return tracing::error!(dir, %error, "failed to reserve space for the metadata log");
             }
-            match (std::mem::replace(&mut was_full, reserve.is_full()), was_full) {
+            match (std::mem::replace(&mut was_full, reserve.is_disk_full()), was_full) {
                 (false, true) => tracing::error!(
                     dir,
                     "the disk is full or its quota is exceeded, and the metadata log is using its reserved \
@@ -293,7 +293,7 @@ fn apply_own_configs(parts: &NodeParts, image: &ClusterImage) {
             parts.replicas.directories.set_cordoned(&config.dirs.cordoned_log_dirs);
             let previous = node.config.swap(Arc::new(config));
             if let Some(controller) = &parts.controller {
-                controller.set_rules(Box::new(NodeConfigRules::new(layers.clone())));
+                controller.set_config_rules(Box::new(NodeConfigRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
             apply_security(parts);

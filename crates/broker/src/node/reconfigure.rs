@@ -15,7 +15,7 @@ use ottla_config::{
 use ottla_net::run_blocking;
 use ottla_node_context::{OutgoingSecurity, tls_settings};
 use ottla_tls::{ServerTls, TlsError};
-use ottla_types::with_causes;
+use ottla_types::format_with_causes;
 
 use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
@@ -86,7 +86,7 @@ pub(crate) fn validate_security(
     // Withhold an error that may quote a config provider's value, or a client could read any secret that the provider
     // can. This covers all configs, not only the request's, because a change can activate one that was stored earlier.
     let may_leak = |key: &str| {
-        if is_resolved { may_be_quoted(key, layers.texts()) } else { !is_sensitive(key) }
+        if is_resolved { may_appear_in_errors(key, layers.texts()) } else { !is_sensitive(key) }
     };
     let mut references =
         layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|it| it.0);
@@ -101,7 +101,7 @@ pub(crate) fn validate_security(
 
 /// Whether a validation error may quote part of this config's value. Errors may quote the JAAS options of OAUTHBEARER
 /// and GSSAPI, which include paths.
-fn may_be_quoted(key: &str, texts: &RawConfigs) -> bool {
+fn may_appear_in_errors(key: &str, texts: &RawConfigs) -> bool {
     // If a listener name contains a dot, the SASL mechanism cannot be reliably parsed from the key.
     let is_ambiguous =
         texts.get("listener.security.protocol.map").is_some_and(|map| map.contains('.'));
@@ -165,8 +165,9 @@ fn validate_certificates(
             }
             Ok(())
         };
-        check()
-            .map_err(|error: TlsError| format!("listener {listener}: {}", with_causes(&error)))?;
+        check().map_err(|error: TlsError| {
+            format!("listener {listener}: {}", format_with_causes(&error))
+        })?;
     }
     Ok(())
 }
@@ -177,7 +178,7 @@ pub(crate) fn apply_security(parts: &NodeParts) {
     run_blocking(|| {
         let mut outdated = parts.outdated_listeners.lock();
         let config = parts.node.config.load();
-        *outdated = try_to_apply(parts).unwrap_or_else(|error| {
+        *outdated = try_apply_security(parts).unwrap_or_else(|error| {
             tracing::error!(error, "failed to apply security settings; keeping the previous ones");
             config.security.listeners.keys().cloned().collect()
         });
@@ -189,13 +190,13 @@ pub(crate) fn apply_security(parts: &NodeParts) {
 
 /// Applies the security configs, and returns the listeners whose certificates could not be applied. An error means that
 /// the configs could not be resolved or the authentication settings are invalid, which affects every secured listener.
-fn try_to_apply(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
+fn try_apply_security(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
     let awaiting = &parts.outgoing_with_static_settings;
     if !has_caught_up(parts) {
         awaiting.lock().extend(Destination::ALL);
     }
     let (config, texts) = resolve_config(parts, &parts.node.layers.load())?;
-    let mut outdated = certificates::apply(parts, &config, &texts);
+    let mut outdated = certificates::apply_tls_settings(parts, &config, &texts);
     let mut outgoing = OutgoingSecurity::clone(&parts.node.outgoing.load());
     for destination in Destination::ALL {
         let is_running = !awaiting.lock().contains(&destination);
@@ -228,15 +229,15 @@ pub(crate) async fn wait_until_listener_may_open(
     let mut ready = std::pin::pin!(ready);
     // Retry while waiting, because a broker stays fenced, and so never becomes ready, while a listener is outdated.
     while tokio::time::timeout(RETRY_INTERVAL, &mut ready).await.is_err() {
-        retry_if_outdated(parts, listener);
+        reapply_security_if_failed(parts, listener);
     }
-    while retry_if_outdated(parts, listener) {
+    while reapply_security_if_failed(parts, listener) {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Applies the security configs again if they failed for this listener. Returns whether they still fail.
-fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
+fn reapply_security_if_failed(parts: &NodeParts, listener: &str) -> bool {
     let is_outdated = || parts.outdated_listeners.lock().contains(listener);
     if is_outdated() {
         apply_security(parts);
@@ -280,7 +281,7 @@ fn outgoing_security(
             }
             tls.check_replacement(&settings, now).map(drop)
         };
-        check().map_err(|error| format!("listener {listener}: {}", with_causes(&error)))?;
+        check().map_err(|error| format!("listener {listener}: {}", format_with_causes(&error)))?;
     }
     let security = match destination {
         Destination::Brokers => OutgoingSecurity::for_brokers(config, texts),
@@ -293,7 +294,7 @@ fn resolve_config(
     parts: &NodeParts,
     layers: &Layers,
 ) -> Result<(BrokerConfig, RawConfigs), String> {
-    layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
+    layers.resolve_provider_references(&*parts.lookup).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -301,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_passwords_and_keys_are_never_quoted() {
+    fn only_passwords_and_keys_never_appear_in_errors() {
         for (listener, key, expected) in [
             ("A", "ssl.keystore.location", true),
             ("A", "ssl.keystore.password", false),
@@ -312,7 +313,7 @@ mod tests {
         ] {
             let map = ("listener.security.protocol.map".into(), format!("{listener}:SASL_SSL"));
             let key = format!("listener.name.{}.{key}", listener.to_lowercase());
-            assert_eq!(may_be_quoted(&key, &[map].into()), expected, "{key}");
+            assert_eq!(may_appear_in_errors(&key, &[map].into()), expected, "{key}");
         }
     }
 }

@@ -42,5 +42,5 @@ pub(super) fn start_refresh_tasks(parts: &Arc<NodeParts>) -> impl Iterator<Item 
         tokio::spawn(
             async move { task_parts.authentication.refresh_keys(task_parts.node.clock).await },
         );
-    [certificates::watch(parts), keys].into_iter()
+    [certificates::spawn_reload_task(parts), keys].into_iter()
 }

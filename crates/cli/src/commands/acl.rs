@@ -10,7 +10,7 @@ use ottla_auth::{
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
@@ -68,7 +68,7 @@ impl ResourceArgs {
     }
 
     /// Returns the selected resource. If there is none, fails with a usage error that suggests `ottla acl {example}`.
-    fn required(&self, example: &str) -> Result<(ResourceType, &str), Failure> {
+    fn require_resource(&self, example: &str) -> Result<(ResourceType, &str), Failure> {
         self.resource().ok_or_else(|| {
             let message =
                 "missing resource: specify --topic, --group, --transactional-id or --cluster";
@@ -113,7 +113,7 @@ fn parse_principal(user: &str) -> Principal {
 impl AclArgs {
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         let example = "grant alice read describe --topic orders";
-        let (resource_type, name) = self.resource.required(example)?;
+        let (resource_type, name) = self.resource.require_resource(example)?;
         let principal = parse_principal(&self.user);
         let acl = |operation: &Operation| Acl {
             resource_type,
@@ -182,18 +182,18 @@ pub(crate) async fn run(
                 principal,
                 ..AclFilter::default()
             };
-            let mut acls = admin(connection)?.describe_acls(&filter).await?;
+            let mut acls = create_admin(connection)?.describe_acls(&filter).await?;
             acls.sort();
             terminal.print_rows(acls.iter().map(AclRow::new).collect::<Vec<_>>(), "No ACLs.")?;
         }
         AclCommand::Grant(args) => {
-            let created = admin(connection)?.create_acls(&args.acls()?).await?;
+            let created = create_admin(connection)?.create_acls(&args.acls()?).await?;
             created.into_iter().collect::<Result<Vec<()>, _>>()?;
         }
         AclCommand::Revoke(args) => {
             let acls = args.acls()?;
             let filters: Vec<AclFilter> = acls.iter().map(exact_filter).collect();
-            let deleted = admin(connection)?.delete_acls(&filters).await?;
+            let deleted = create_admin(connection)?.delete_acls(&filters).await?;
             let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
             if let Some((acl, _)) =
                 acls.iter().zip(&deleted).find(|(_, removed)| removed.is_empty())

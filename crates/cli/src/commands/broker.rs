@@ -10,9 +10,9 @@ use super::reassignment::{
     ExecutionMode, PlacementPlanner, PlannedReassignment, execute_throttled,
 };
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, or_dash};
+use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -66,7 +66,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         BrokerCommand::List => list(&admin, terminal).await,
         BrokerCommand::Describe { id } => describe(&admin, NodeId(id), terminal).await,
@@ -127,7 +127,7 @@ impl TableRow for Broker {
         vec![
             self.id.to_string(),
             self.address.clone(),
-            or_dash(self.rack.clone()),
+            format_or_dash(self.rack.clone()),
             self.state().to_owned(),
             self.leaders.to_string(),
             self.replicas.to_string(),
@@ -173,7 +173,7 @@ impl Render for BrokerDescription {
         let broker = &self.broker;
         text.field("broker", broker.id.to_string());
         text.field("address", &broker.address);
-        text.field("rack", or_dash(broker.rack.clone()));
+        text.field("rack", format_or_dash(broker.rack.clone()));
         text.field("state", broker.state());
         text.field("leaders", broker.leaders.to_string());
         text.field("replicas", broker.replicas.to_string());
@@ -188,7 +188,7 @@ impl Render for BrokerDescription {
                 directory.path.clone(),
                 directory.replicas.to_string(),
                 format_bytes(directory.used_bytes),
-                or_dash(directory.usable_bytes.map(format_bytes)),
+                format_or_dash(directory.usable_bytes.map(format_bytes)),
                 directory.error.clone().unwrap_or_else(|| "ok".to_owned()),
             ]);
         }

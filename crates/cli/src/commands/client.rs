@@ -46,11 +46,11 @@ pub(super) struct Connection {
     connected_seconds: u64,
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
-    apis: Vec<Api>,
+    apis: Vec<ApiUsage>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Api {
+struct ApiUsage {
     key: i16,
     name: String,
     versions: Vec<u32>,
@@ -136,10 +136,10 @@ impl Render for ClientDetails {
 pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
         ClientCommand::List(ListArgs { http }) => {
-            terminal.print(&group_by_client(&connections(&http).await?))?;
+            terminal.print(&group_by_client(&fetch_connections(&http).await?))?;
         }
         ClientCommand::Show { client, http } => {
-            let mut connections = connections(&http).await?;
+            let mut connections = fetch_connections(&http).await?;
             connections.retain(|connection| connection.client_id.contains(&client));
             if connections.is_empty() {
                 let message = format!("no client matching `{client}` is connected to this node");
@@ -155,7 +155,7 @@ pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Ex
 }
 
 /// Fetches a node's connections.
-pub(super) async fn connections(http: &HttpArgs) -> Result<Vec<Connection>, Failure> {
+pub(super) async fn fetch_connections(http: &HttpArgs) -> Result<Vec<Connection>, Failure> {
     let response = http.send("/clients", None).await?;
     serde_json::from_slice(&response).map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to parse the client list: {error}"))

@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_feature_level};
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, or_dash};
+use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -65,9 +65,9 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
-        ClusterCommand::Info => info(&admin, terminal).await?,
+        ClusterCommand::Info => show_info(&admin, terminal).await?,
         ClusterCommand::Health => return health::run(&admin, terminal).await,
         ClusterCommand::Id => {
             let id = admin.describe_cluster().await?.id;
@@ -85,8 +85,8 @@ pub(crate) async fn run(
         }
         ClusterCommand::Upgrade(command) => upgrade::run(command, &admin, terminal).await?,
         ClusterCommand::Roll(args) => return roll::run(&args, &admin, terminal).await,
-        ClusterCommand::ApiVersions => api_versions(&admin, terminal).await?,
-        ClusterCommand::LogDirs { broker } => return log_dirs(&admin, broker, terminal).await,
+        ClusterCommand::ApiVersions => show_api_versions(&admin, terminal).await?,
+        ClusterCommand::LogDirs { broker } => return show_log_dirs(&admin, broker, terminal).await,
     }
     Ok(Exit::Ok)
 }
@@ -120,7 +120,7 @@ struct Broker {
 impl Render for ClusterInfo {
     fn text(&self, text: &mut Text) {
         text.field("cluster id", &self.cluster_id);
-        text.field("controller", or_dash(self.controller));
+        text.field("controller", format_or_dash(self.controller));
         text.blank_line();
         let mut table = Table::new(&["broker", "address", "rack", "state"]);
         for broker in &self.brokers {
@@ -128,7 +128,7 @@ impl Render for ClusterInfo {
             table.row([
                 broker.id.to_string(),
                 broker.address.clone(),
-                or_dash(broker.rack.clone()),
+                format_or_dash(broker.rack.clone()),
                 state.to_owned(),
             ]);
         }
@@ -136,7 +136,7 @@ impl Render for ClusterInfo {
     }
 }
 
-async fn info(admin: &Admin, terminal: Terminal) -> Result<(), Failure> {
+async fn show_info(admin: &Admin, terminal: Terminal) -> Result<(), Failure> {
     let cluster = admin.describe_cluster().await?;
     let broker = |node: ottla_client::Node| Broker {
         id: node.id.0,
@@ -165,7 +165,7 @@ impl TableRow for FeatureRow {
     fn cells(&self) -> Vec<String> {
         let range = self.supported_min.zip(self.supported_max);
         let range = range.map(|(low, high)| format!("{low}-{high}"));
-        vec![self.feature.clone(), or_dash(self.level), or_dash(range)]
+        vec![self.feature.clone(), format_or_dash(self.level), format_or_dash(range)]
     }
 }
 
@@ -207,14 +207,14 @@ async fn set_features(
 }
 
 #[derive(Serialize)]
-struct Api {
+struct ApiVersionRow {
     key: i16,
     name: String,
     min_version: i16,
     max_version: i16,
 }
 
-impl TableRow for Api {
+impl TableRow for ApiVersionRow {
     const HEADER: &'static [&'static str] = &["key", "api", "versions"];
 
     fn cells(&self) -> Vec<String> {
@@ -223,17 +223,17 @@ impl TableRow for Api {
     }
 }
 
-async fn api_versions(admin: &Admin, terminal: Terminal) -> Result<(), Failure> {
-    let connection = admin.client().bootstrap().await?;
+async fn show_api_versions(admin: &Admin, terminal: Terminal) -> Result<(), Failure> {
+    let connection = admin.client().connect_to_any_broker().await?;
     let name = |key: i16| match ApiKey::from_key(key) {
         Some(api) => api.name().to_owned(),
         None => format!("key {key}"),
     };
-    let mut apis: Vec<Api> = connection
+    let mut apis: Vec<ApiVersionRow> = connection
         .api_versions()
         .api_keys
         .iter()
-        .map(|api| Api {
+        .map(|api| ApiVersionRow {
             key: api.api_key,
             name: name(api.api_key),
             min_version: api.min_version,
@@ -275,13 +275,17 @@ impl TableRow for LogDirRow {
             self.path.clone(),
             self.replicas.len().to_string(),
             format_bytes(used),
-            or_dash(self.usable_bytes.map(format_bytes)),
+            format_or_dash(self.usable_bytes.map(format_bytes)),
             self.error.clone().unwrap_or_else(|| state.to_owned()),
         ]
     }
 }
 
-async fn log_dirs(admin: &Admin, broker: Option<u32>, terminal: Terminal) -> Result<Exit, Failure> {
+async fn show_log_dirs(
+    admin: &Admin,
+    broker: Option<u32>,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     let brokers: Vec<NodeId> = match broker {
         Some(id) => vec![NodeId(id)],
         None => admin.describe_cluster().await?.brokers.into_iter().map(|node| node.id).collect(),

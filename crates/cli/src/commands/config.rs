@@ -11,10 +11,10 @@ use serde::Serialize;
 
 use super::topic::require_topic;
 use crate::args::{ConnectionArgs, parse_key_value};
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text};
-use crate::settings::{input, validate_config};
+use crate::settings::{read_config_sources, validate_config};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -117,7 +117,7 @@ pub(crate) struct AlterArgs {
 }
 
 impl ResourceKind {
-    fn resource(self) -> ResourceType {
+    fn resource_type(self) -> ResourceType {
         match self {
             Self::Topic => ResourceType::Topic,
             Self::Broker => ResourceType::Broker,
@@ -134,9 +134,11 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     match command {
-        ConfigCommand::Describe(args) => describe(&admin(connection)?, &args, terminal).await,
-        ConfigCommand::Alter(args) => alter(&admin(connection)?, &args, terminal).await,
-        ConfigCommand::List { kind } => list(&admin(connection)?, kind, terminal).await,
+        ConfigCommand::Describe(args) => {
+            describe(&create_admin(connection)?, &args, terminal).await
+        }
+        ConfigCommand::Alter(args) => alter(&create_admin(connection)?, &args, terminal).await,
+        ConfigCommand::List { kind } => list(&create_admin(connection)?, kind, terminal).await,
         ConfigCommand::Explain { key, config } => explain(&key, config.as_deref(), terminal),
         ConfigCommand::Keys { pattern } => list_keys(pattern.as_deref(), terminal),
         ConfigCommand::Check { file, overrides, strict, .. } => {
@@ -154,14 +156,14 @@ async fn resolve_resource(
         (_, Some(name)) => name,
         (ResourceKind::Broker, None) => "",
         (kind, None) => {
-            let kind = kind.resource().name();
+            let kind = kind.resource_type().name();
             return Err(Failure::usage(format!("missing {kind} name")));
         }
     };
     if kind == ResourceKind::Topic {
         require_topic(admin, name).await?;
     }
-    Ok(ConfigResource::new(kind.resource(), name))
+    Ok(ConfigResource::new(kind.resource_type(), name))
 }
 
 #[derive(Serialize)]
@@ -195,7 +197,7 @@ impl Render for Vec<ConfigRow> {
 }
 
 impl ConfigRow {
-    fn from_client(entry: ConfigEntry) -> Self {
+    fn from_entry(entry: ConfigEntry) -> Self {
         let synonym = |synonym: ottla_client::ConfigSynonym| {
             BTreeMap::from([
                 ("name", Some(synonym.name)),
@@ -232,8 +234,7 @@ async fn describe(admin: &Admin, args: &DescribeArgs, terminal: Terminal) -> Res
             || entry.source.is_dynamic()
             || entry.source == ottla_client::ConfigSource::StaticBroker
     };
-    let entries: Vec<_> =
-        entries.into_iter().filter(is_shown).map(ConfigRow::from_client).collect();
+    let entries: Vec<_> = entries.into_iter().filter(is_shown).map(ConfigRow::from_entry).collect();
     terminal.print(&entries)?;
     if !args.all {
         terminal.info("Default values are omitted; use --all to show them.");
@@ -310,7 +311,7 @@ async fn list(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let kinds = match kind {
-        Some(kind) => vec![kind.resource()],
+        Some(kind) => vec![kind.resource_type()],
         None => ResourceType::ALL.to_vec(),
     };
     let mut rows = Vec::new();
@@ -343,7 +344,7 @@ fn explain(key: &str, file: Option<&Path>, terminal: Terminal) -> Result<Exit, F
     let settings = match file {
         None => None,
         Some(path) => {
-            let input = input(Some(path), &[], false)?;
+            let input = read_config_sources(Some(path), &[], false)?;
             // The file may be invalid: the key is still explained, and the errors are printed after it.
             if let Err(rejected) = validate_config(&input) {
                 problems.extend(rejected.problems.iter().map(ToString::to_string));
@@ -423,7 +424,7 @@ fn check(
     strict: bool,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let input = input(Some(file), overrides, strict)?;
+    let input = read_config_sources(Some(file), overrides, strict)?;
     let (problems, notices) = match validate_config(&input) {
         Ok(loaded) => (Vec::new(), loaded.notices),
         Err(rejected) => (rejected.problems, rejected.notices),

@@ -9,16 +9,16 @@ use ottla_cli_support::Outage;
 use ottla_cli_support::Signals;
 use ottla_client::{
     Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, EndOffsets, GroupConsumer,
-    GroupOptions, OffsetSpec, Waiting,
+    GroupOptions, OffsetSpec, PendingOperation,
 };
 use ottla_types::{Offset, Timestamp};
 use serde::Serialize;
 
 use super::topic::{requested_partitions, require_topic};
 use crate::args::{ConnectionArgs, OutputFormat};
-use crate::connect::client;
+use crate::connect::create_client;
 use crate::exit::{Exit, Failure};
-use crate::format::Format;
+use crate::format::RecordFormat;
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla consume`.
@@ -98,14 +98,14 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let format = Format::parse(&args.format)?;
-    let admin = Admin::new(client(connection)?);
+    let format = RecordFormat::parse(&args.format)?;
+    let admin = Admin::new(create_client(connection)?);
     for topic in &args.topics {
         require_topic(&admin, topic).await?;
     }
     if let Some(group) = &args.group {
         // Fail after `--timeout` if the group has no coordinator, instead of waiting forever.
-        admin.client().coordinator(group).await?;
+        admin.client().connect_to_coordinator(group).await?;
     }
     let mut options = ConsumerOptions::default();
     options.read_committed = args.read_committed;
@@ -139,7 +139,7 @@ pub(crate) async fn run(
 async fn print_records(
     source: &mut RecordSource,
     args: &ConsumeArgs,
-    format: &Format,
+    format: &RecordFormat,
     mut outage: Outage,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
@@ -159,7 +159,7 @@ async fn print_records(
             excess.iter().rev().for_each(|it| member.rewind(&it.topic, it.partition, it.offset));
         }
         for record in wanted {
-            write(record, format, terminal.format(), &mut out)?;
+            write_record(record, format, terminal.format(), &mut out)?;
             remaining -= 1;
         }
         if !out.is_empty() {
@@ -193,7 +193,7 @@ async fn poll_records(
             Ok(records)
         }
         Err(error) if error.is_outage() => {
-            outage.wait(error, |text| terminal.warn(text)).await?;
+            outage.back_off(error, |text| terminal.warn(text)).await?;
             Ok(Vec::new())
         }
         Err(error) => Err(error.into()),
@@ -209,7 +209,7 @@ impl RecordSource {
     }
 
     /// Why some partitions cannot be read at the moment; others may still be readable.
-    fn stall_reason(&self) -> Option<Waiting> {
+    fn stall_reason(&self) -> Option<PendingOperation> {
         match self {
             Self::Standalone(consumer) => consumer.fetch_stall(),
             Self::GroupMember(member) => member.fetch_stall(),
@@ -230,8 +230,8 @@ impl RecordSource {
             Some(ends) => ends,
             None => {
                 let fetched = match self {
-                    Self::Standalone(consumer) => consumer.ends().await,
-                    Self::GroupMember(member) => member.ends().await,
+                    Self::Standalone(consumer) => consumer.fetch_end_offsets().await,
+                    Self::GroupMember(member) => member.fetch_end_offsets().await,
                 };
                 match fetched {
                     // The next poll reports the error.
@@ -241,8 +241,8 @@ impl RecordSource {
             }
         };
         Ok(match self {
-            Self::Standalone(consumer) => consumer.is_past(ends),
-            Self::GroupMember(member) => member.is_past(ends),
+            Self::Standalone(consumer) => consumer.has_read_up_to(ends),
+            Self::GroupMember(member) => member.has_read_up_to(ends),
         })
     }
 }
@@ -293,7 +293,7 @@ async fn standalone_consumer(
         let metadata = admin.client().topic(topic, false).await?;
         let indexes = requested_partitions(&metadata, &args.partitions)?;
         if args.partitions.is_empty() {
-            consumer.follow(&metadata);
+            consumer.auto_assign_new_partitions(&metadata);
         }
         for index in indexes {
             match position {
@@ -315,9 +315,9 @@ async fn standalone_consumer(
     Ok(consumer)
 }
 
-fn write(
+fn write_record(
     record: &ConsumedRecord,
-    format: &Format,
+    format: &RecordFormat,
     output: OutputFormat,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
@@ -403,8 +403,8 @@ mod tests {
         record.value = Some(Bytes::from_static(b"\xff"));
         record.headers = vec![(Bytes::from_static(b"h"), None)];
         let mut out = Vec::new();
-        let format = Format::parse("%v").unwrap();
-        write(&record, &format, OutputFormat::Json, &mut out).unwrap();
+        let format = RecordFormat::parse("%v").unwrap();
+        write_record(&record, &format, OutputFormat::Json, &mut out).unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "{\"topic\":\"t\",\"partition\":1,\"offset\":2,\"timestamp_ms\":3,\"key\":null,\

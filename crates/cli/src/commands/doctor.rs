@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use self::node::LocalNode;
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
@@ -149,7 +149,7 @@ pub(crate) async fn run(
     if connection.brokers_given || !lacks_client_address {
         report.brokers.clone_from(&connection.brokers);
         let bootstrap = HostPort::parse_list(&connection.brokers).unwrap_or_default();
-        let reached = cluster::check(&admin(&connection)?, node.as_ref(), &mut report).await;
+        let reached = cluster::check(&create_admin(&connection)?, node.as_ref(), &mut report).await;
         if !reached {
             for address in &bootstrap {
                 endpoint::check(address, &mut report).await;

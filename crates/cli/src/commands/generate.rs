@@ -65,14 +65,14 @@ pub(crate) struct RulesArgs {
 
 pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
-        GenerateCommand::Grafana(args) => grafana(args, terminal)?,
+        GenerateCommand::Grafana(args) => generate_dashboards(args, terminal)?,
         GenerateCommand::Man { dir } => {
             let written = std::fs::create_dir_all(dir)
                 .and_then(|()| clap_mangen::generate_to(crate::Cli::command(), dir));
             written.map_err(|error| write_error(dir, &error))?;
         }
         GenerateCommand::PrometheusRules(args) => {
-            let rules = rules::yaml(alerts::ALL, &args.runbook)?;
+            let rules = rules::render_yaml(alerts::ALL, &args.runbook)?;
             match &args.file {
                 Some(file) => write(file, &rules, terminal)?,
                 None => terminal.write_raw(rules.as_bytes())?,
@@ -82,7 +82,7 @@ pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit,
     Ok(Exit::Ok)
 }
 
-fn grafana(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
+fn generate_dashboards(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
     let find_dashboard = |name: &String| dashboards::ALL.iter().find(|it| it.name == name);
     let selected = match &args.dashboard {
         Some(name) => match find_dashboard(name) {
@@ -96,11 +96,11 @@ fn grafana(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
             std::fs::create_dir_all(dir).map_err(|error| write_error(dir, &error))?;
             for dashboard in selected {
                 let file = dir.join(format!("ottla-{}.json", dashboard.name));
-                write(&file, &grafana::json(dashboard), terminal)?;
+                write(&file, &grafana::render_json(dashboard), terminal)?;
             }
             Ok(())
         }
-        (None, [only]) => terminal.write_raw(grafana::json(only).as_bytes()),
+        (None, [only]) => terminal.write_raw(grafana::render_json(only).as_bytes()),
         (None, _) => Err(dashboard_usage_error("only one dashboard can be printed to stdout")),
     }
 }

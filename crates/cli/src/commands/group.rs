@@ -16,9 +16,9 @@ use super::group_records::{self, RecordArgs};
 use super::topic::{requested_partitions, require_topic};
 use super::{group_describe, report_failures};
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, or_dash};
+use crate::output::{Render, TableRow, Text, format_or_dash};
 use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -106,7 +106,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         GroupCommand::History(args) => group_history::run(args, terminal).await,
         GroupCommand::List => list_groups(&admin, terminal).await,
@@ -227,7 +227,7 @@ impl Render for OffsetReset {
         let mut table = Table::new(&["topic", "partition", "from", "to"]);
         for row in &self.moves {
             let partition = row.partition.to_string();
-            table.row([row.topic.clone(), partition, or_dash(row.from), row.to.to_string()]);
+            table.row([row.topic.clone(), partition, format_or_dash(row.from), row.to.to_string()]);
         }
         text.table(&table);
     }

@@ -13,7 +13,7 @@ use super::group_offsets::GroupOffsets;
 use super::group_records::{self, InFlightRow};
 use super::report_failures;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, or_dash};
+use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -82,11 +82,11 @@ impl Render for Vec<GroupReport> {
                     let cells = [
                         row.topic.clone(),
                         row.partition.to_string(),
-                        or_dash(row.committed),
-                        or_dash(row.end),
-                        or_dash(row.lag),
-                        or_dash(row.client_id.clone()),
-                        or_dash(row.member.clone()),
+                        format_or_dash(row.committed),
+                        format_or_dash(row.end),
+                        format_or_dash(row.lag),
+                        format_or_dash(row.client_id.clone()),
+                        format_or_dash(row.member.clone()),
                     ];
                     table.row(cells.into_iter().take(columns.len()));
                 }
@@ -109,7 +109,7 @@ fn render_tasks(members: &[MemberRow], text: &mut Text) {
         return;
     }
     let mut table = Table::new(&["client", "process", "active", "standby", "warm-up"]);
-    let list = |tasks: &[String]| or_dash(Some(tasks.join(" ")).filter(|it| !it.is_empty()));
+    let list = |tasks: &[String]| format_or_dash(Some(tasks.join(" ")).filter(|it| !it.is_empty()));
     for (member, it) in threads {
         table.row([
             member.client_id.clone(),
@@ -159,7 +159,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
     let owners = owners(&group);
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
     let (mut ends, mut in_flight) = (BTreeMap::new(), Vec::new());
-    for (topic, indexes) in by_topic(keys.iter().copied()) {
+    for (topic, indexes) in partitions_by_topic(keys.iter().copied()) {
         // The topic may have been deleted while the group still has offsets for it.
         for (index, end) in
             admin.list_offsets(topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
@@ -167,7 +167,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             ends.insert((topic.to_owned(), index), end.ok().and_then(|end| end.offset));
         }
     }
-    for (topic, indexes) in by_topic(committed.keys().filter(|_| is_share)) {
+    for (topic, indexes) in partitions_by_topic(committed.keys().filter(|_| is_share)) {
         in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
     }
     let offsets: Vec<OffsetRow> = keys
@@ -209,7 +209,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
     })
 }
 
-fn by_topic<'a>(
+fn partitions_by_topic<'a>(
     keys: impl Iterator<Item = &'a (String, PartitionIndex)>,
 ) -> BTreeMap<&'a str, Vec<PartitionIndex>> {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, Text, or_dash};
+use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -42,8 +42,8 @@ impl Render for Vec<Event> {
                 format_age(now.saturating_sub(Duration::from_millis(*at_ms))),
                 group.clone(),
                 change.clone(),
-                or_dash(member.as_ref()),
-                or_dash(why.as_ref()),
+                format_or_dash(member.as_ref()),
+                format_or_dash(why.as_ref()),
             ]);
         }
         text.table(&table);

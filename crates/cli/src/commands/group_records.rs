@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::group::add_group_hint;
 use super::topic::{requested_partitions, require_topic};
 use crate::exit::{Exit, Failure};
-use crate::output::{Text, or_dash};
+use crate::output::{Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -81,7 +81,7 @@ pub(super) fn render_in_flight(all: &[InFlightRow], text: &mut Text) {
     for it in all {
         let numbers = [it.partition.into(), it.records, it.oldest, it.deliveries.into()]
             .map(|it: u64| it.to_string());
-        let holder = [or_dash(it.client_id.as_ref()), or_dash(it.member.as_ref())];
+        let holder = [format_or_dash(it.client_id.as_ref()), format_or_dash(it.member.as_ref())];
         table.row([it.topic.clone()].into_iter().chain(numbers).chain(holder));
     }
     text.blank_line();

@@ -143,10 +143,10 @@ async fn run_scenarios(
         None => Plan::read(&args.file.unwrap_or_default(), &tags),
     };
     let plan = plan.map_err(to_failure)?;
-    if let Some(brokers) = plan.brokers().filter(|_| !connection.brokers_given) {
+    if let Some(brokers) = plan.bootstrap_servers().filter(|_| !connection.brokers_given) {
         brokers.clone_into(&mut connection.brokers);
     }
-    let mut options = RunOptions::new(crate::connect::options(&connection)?);
+    let mut options = RunOptions::new(crate::connect::build_client_options(&connection)?);
     let outputs =
         args.out.into_iter().chain(args.summary_export.map(|file| format!("summary={file}")));
     options.outputs = outputs
@@ -270,13 +270,12 @@ impl ProgressDisplay {
                 self.multi.suspend(|| self.terminal.info("Verifying the log."))
             }
             Event::Checking(read, sent) if self.terminal.shows_progress() => {
-                let bar =
-                    || {
-                        self.multi.add(self.terminal.progress(
-                            sent,
-                            "reading back {bar:24} {human_pos}/{human_len} records",
-                        ))
-                    };
+                let bar = || {
+                    self.multi.add(self.terminal.progress_bar(
+                        sent,
+                        "reading back {bar:24} {human_pos}/{human_len} records",
+                    ))
+                };
                 self.verify_bar.get_or_insert_with(bar).set_position(read);
             }
             _ => {}
@@ -287,7 +286,7 @@ impl ProgressDisplay {
         let width = scenarios.iter().map(|it| it.name.chars().count()).max().unwrap_or_default();
         self.bars.resize_with(scenarios.len(), || {
             self.multi
-                .add(self.terminal.progress(1000, "{prefix} {bar:16} {percent:>3}% {wide_msg}"))
+                .add(self.terminal.progress_bar(1000, "{prefix} {bar:16} {percent:>3}% {wide_msg}"))
         });
         for (bar, scenario) in self.bars.iter().zip(scenarios) {
             bar.set_prefix(format!("{:<width$}", scenario.name));

@@ -204,13 +204,13 @@ impl DumpedBatch {
             self.count,
             self.position,
             self.size,
-            crate::output::or_dash(self.leader_epoch),
+            crate::output::format_or_dash(self.leader_epoch),
             self.timestamp_type,
             self.max_timestamp_ms,
             self.compression,
         );
         if let (Some(id), Some(epoch)) = (self.producer_id, self.producer_epoch) {
-            let sequence = crate::output::or_dash(self.base_sequence);
+            let sequence = crate::output::format_or_dash(self.base_sequence);
             line.push_str(&format!(" producer {id}/{epoch} sequence {sequence}"));
         }
         for (is_set, label) in [

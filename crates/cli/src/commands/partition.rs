@@ -17,9 +17,9 @@ use super::reassignment::{
 };
 use super::report_failures;
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, list, or_dash};
+use crate::output::{TableRow, format_list, format_or_dash};
 use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
@@ -119,7 +119,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         PartitionCommand::List(args) => list_partitions(&admin, &args, terminal).await,
         PartitionCommand::Move(args) if args.cancel => cancel(&admin, &args, terminal).await,
@@ -149,11 +149,11 @@ impl TableRow for PartitionRow {
         vec![
             self.topic.clone(),
             self.partition.to_string(),
-            or_dash(self.leader),
-            list(&self.replicas),
-            list(&self.isr),
-            list(&self.adding),
-            list(&self.removing),
+            format_or_dash(self.leader),
+            format_list(&self.replicas),
+            format_list(&self.isr),
+            format_list(&self.adding),
+            format_list(&self.removing),
             self.state.to_owned(),
         ]
     }
@@ -165,7 +165,7 @@ async fn list_partitions(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let moving = reassignments(admin).await?;
+    let moving = fetch_reassignments(admin).await?;
     let mut rows = Vec::new();
     for topic in select_topics(&metadata, &args.topics)? {
         for partition in &topic.partitions {
@@ -218,7 +218,7 @@ pub(super) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassign
 }
 
 /// Ongoing reassignments by partition; empty if the broker does not support listing them.
-pub(super) async fn reassignments(
+pub(super) async fn fetch_reassignments(
     admin: &Admin,
 ) -> Result<BTreeMap<TopicPartition, Reassignment>, Failure> {
     let moving = match admin.list_reassignments(None).await {
@@ -311,7 +311,7 @@ async fn move_partitions(
 
 async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let moving = reassignments(admin).await?;
+    let moving = fetch_reassignments(admin).await?;
     let partitions = select_partitions(&metadata, args)?.into_iter();
     let cancellations: Vec<_> = partitions
         .map(|it| TopicPartition::new(args.topic.as_str(), it.index))
@@ -343,17 +343,18 @@ async fn set_throttle(
 ) -> Result<Exit, Failure> {
     if let ThrottleRate(Some(rate)) = limit {
         let moving = admin.list_reassignments(None).await?;
-        throttle::apply(admin, &throttle::moves(&moving, &[], &BTreeMap::new()), rate).await?;
+        throttle::apply(admin, &throttle::merge_moves(&moving, &[], &BTreeMap::new()), rate)
+            .await?;
         let count = pluralize(moving.len(), "reassignment");
         terminal.info(format!("throttled {count} to {rate} bytes per second per broker"));
         return Ok(Exit::Ok);
     }
     let brokers = admin.describe_cluster().await?.brokers;
-    throttle::clear_brokers(admin, brokers.iter().map(|node| node.id.to_wire())).await?;
+    throttle::clear_broker_throttles(admin, brokers.iter().map(|node| node.id.to_wire())).await?;
     let mut cleared = 0;
     for topic in admin.client().metadata(None, false).await?.topics {
         if throttle::is_throttled(admin, &topic.name).await? {
-            throttle::clear_topics(admin, [topic.name.as_str()]).await?;
+            throttle::clear_topic_throttles(admin, [topic.name.as_str()]).await?;
             cleared += 1;
         }
     }

@@ -21,7 +21,7 @@ use serde::Serialize;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::args::{ConnectionArgs, parse_key_value};
-use crate::connect::client;
+use crate::connect::create_client;
 use crate::exit::{Exit, Failure, exit_for_code};
 use crate::output::{Render, Text};
 use crate::suggest::{is_missing, with_topic_suggestion};
@@ -99,7 +99,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let client = client(connection)?;
+    let client = create_client(connection)?;
     let timeout = Duration::from_secs(connection.timeout.max(1));
     let (lines, bar) = open_input(&args, terminal)?;
     let producer = Producer::new(client.clone(), options(&args, timeout));
@@ -139,7 +139,7 @@ pub(crate) async fn run(
     if !matches!(terminal.format(), crate::args::OutputFormat::Text) {
         terminal.print(&sender.summary)?;
     } else if interrupted || terminal.shows_progress() {
-        terminal.info(format!("{} sent to {}", sender.delivered_text(), args.topic));
+        terminal.info(format!("{} sent to {}", sender.format_delivered_count(), args.topic));
     }
     Ok(if interrupted { Exit::Interrupted } else { Exit::Ok })
 }
@@ -213,7 +213,7 @@ impl LineProducer {
             }
             // After a connection error, stop waiting: the remaining records have been retried for at least as long as
             // the failed record, or are queued behind it.
-            if self.first_error.as_ref().is_some_and(|(_, error)| error.is_connection()) {
+            if self.first_error.as_ref().is_some_and(|(_, error)| error.is_connection_failure()) {
                 timeout = Duration::ZERO;
             }
         }
@@ -252,7 +252,7 @@ impl LineProducer {
         }
     }
 
-    fn delivered_text(&self) -> String {
+    fn format_delivered_count(&self) -> String {
         pluralize(self.summary.records, "record")
     }
 
@@ -274,7 +274,8 @@ impl LineProducer {
             failure.message = format!("line {line}: {}", failure.message);
         }
         if has_started {
-            failure.message = format!("{}; {} delivered", failure.message, self.delivered_text());
+            failure.message =
+                format!("{}; {} delivered", failure.message, self.format_delivered_count());
         }
         if 1 < self.unacknowledged {
             let count = self.unacknowledged;
@@ -291,7 +292,7 @@ impl LineProducer {
 
 fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
     let exit = match is_missing(error.code()) {
-        _ if error.is_connection() => Exit::Connection,
+        _ if error.is_connection_failure() => Exit::Connection,
         true => Exit::NotFound,
         false if error.code().map(exit_for_code) == Some(Exit::Denied) => Exit::Denied,
         false => Exit::Failed,
@@ -321,7 +322,7 @@ fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, Progress
                 |error| Failure::new(Exit::NotFound, format!("{}: {error}", path.display()));
             let file = File::open(path).map_err(to_failure)?;
             let len = file.metadata().map_or(0, |meta| meta.len());
-            bar = terminal.byte_progress(len);
+            bar = terminal.byte_progress_bar(len);
             Box::new(file)
         }
     };

@@ -9,9 +9,9 @@ use ottla_types::{ErrorCode, NodeId, Uuid};
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, or_dash};
+use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -104,17 +104,17 @@ struct EndpointRow {
 
 impl Render for QuorumReport {
     fn text(&self, text: &mut Text) {
-        text.field("leader", or_dash(self.leader));
-        text.field("epoch", or_dash(self.leader_epoch));
-        text.field("high watermark", or_dash(self.high_watermark));
+        text.field("leader", format_or_dash(self.leader));
+        text.field("epoch", format_or_dash(self.leader_epoch));
+        text.field("high watermark", format_or_dash(self.high_watermark));
         text.blank_line();
         let mut table = Table::new(&["node", "role", "log end", "lag", "directory"]);
         for replica in &self.replicas {
             table.row([
                 replica.id.to_string(),
                 replica.role.to_owned(),
-                or_dash(replica.log_end_offset),
-                or_dash(replica.lag),
+                format_or_dash(replica.log_end_offset),
+                format_or_dash(replica.lag),
                 replica.directory.clone(),
             ]);
         }
@@ -153,9 +153,10 @@ async fn add(
             .with_hint("Specify the server.properties of the controller to add.")
     })?;
     if !args.dry_run {
-        let added = admin(connection)?.add_voter(file.id, file.directory, &file.endpoints).await;
+        let added =
+            create_admin(connection)?.add_voter(file.id, file.directory, &file.endpoints).await;
         added.map_err(|error| match error.code() {
-            Some(ErrorCode::UnsupportedVersion) => static_quorum_failure(error),
+            Some(ErrorCode::UnsupportedVersion) => with_static_quorum_hint(error),
             Some(ErrorCode::DuplicateVoter) => Failure::from(error).with_hint(format!(
                 "If the controller was reformatted, first remove its old voter: `ottla quorum remove {}`.",
                 file.id
@@ -183,7 +184,7 @@ async fn remove(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     let quorum = admin.describe_quorum().await?;
     let voter = quorum.voters.iter().find(|voter| voter.id.0 == args.id);
     let directory = args.directory.or_else(|| voter.map(|voter| voter.directory));
@@ -197,8 +198,8 @@ async fn remove(
         let is_static = quorum.voters.iter().all(|voter| voter.directory == Uuid::ZERO);
         let removed = admin.remove_voter(NodeId(args.id), directory).await;
         removed.map_err(|error| match error.code() {
-            Some(ErrorCode::UnsupportedVersion) => static_quorum_failure(error),
-            Some(ErrorCode::InvalidRequest) if is_static => static_quorum_failure(error),
+            Some(ErrorCode::UnsupportedVersion) => with_static_quorum_hint(error),
+            Some(ErrorCode::InvalidRequest) if is_static => with_static_quorum_hint(error),
             _ => error.into(),
         })?;
     }
@@ -216,7 +217,7 @@ async fn remove(
     Ok(Exit::Ok)
 }
 
-fn static_quorum_failure(error: ClientError) -> Failure {
+fn with_static_quorum_hint(error: ClientError) -> Failure {
     Failure::from(error).with_hint(
         "The voters of a static quorum cannot be changed online. Upgrade to a dynamic quorum, which is \
          irreversible, with `ottla cluster features --upgrade kraft.version=1`.",
@@ -224,7 +225,7 @@ fn static_quorum_failure(error: ClientError) -> Failure {
 }
 
 async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let quorum = admin(connection)?.describe_quorum().await?;
+    let quorum = create_admin(connection)?.describe_quorum().await?;
     let leader = quorum.leader;
     let end = quorum.voters.iter().find(|voter| Some(voter.id) == leader);
     let end = end.and_then(|voter| voter.log_end);

@@ -6,7 +6,7 @@ use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{ConnectionArgs, parse_key_value};
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::TableRow;
@@ -139,7 +139,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         QuotaCommand::List => {
-            let found = admin(connection)?.describe_client_quotas(&[], false).await?;
+            let found = create_admin(connection)?.describe_client_quotas(&[], false).await?;
             let quotas = found.into_iter().flat_map(|entry| {
                 let entity = describe_entity(&entry.entity);
                 let set = move |(quota, limit)| QuotaRow { entity: entity.clone(), quota, limit };
@@ -158,7 +158,7 @@ pub(crate) async fn run(
                     "missing arguments: specify --user, --client or --ip, and --set or --delete";
                 return Err(Failure::new(Exit::Usage, message).with_hint(hint));
             }
-            let altered = admin(connection)?.alter_client_quotas(&entity, &changes).await;
+            let altered = create_admin(connection)?.alter_client_quotas(&entity, &changes).await;
             let unknown_key =
                 changes.iter().map(|(key, _)| *key).find(|key| !QUOTA_KEYS.contains(key));
             altered.map_err(|error| match unknown_key {

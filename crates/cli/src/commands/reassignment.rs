@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::report_failures;
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, list};
+use crate::output::{TableRow, format_list};
 use crate::terminal::Terminal;
 
 /// Maximum number of partitions in one reassignment request.
@@ -57,7 +57,7 @@ impl PlacementPlanner {
         replicas: &[NodeId],
         leaving: NodeId,
     ) -> Option<Vec<NodeId>> {
-        let chosen = self.choose(replicas, Some(leaving))?;
+        let chosen = self.assign_next_broker(replicas, Some(leaving))?;
         let substitute = |id: &NodeId| if *id == leaving { chosen } else { *id };
         Some(replicas.iter().map(substitute).collect())
     }
@@ -66,7 +66,7 @@ impl PlacementPlanner {
     pub(super) fn resize(&mut self, replicas: &[NodeId], factor: usize) -> Option<Vec<NodeId>> {
         let mut replicas = replicas.to_vec();
         while replicas.len() < factor {
-            replicas.push(self.choose(&replicas, None)?);
+            replicas.push(self.assign_next_broker(&replicas, None)?);
         }
         while factor.max(1) < replicas.len() {
             // Remove replicas on brokers that are down first, then the replica on the broker with the most replicas.
@@ -81,7 +81,11 @@ impl PlacementPlanner {
         Some(replicas)
     }
 
-    fn choose(&mut self, current: &[NodeId], leaving: Option<NodeId>) -> Option<NodeId> {
+    fn assign_next_broker(
+        &mut self,
+        current: &[NodeId],
+        leaving: Option<NodeId>,
+    ) -> Option<NodeId> {
         let staying = current.iter().filter(|id| Some(**id) != leaving);
         let racks: BTreeSet<&str> =
             staying.filter_map(|id| self.brokers.get(id)?.rack.as_deref()).collect();
@@ -133,8 +137,8 @@ impl TableRow for ReassignmentRow {
         vec![
             self.topic.clone(),
             self.partition.to_string(),
-            list(&self.from),
-            list(&self.to),
+            format_list(&self.from),
+            format_list(&self.to),
             // Scripts rely on the values in the JSON output; the table uses Kafka's terms.
             match self.state {
                 "begun" => "in progress",
@@ -161,7 +165,7 @@ pub(super) async fn execute_throttled(
     let from = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.from))).collect();
     let to: Vec<_> = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.to))).collect();
     let current = admin.list_reassignments(None).await?;
-    throttle::apply(admin, &throttle::moves(&current, &to, &from), rate).await?;
+    throttle::apply(admin, &throttle::merge_moves(&current, &to, &from), rate).await?;
     if mode != ExecutionMode::Wait {
         terminal
             .info("The throttle remains in place until you run `ottla partition throttle none`.");
@@ -171,11 +175,11 @@ pub(super) async fn execute_throttled(
     // Clear the topics' throttled replica lists, but keep the brokers' rates while other reassignments may need them. A
     // rate applies only to replicas on such a list.
     let topics: BTreeSet<&str> = plan.iter().map(|entry| entry.partition.topic.as_str()).collect();
-    throttle::clear_topics(admin, topics).await?;
+    throttle::clear_topic_throttles(admin, topics).await?;
     if admin.list_reassignments(None).await?.is_empty() {
         let brokers = plan.iter().flat_map(|entry| entry.from.iter().chain(&entry.to));
         let brokers: BTreeSet<i32> = brokers.map(|id| id.to_wire()).collect();
-        throttle::clear_brokers(admin, brokers).await?;
+        throttle::clear_broker_throttles(admin, brokers).await?;
     }
     Ok(exit)
 }
@@ -230,7 +234,7 @@ async fn wait_for_completion(
     partitions: &BTreeSet<TopicPartition>,
     terminal: Terminal,
 ) -> Result<(), Failure> {
-    let bar = terminal.progress(
+    let bar = terminal.progress_bar(
         partitions.len() as u64,
         "{wide_bar} {pos} of {len} partitions reassigned, {elapsed}; Ctrl-C only stops waiting",
     );
@@ -257,7 +261,7 @@ async fn wait_for_completion(
 }
 
 fn is_transient(error: &ClientError) -> bool {
-    error.is_retriable() || error.is_connection()
+    error.is_retriable() || error.is_connection_failure()
 }
 
 /// Determines the outcome of each reassignment: it is done if the partition has the target replicas; otherwise another

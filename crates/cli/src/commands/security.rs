@@ -21,7 +21,7 @@ use ottla_types::{Secret, WallTime};
 use serde::Serialize;
 
 use self::files::{Node, OutputFile, SecurityPlan, User};
-use crate::exit::{Exit, Failure, with_causes};
+use crate::exit::{Exit, Failure, format_with_causes};
 use crate::output::{Render, Text, shell_quote};
 use crate::terminal::Terminal;
 
@@ -106,13 +106,13 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     let cluster_id = random_uuid()?.to_string();
     let authority = Authority::new(
         &format!("CA of cluster {cluster_id}"),
-        validity(CA_VALIDITY_DAYS.unsigned_abs()),
+        backdated_validity(CA_VALIDITY_DAYS.unsigned_abs()),
     );
     let authority = authority.map_err(tls_failure)?;
     let mut plan = SecurityPlan {
         directory: path_for_properties(&directory)?,
         cluster_id,
-        authority: authority.files().clone(),
+        authority: authority.certificate_and_key().clone(),
         node_password: random_password(),
         nodes: Vec::new(),
         users: Vec::new(),
@@ -121,7 +121,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         let issued = authority.issue(
             &format!("node-{id}"),
             &files::certificate_hosts(&host),
-            validity(args.days.into()),
+            backdated_validity(args.days.into()),
         );
         plan.nodes.push(Node { id, host, port, identity: issued.map_err(tls_failure)? });
     }
@@ -140,14 +140,18 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     write_files(&directory, &plan.files())?;
     Ok(InitReport {
         days: args.days,
-        bootstrap_servers: plan.bootstrap(),
-        nodes: plan.nodes.iter().map(|node| plan.node_file(node, "server.properties")).collect(),
+        bootstrap_servers: plan.bootstrap_servers(),
+        nodes: plan
+            .nodes
+            .iter()
+            .map(|node| plan.node_file_path(node, "server.properties"))
+            .collect(),
         users: plan
             .users
             .iter()
             .map(|user| CreatedUser {
                 name: user.name.clone(),
-                directory: plan.user_file(user, ""),
+                directory: plan.user_file_path(user, ""),
             })
             .collect(),
         directory: plan.directory,
@@ -210,7 +214,7 @@ fn random_password() -> Secret {
 }
 
 /// A validity period of `days` days, backdated by an hour to allow for clock skew.
-fn validity(days: u64) -> Validity {
+fn backdated_validity(days: u64) -> Validity {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let now = WallTime::from_millis(0).plus(now);
     let days = u32::try_from(days).unwrap_or(u32::MAX);
@@ -218,7 +222,7 @@ fn validity(days: u64) -> Validity {
 }
 
 fn tls_failure(error: TlsError) -> Failure {
-    Failure::usage(with_causes(&error))
+    Failure::usage(format_with_causes(&error))
 }
 
 fn path_for_properties(path: &Path) -> Result<String, Failure> {

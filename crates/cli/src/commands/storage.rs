@@ -20,7 +20,7 @@ pub(crate) fn run(command: &StorageCommand, terminal: Terminal) -> Result<Exit, 
         StorageCommand::FeatureDependencies { features } => {
             let levels = features.iter().map(|text| parse_feature_level(text));
             let levels = levels.collect::<Result<Vec<_>, _>>()?;
-            terminal.print(&dependencies(&levels)?)?;
+            terminal.print(&feature_dependency_rows(&levels)?)?;
         }
         StorageCommand::Format(_) | StorageCommand::Info(_) => {
             return Err(Failure::usage("this command is only available in the `ottla` binary"));
@@ -61,7 +61,7 @@ impl Render for Vec<FeatureLevelRow> {
 fn version_mapping(release: Option<&str>) -> Result<Vec<FeatureLevelRow>, Failure> {
     let version = match release {
         None => MetadataVersion::LATEST,
-        Some(text) => MetadataVersion::parse(text).ok_or_else(|| unknown_release(text))?,
+        Some(text) => MetadataVersion::parse(text).ok_or_else(|| unknown_release_failure(text))?,
     };
     let metadata_version = FeatureLevelRow {
         feature: METADATA_VERSION,
@@ -76,7 +76,7 @@ fn version_mapping(release: Option<&str>) -> Result<Vec<FeatureLevelRow>, Failur
     Ok(std::iter::once(metadata_version).chain(others).collect())
 }
 
-fn unknown_release(text: &str) -> Failure {
+fn unknown_release_failure(text: &str) -> Failure {
     let known: Vec<&str> = MetadataVersion::supported().map(MetadataVersion::release).collect();
     let mut known: Vec<&str> = known;
     known.dedup();
@@ -106,13 +106,13 @@ impl Render for Vec<FeatureDependencyRow> {
     }
 }
 
-fn dependencies(levels: &[(String, i16)]) -> Result<Vec<FeatureDependencyRow>, Failure> {
+fn feature_dependency_rows(levels: &[(String, i16)]) -> Result<Vec<FeatureDependencyRow>, Failure> {
     let lookup = |(name, level): &(String, i16)| {
         let needs = if name == METADATA_VERSION {
             MetadataVersion::from_level(*level).map(|_| Vec::new())
         } else {
             let feature = Feature::from_name(name);
-            let feature = feature.ok_or_else(|| unknown_feature(name))?;
+            let feature = feature.ok_or_else(|| unknown_feature_failure(name))?;
             let found = feature.levels().iter().find(|known| known.level == *level);
             found.map(|found| found.needs.to_vec())
         };
@@ -126,7 +126,7 @@ fn dependencies(levels: &[(String, i16)]) -> Result<Vec<FeatureDependencyRow>, F
     levels.iter().map(lookup).collect()
 }
 
-fn unknown_feature(name: &str) -> Failure {
+fn unknown_feature_failure(name: &str) -> Failure {
     let names: Vec<&str> = Feature::ALL.iter().map(|feature| feature.name()).collect();
     let failure = Failure::new(Exit::NotFound, format!("unknown feature {name:?}"))
         .with_hint(format!("Features: {METADATA_VERSION}, {}.", names.join(", ")));
@@ -163,7 +163,7 @@ streams.version=1
 
     #[test]
     fn feature_dependencies_match_kafka_storage() {
-        let lookup = |name: &str, level| dependencies(&[(name.to_owned(), level)]);
+        let lookup = |name: &str, level| feature_dependency_rows(&[(name.to_owned(), level)]);
         assert_eq!(
             to_text(&lookup("eligible.leader.replicas.version", 1).unwrap()),
             "eligible.leader.replicas.version=1 requires:\n    metadata.version=23\n"

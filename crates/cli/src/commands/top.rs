@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use super::client::connections;
+use super::client::fetch_connections;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::{Render, Text, format_bytes};
@@ -83,7 +83,7 @@ impl Render for TopReport {
 }
 
 /// A snapshot of counters, keyed by kind and name.
-type Counts = BTreeMap<(CounterKind, String), u64>;
+type CounterSnapshot = BTreeMap<(CounterKind, String), u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CounterKind {
@@ -103,10 +103,10 @@ pub(crate) async fn run(args: TopArgs, terminal: Terminal) -> Result<Exit, Failu
     Ok(Exit::Ok)
 }
 
-async fn sample_counters(http: &HttpArgs) -> Result<Counts, Failure> {
+async fn sample_counters(http: &HttpArgs) -> Result<CounterSnapshot, Failure> {
     let text = http.send("/metrics", None).await?;
     let mut counts = parse_counters(&String::from_utf8_lossy(&text));
-    for connection in connections(http).await? {
+    for connection in fetch_connections(http).await? {
         let name = match connection.client_id.as_str() {
             "" => connection.address,
             id => id.to_owned(),
@@ -122,7 +122,7 @@ async fn sample_counters(http: &HttpArgs) -> Result<Counts, Failure> {
     Ok(counts)
 }
 
-fn parse_counters(text: &str) -> Counts {
+fn parse_counters(text: &str) -> CounterSnapshot {
     let kinds = [
         ("kafka_server_brokertopicmetrics_messagesin_total{", CounterKind::TopicRecords),
         ("kafka_server_brokertopicmetrics_bytesin_total{", CounterKind::TopicIn),
@@ -140,10 +140,15 @@ fn parse_counters(text: &str) -> Counts {
     text.lines().filter_map(read).collect()
 }
 
-fn build_report(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> TopReport {
+fn build_report(
+    before: &CounterSnapshot,
+    after: &CounterSnapshot,
+    seconds: u64,
+    limit: usize,
+) -> TopReport {
     let rate = |kind: CounterKind, name: &str| {
         let key = (kind, name.to_owned());
-        let value = |counts: &Counts| counts.get(&key).copied().unwrap_or_default();
+        let value = |counts: &CounterSnapshot| counts.get(&key).copied().unwrap_or_default();
         // Saturate, because a client's counters are sums over its open connections and drop when one closes.
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };

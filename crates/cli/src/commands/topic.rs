@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_key_value};
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, list, or_dash};
+use crate::output::{Render, TableRow, Text, format_list, format_or_dash};
 use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -131,7 +131,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         TopicCommand::List { internal } => list_topics(&admin, internal, terminal).await,
         TopicCommand::Describe { topics, offsets } => {
@@ -231,12 +231,12 @@ impl TopicReport {
         }
         let mut table = Table::new(&header);
         for it in &self.partitions {
-            let mut cells = vec![it.partition.to_string(), or_dash(it.leader)];
-            cells.extend([&it.replicas, &it.isr, &it.offline].map(|ids| list(ids)));
+            let mut cells = vec![it.partition.to_string(), format_or_dash(it.leader)];
+            cells.extend([&it.replicas, &it.isr, &it.offline].map(|ids| format_list(ids)));
             if with_offsets {
                 let count = it.end_offset.zip(it.start_offset);
                 let count = count.map(|(end, start)| end.saturating_sub(start));
-                cells.extend([it.start_offset, it.end_offset, count].map(or_dash));
+                cells.extend([it.start_offset, it.end_offset, count].map(format_or_dash));
             }
             table.row(cells);
         }

@@ -13,9 +13,9 @@ use serde::Serialize;
 use super::report_failures;
 use super::topic::require_topic;
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, or_dash};
+use crate::output::{Render, TableRow, Text, format_or_dash};
 use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -67,7 +67,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         TxnCommand::List => {
             let listed = admin.list_transactions().await?;
@@ -156,7 +156,7 @@ impl Render for Vec<TransactionReport> {
             if let Some(seconds) = txn.open_for_seconds {
                 text.field("open for", format!("{seconds} s"));
             }
-            text.field("partitions", crate::output::list(&txn.partitions));
+            text.field("partitions", crate::output::format_list(&txn.partitions));
         }
     }
 }
@@ -226,7 +226,7 @@ impl Render for Vec<OpenTransaction> {
                 txn.topic.clone(),
                 txn.partition.to_string(),
                 txn.from_offset.to_string(),
-                or_dash(txn.transactional_id.clone()),
+                format_or_dash(txn.transactional_id.clone()),
                 format!("{} s", txn.silent_for_seconds),
                 if txn.hangs { "yes" } else { "no" }.to_owned(),
             ]);

@@ -8,7 +8,7 @@ use ottla_types::Secret;
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
-use crate::connect::{admin, options};
+use crate::connect::{build_client_options, create_admin};
 use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
@@ -66,7 +66,7 @@ enum Mechanism {
 }
 
 impl Mechanism {
-    fn scram(self) -> ScramMechanism {
+    fn to_scram_mechanism(self) -> ScramMechanism {
         match self {
             Self::ScramSha256 => ScramMechanism::Sha256,
             Self::ScramSha512 => ScramMechanism::Sha512,
@@ -96,14 +96,14 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let admin = admin(connection)?;
+    let admin = create_admin(connection)?;
     match command {
         UserCommand::List => {
-            terminal.print_rows(credentials(&admin, &[]).await?, "No SCRAM users.")?
+            terminal.print_rows(fetch_credentials(&admin, &[]).await?, "No SCRAM users.")?
         }
         UserCommand::Add(AddArgs { user, mechanism, iterations }) => {
-            let existing = credentials(&admin, &[&user]).await?;
-            let mechanism = mechanism.scram();
+            let existing = fetch_credentials(&admin, &[&user]).await?;
+            let mechanism = mechanism.to_scram_mechanism();
             if existing.iter().any(|existing| existing.mechanism == mechanism.name()) {
                 let message = format!("user {user} already exists");
                 let hint = format!("Run `ottla user password {user}` to change the password.");
@@ -112,18 +112,18 @@ pub(crate) async fn run(
             set_password(&admin, &user, &[(mechanism, iterations)]).await?;
         }
         UserCommand::Password { user } => {
-            let existing = mechanisms(&admin, &user).await?;
+            let existing = fetch_user_mechanisms(&admin, &user).await?;
             set_password(&admin, &user, &existing).await?;
         }
         UserCommand::Delete { user, yes } => {
-            let login = options(connection)?.connection.login;
+            let login = build_client_options(connection)?.connection.login;
             if matches!(&login, Some(Login::Scram { user: current_user, .. }) if *current_user == user)
             {
                 let warning = format!("you are authenticated as {user} and will be locked out");
                 terminal.confirm_with_warning(yes, Some(&warning), "Delete this user?")?;
             }
             // A request may alter only one credential per user.
-            for (mechanism, _) in mechanisms(&admin, &user).await? {
+            for (mechanism, _) in fetch_user_mechanisms(&admin, &user).await? {
                 let deletion = [ScramAlteration::Delete(mechanism)];
                 admin.alter_scram_credentials(&user, &deletion).await?;
             }
@@ -132,7 +132,7 @@ pub(crate) async fn run(
     Ok(Exit::Ok)
 }
 
-async fn credentials(admin: &Admin, users: &[&str]) -> Result<Vec<Credential>, Failure> {
+async fn fetch_credentials(admin: &Admin, users: &[&str]) -> Result<Vec<Credential>, Failure> {
     let mut all = Vec::new();
     for (user, credentials) in admin.describe_scram_credentials(users).await? {
         all.extend(credentials?.into_iter().map(|credential| Credential {
@@ -145,8 +145,11 @@ async fn credentials(admin: &Admin, users: &[&str]) -> Result<Vec<Credential>, F
 }
 
 /// A user's SCRAM mechanisms, each with its iteration count.
-async fn mechanisms(admin: &Admin, user: &str) -> Result<Vec<(ScramMechanism, u32)>, Failure> {
-    let existing = credentials(admin, &[user]).await?;
+async fn fetch_user_mechanisms(
+    admin: &Admin,
+    user: &str,
+) -> Result<Vec<(ScramMechanism, u32)>, Failure> {
+    let existing = fetch_credentials(admin, &[user]).await?;
     let existing = existing.into_iter().filter_map(|existing| {
         let mechanism = ScramMechanism::ALL.into_iter().find(|m| m.name() == existing.mechanism)?;
         Some((mechanism, u32::try_from(existing.iterations).unwrap_or(DEFAULT_ITERATIONS)))

@@ -144,7 +144,7 @@ impl Admin {
         endpoint_type: i8,
     ) -> Result<ClusterDescription, ClientError> {
         let attempt = || async {
-            let connection = self.client.bootstrap().await?;
+            let connection = self.client.connect_to_any_broker().await?;
             let version = connection.version_of::<DescribeClusterRequest>(i16::MAX)?;
             let request = DescribeClusterRequest {
                 include_fenced_brokers: version >= 2,
@@ -275,12 +275,12 @@ impl Admin {
     /// Connects to any broker, which forwards quorum requests. If the bootstrap node is a controller (it does not
     /// support Metadata), connects to the active controller instead.
     async fn quorum_connection(&self) -> Result<Connection, ClientError> {
-        let bootstrap = self.client.bootstrap().await?;
-        if bootstrap.range(ApiKey::Metadata).is_some() {
+        let bootstrap = self.client.connect_to_any_broker().await?;
+        if bootstrap.supported_version_range(ApiKey::Metadata).is_some() {
             return Ok(bootstrap);
         }
         match self.describe_controllers().await?.controller {
-            Some(active) => self.client.node(active).await,
+            Some(active) => self.client.connect_to_broker(active).await,
             None => Ok(bootstrap),
         }
     }
@@ -291,7 +291,7 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<Vec<Feature>, ClientError> {
-        let connection = self.client.bootstrap().await?;
+        let connection = self.client.connect_to_any_broker().await?;
         let api_versions = connection.api_versions();
         let mut features: BTreeMap<&str, Feature> = BTreeMap::new();
         let empty =
@@ -367,7 +367,8 @@ impl Admin {
     /// Fails if the broker does not respond or rejects the request.
     pub async fn describe_log_dirs(&self, broker: NodeId) -> Result<Vec<LogDir>, ClientError> {
         let request = DescribeLogDirsRequest { topics: None };
-        let attempt = || async { self.client.node(broker).await?.send(&request).await };
+        let attempt =
+            || async { self.client.connect_to_broker(broker).await?.send(&request).await };
         let (response, _) = self
             .retry_idempotent("describing log directories", attempt, |response| response.error_code)
             .await?;

@@ -329,8 +329,8 @@ impl Admin {
             active
         };
         match id {
-            Some(id) => self.client.node(id).await,
-            None => self.client.bootstrap().await,
+            Some(id) => self.client.connect_to_broker(id).await,
+            None => self.client.connect_to_any_broker().await,
         }
     }
 }

@@ -104,7 +104,8 @@ impl Admin {
         let (mut groups, mut index_by_id) = (Vec::<GroupListing>::new(), HashMap::new());
         for broker in brokers {
             let request = ListGroupsRequest::default();
-            let attempt = || async { self.client.node(broker.id).await?.send(&request).await };
+            let attempt =
+                || async { self.client.connect_to_broker(broker.id).await?.send(&request).await };
             let (response, _) = self
                 .retry_idempotent("listing groups", attempt, |response| response.error_code)
                 .await?;
@@ -137,11 +138,11 @@ impl Admin {
         let attempt = || async {
             let (node, connection) = self
                 .client
-                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .find_and_connect_to_coordinator(CoordinatorType::Group, id, ConnectionMode::Shared)
                 .await?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
-            if connection.range(ApiKey::ConsumerGroupDescribe).is_some() {
+            if connection.supported_version_range(ApiKey::ConsumerGroupDescribe).is_some() {
                 let group_ids = vec![Str::from(id)];
                 let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
                 let response = connection.send(&request).await?;
@@ -193,7 +194,7 @@ impl Admin {
         assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
     ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
         let attempt = || async {
-            let connection = self.client.coordinator(id).await?;
+            let connection = self.client.connect_to_coordinator(id).await?;
             let version =
                 connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
             let mut request = OffsetFetchRequest {
@@ -271,7 +272,7 @@ impl Admin {
         };
         let timeout = self.client.options().connection.request_timeout;
         let attempt = || async {
-            let connection = self.client.coordinator(id).await?;
+            let connection = self.client.connect_to_coordinator(id).await?;
             connection.send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout).await
         };
         let code = |response: &OffsetCommitResponse| {
@@ -311,7 +312,8 @@ impl Admin {
                 partitions: partitions.iter().map(partition).collect(),
             }],
         };
-        let attempt = || async { self.client.coordinator(id).await?.send(&request).await };
+        let attempt =
+            || async { self.client.connect_to_coordinator(id).await?.send(&request).await };
         let (response, _) = self
             .retry_idempotent("deleting offsets", attempt, |response| response.error_code)
             .await?;
@@ -330,7 +332,8 @@ impl Admin {
     /// Fails if the coordinator does not respond or rejects the request.
     pub async fn delete_group(&self, id: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![Str::from(id)] };
-        let attempt = || async { self.client.coordinator(id).await?.send(&request).await };
+        let attempt =
+            || async { self.client.connect_to_coordinator(id).await?.send(&request).await };
         let code = |response: &DeleteGroupsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };

@@ -113,7 +113,7 @@ impl Admin {
 
     /// The value for a request's `timeout_ms` field: how long the broker may work on the operation.
     fn timeout_ms(&self) -> i32 {
-        millis(self.client.options().connection.request_timeout)
+        duration_to_wire_ms(self.client.options().connection.request_timeout)
     }
 }
 
@@ -144,6 +144,6 @@ fn pick_error(codes: impl IntoIterator<Item = i16>) -> i16 {
     errors.max_by_key(is_transient_code).unwrap_or_default()
 }
 
-pub(crate) fn millis(duration: Duration) -> i32 {
+pub(crate) fn duration_to_wire_ms(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

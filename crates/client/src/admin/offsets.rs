@@ -75,7 +75,7 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
                 ..ListOffsetsRequest::default()
             };
-            let response = self.client.node(leader).await?.send(&request).await?;
+            let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
@@ -115,7 +115,7 @@ impl Admin {
                 }],
                 timeout_ms: self.timeout_ms(),
             };
-            let response = self.client.node(leader).await?.send(&request).await?;
+            let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
@@ -157,7 +157,7 @@ impl Admin {
             let remaining: Vec<_> = partitions.iter().copied().filter(is_pending).collect();
             let round = async {
                 let mut round = Vec::new();
-                let (by_leader, leaderless) = self.by_leader(topic, &remaining).await?;
+                let (by_leader, leaderless) = self.group_by_leader(topic, &remaining).await?;
                 for (leader, partitions) in by_leader {
                     round.extend(send(leader, partitions).await?);
                 }
@@ -193,7 +193,7 @@ impl Admin {
     }
 
     /// Groups partitions by leader; also returns those without a leader.
-    async fn by_leader(
+    async fn group_by_leader(
         &self,
         topic: &str,
         partitions: &[PartitionIndex],

@@ -76,7 +76,7 @@ impl Admin {
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Vec<Reassignment>, ClientError> {
         let topics = partitions.map(|partitions| {
-            let grouped = by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
+            let grouped = group_by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
             let requested = grouped.into_iter().map(|(name, partition_indexes)| {
                 list::ListPartitionReassignmentsTopics { name: Str::from(name), partition_indexes }
             });
@@ -120,7 +120,7 @@ impl Admin {
             let partition_index = it.partition.to_wire();
             (it, alter::ReassignablePartition { partition_index, replicas })
         });
-        let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
+        let topics = group_by_topic(partitions).into_iter().map(|(name, partitions)| {
             alter::ReassignableTopic { name: Str::from(name), partitions }
         });
         let request = AlterPartitionReassignmentsRequest {
@@ -157,7 +157,7 @@ impl Admin {
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
         let topic_partitions = partitions.map(|partitions| {
-            let grouped = by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
+            let grouped = group_by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
             let requested = grouped.into_iter().map(|(name, partitions)| elect::TopicPartitions {
                 topic: Str::from(name),
                 partitions,
@@ -238,14 +238,15 @@ impl Admin {
             paths.entry(path).or_default().push(it);
         }
         let dirs = paths.into_iter().map(|(path, moved)| {
-            let grouped = by_topic(moved.into_iter().map(|it| (it, it.partition.to_wire())));
+            let grouped = group_by_topic(moved.into_iter().map(|it| (it, it.partition.to_wire())));
             let topics = grouped.into_iter().map(|(name, partitions)| {
                 dirs::AlterReplicaLogDirTopic { name: Str::from(name), partitions }
             });
             dirs::AlterReplicaLogDir { path: Str::from(path), topics: topics.collect() }
         });
         let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
-        let attempt = || async { self.client.node(broker).await?.send(&request).await };
+        let attempt =
+            || async { self.client.connect_to_broker(broker).await?.send(&request).await };
         let (response, _) = self.retry_idempotent("moving replicas", attempt, |_| 0).await?;
         let errors: PartitionErrors<'_> = response
             .results
@@ -268,8 +269,8 @@ impl Admin {
         let active =
             if uses_controllers { self.describe_controllers().await?.controller } else { None };
         match active {
-            Some(id) => self.client.node(id).await,
-            None => self.client.bootstrap().await,
+            Some(id) => self.client.connect_to_broker(id).await,
+            None => self.client.connect_to_any_broker().await,
         }
     }
 }
@@ -286,7 +287,7 @@ fn partition_outcome(partition: &TopicPartition, errors: &PartitionErrors<'_>) -
     (partition.clone(), result)
 }
 
-fn by_topic<'a, T>(
+fn group_by_topic<'a, T>(
     items: impl Iterator<Item = (&'a TopicPartition, T)>,
 ) -> BTreeMap<&'a str, Vec<T>> {
     let mut topics: BTreeMap<&str, Vec<T>> = BTreeMap::new();

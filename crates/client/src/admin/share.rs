@@ -71,9 +71,9 @@ impl Admin {
         let attempt = || async {
             let (node, connection) = self
                 .client
-                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .find_and_connect_to_coordinator(CoordinatorType::Group, id, ConnectionMode::Shared)
                 .await?;
-            if connection.range(ApiKey::ShareGroupDescribe).is_none() {
+            if connection.supported_version_range(ApiKey::ShareGroupDescribe).is_none() {
                 return Ok(None);
             }
             let response = connection.send(&request).await?;
@@ -115,7 +115,7 @@ impl Admin {
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
         let what = || format!("fetching the offsets of group {id}");
         let attempt = || async {
-            let response = self.client.coordinator(id).await?.send(&request).await?;
+            let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
             let mut offsets = BTreeMap::new();
@@ -168,7 +168,7 @@ impl Admin {
                 topics: vec![FetchTopic { topic_id, partitions }],
                 ..Default::default()
             };
-            let response = self.client.node(leader).await?.send(&request).await?;
+            let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
             let what = || format!("in-flight records of group {id} in {topic}");
             BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
@@ -212,7 +212,7 @@ impl Admin {
             topics: vec![AcknowledgeTopic { topic_id, partitions }],
             ..Default::default()
         };
-        let response = self.client.leader(topic, index).await?.send(&request).await?;
+        let response = self.client.connect_to_leader(topic, index).await?.send(&request).await?;
         let what = || format!("offset {offset} of {topic}-{index} in group {id}");
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -255,7 +255,7 @@ impl Admin {
             AlterShareGroupOffsetsRequest { group_id: Str::from(id), topics: topics.collect() };
         let what = || format!("altering the offsets of group {id}");
         let attempt = || async {
-            let response = self.client.coordinator(id).await?.send(&request).await?;
+            let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
             Ok(all.try_for_each(|it| {
@@ -278,7 +278,7 @@ impl Admin {
         let request = DeleteShareGroupOffsetsRequest { group_id: Str::from(id), topics };
         let what = || format!("deleting the offsets of group {id} in {topic}");
         let attempt = || async {
-            let response = self.client.coordinator(id).await?.send(&request).await?;
+            let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
             Ok(response.responses.iter().try_for_each(|it| {
                 BrokerError::check(it.error_code, it.error_message.as_deref(), what)

@@ -82,9 +82,9 @@ impl Admin {
         let attempt = || async {
             let (node, connection) = self
                 .client
-                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .find_and_connect_to_coordinator(CoordinatorType::Group, id, ConnectionMode::Shared)
                 .await?;
-            if connection.range(ApiKey::StreamsGroupDescribe).is_none() {
+            if connection.supported_version_range(ApiKey::StreamsGroupDescribe).is_none() {
                 return Ok(None);
             }
             let response = connection.send(&request).await?;

@@ -150,7 +150,7 @@ impl Admin {
         names: &[&str],
     ) -> Result<Vec<Result<(), BrokerError>>, ClientError> {
         let attempt = || async {
-            let connection = self.client.bootstrap().await?;
+            let connection = self.client.connect_to_any_broker().await?;
             let uses_topic_states = connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= 6;
             let mut request =
                 DeleteTopicsRequest { timeout_ms: self.timeout_ms(), ..Default::default() };

@@ -113,7 +113,8 @@ impl Admin {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
         let mut listings = BTreeMap::new();
         for broker in brokers {
-            let attempt = || async { self.client.node(broker.id).await?.send(&request).await };
+            let attempt =
+                || async { self.client.connect_to_broker(broker.id).await?.send(&request).await };
             let (response, _) = self
                 .retry_idempotent("listing transactions", attempt, |response| response.error_code)
                 .await?;
@@ -144,7 +145,11 @@ impl Admin {
         let attempt = || async {
             let (coordinator, connection) = self
                 .client
-                .coordinator_node(CoordinatorType::Transaction, id, ConnectionMode::Shared)
+                .find_and_connect_to_coordinator(
+                    CoordinatorType::Transaction,
+                    id,
+                    ConnectionMode::Shared,
+                )
                 .await?;
             let request = DescribeTransactionsRequest { transactional_ids: vec![Str::from(id)] };
             let response = connection.send(&request).await?;
@@ -201,8 +206,10 @@ impl Admin {
                 }],
             };
             let connection = match broker {
-                Some(broker) => self.client.node(broker).await?,
-                None => self.client.leader(&partition.topic, partition.partition).await?,
+                Some(broker) => self.client.connect_to_broker(broker).await?,
+                None => {
+                    self.client.connect_to_leader(&partition.topic, partition.partition).await?
+                }
             };
             let response = connection.send(&request).await?;
             let what = || format!("producers of {partition}");
@@ -248,7 +255,8 @@ impl Admin {
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..WritableTxnMarker::default()
         };
-        let connection = self.client.leader(&partition.topic, partition.partition).await?;
+        let connection =
+            self.client.connect_to_leader(&partition.topic, partition.partition).await?;
         let response = connection.send(&WriteTxnMarkersRequest { markers: vec![marker] }).await?;
         let what = || format!("the transaction in {partition}");
         let results = response.markers.iter().flat_map(|marker| &marker.topics);
@@ -265,7 +273,11 @@ impl Admin {
         let attempt = || async {
             let (_, connection) = self
                 .client
-                .coordinator_node(CoordinatorType::Transaction, id, ConnectionMode::Shared)
+                .find_and_connect_to_coordinator(
+                    CoordinatorType::Transaction,
+                    id,
+                    ConnectionMode::Shared,
+                )
                 .await?;
             let request = InitProducerIdRequest {
                 transactional_id: Some(Str::from(id)),

@@ -9,7 +9,7 @@ use ottla_protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use ottla_types::Offset;
 
 use super::{ConsumerOptions, PartitionKey};
-use crate::admin::millis;
+use crate::admin::duration_to_wire_ms;
 use crate::connection::Connection;
 
 /// The partitions of a fetch, with their fetch offsets.
@@ -41,7 +41,7 @@ impl FetchSession {
         // A full fetch has epoch 0, which makes the broker replace the previous session with a new one.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
         let mut request = FetchRequest {
-            max_wait_ms: millis(options.max_wait),
+            max_wait_ms: duration_to_wire_ms(options.max_wait),
             min_bytes: bytes_to_wire(options.min_bytes),
             max_bytes: bytes_to_wire(options.max_bytes),
             isolation_level: i8::from(options.read_committed),

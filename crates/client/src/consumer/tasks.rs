@@ -181,7 +181,9 @@ impl Consumer {
             let result = async {
                 let connection = match existing {
                     Some(existing) => existing,
-                    None => Box::pin(client.node_for(node, ConnectionMode::Dedicated)).await?,
+                    None => {
+                        Box::pin(client.connect_to_node(node, ConnectionMode::Dedicated)).await?
+                    }
                 };
                 let response = connection
                     .send_capped(&request, MAX_FETCH_VERSION_WITH_TOPIC_NAMES, timeout)

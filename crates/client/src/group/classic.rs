@@ -17,7 +17,7 @@ use super::assign::{
 };
 use super::member::{Member, Membership, Offsets, Partitions, is_fenced, is_transient};
 use super::sticky::cooperative_assign;
-use crate::admin::millis;
+use crate::admin::duration_to_wire_ms;
 use crate::error::ClientError;
 use crate::retry::{Retrier, RetryPolicy};
 
@@ -100,7 +100,7 @@ async fn join_once(
     retrier: &mut Retrier,
 ) -> Result<(Partitions, MetadataSnapshot), ClientError> {
     let Member { coordinator, options, .. } = member;
-    let connection = retrier.run(coordinator.connection()).await?;
+    let connection = retrier.run(coordinator.get_or_connect()).await?;
     let mut snapshot = MetadataSnapshot {
         subscribed: retrier.run(member.subscribed_topics()).await?,
         ..MetadataSnapshot::default()
@@ -111,9 +111,9 @@ async fn join_once(
     let is_cooperative = options.protocol == GroupProtocol::Cooperative;
     let assignor = Str::from_static(if is_cooperative { "cooperative-sticky" } else { "range" });
     let request = JoinGroupRequest {
-        group_id: member.group(),
-        session_timeout_ms: millis(options.session_timeout),
-        rebalance_timeout_ms: millis(options.rebalance_timeout),
+        group_id: member.group_id(),
+        session_timeout_ms: duration_to_wire_ms(options.session_timeout),
+        rebalance_timeout_ms: duration_to_wire_ms(options.rebalance_timeout),
         member_id: id,
         protocol_type: Str::from_static(PROTOCOL_TYPE),
         protocols: vec![JoinGroupRequestProtocol {
@@ -127,13 +127,13 @@ async fn join_once(
     if !joined.member_id.is_empty() {
         member.membership().id = joined.member_id.clone();
     }
-    coordinator.check(joined.error_code, None)?;
+    coordinator.check_error_code(joined.error_code, None)?;
     member.membership().generation = joined.generation_id;
     let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
     let assignments =
         if is_leader { assign(member, &joined, &mut snapshot).await? } else { BTreeMap::new() };
     let request = SyncGroupRequest {
-        group_id: member.group(),
+        group_id: member.group_id(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
         protocol_type: Some(Str::from_static(PROTOCOL_TYPE)),
@@ -145,7 +145,7 @@ async fn join_once(
         ..SyncGroupRequest::default()
     };
     let synced = connection.send_capped(&request, i16::MAX, timeout).await?;
-    coordinator.check(synced.error_code, None)?;
+    coordinator.check_error_code(synced.error_code, None)?;
     Ok((
         flatten_assignment(crate::admin::decode_assignment(&synced.assignment).unwrap_or_default()),
         snapshot,
@@ -182,21 +182,22 @@ async fn assign(
 pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
     let Membership { id, generation } = member.membership().clone();
     let request = HeartbeatRequest {
-        group_id: member.group(),
+        group_id: member.group_id(),
         generation_id: generation,
         member_id: id,
         ..Default::default()
     };
     let response = member.coordinator.send(&request, i16::MAX).await?;
-    Ok(member.coordinator.check(response.error_code, None)?)
+    Ok(member.coordinator.check_error_code(response.error_code, None)?)
 }
 
 /// Sends LeaveGroup on the shared connection, because a pending JoinGroup may be blocking the member's own.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
-    let connection = member.coordinator.client.coordinator(&member.coordinator.key).await?;
+    let connection =
+        member.coordinator.client.connect_to_coordinator(&member.coordinator.key).await?;
     let member_id = member.membership().id.clone();
     let mut request =
-        LeaveGroupRequest { group_id: member.group(), ..LeaveGroupRequest::default() };
+        LeaveGroupRequest { group_id: member.group_id(), ..LeaveGroupRequest::default() };
     if 3 <= connection.version_of::<LeaveGroupRequest>(i16::MAX)? {
         request.members = vec![MemberIdentity { member_id, ..Default::default() }];
     } else {

@@ -53,7 +53,7 @@ impl Member {
         })
     }
 
-    pub(super) fn group(&self) -> Str {
+    pub(super) fn group_id(&self) -> Str {
         Str::from(&*self.coordinator.key)
     }
 
@@ -79,13 +79,14 @@ impl Member {
     }
 
     pub(super) async fn commit(&self, offsets: &Offsets) -> Result<(), ClientError> {
-        let topics =
-            by_topic(offsets, |partition_index, committed_offset| OffsetCommitRequestPartition {
+        let topics = group_offsets_by_topic(offsets, |partition_index, committed_offset| {
+            OffsetCommitRequestPartition {
                 partition_index,
                 committed_offset,
                 committed_metadata: Some(Str::default()),
                 ..Default::default()
-            });
+            }
+        });
         let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
             name,
             partitions,
@@ -93,7 +94,7 @@ impl Member {
         });
         let membership = self.membership().clone();
         let request = OffsetCommitRequest {
-            group_id: self.group(),
+            group_id: self.group_id(),
             generation_id_or_member_epoch: membership.generation,
             member_id: membership.id,
             topics: topics.collect(),
@@ -107,7 +108,7 @@ impl Member {
         // Ignore errors for topics that were deleted in the meantime: their offsets no longer matter.
         let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
         for partition in partitions.filter(|it| it.error_code != unknown_topic) {
-            self.coordinator.check(partition.error_code, None)?;
+            self.coordinator.check_error_code(partition.error_code, None)?;
         }
         Ok(())
     }
@@ -124,7 +125,7 @@ impl Member {
 }
 
 /// Groups offsets by topic for a commit request; `partition` builds each entry from a partition index and an offset.
-pub(crate) fn by_topic<P>(
+pub(crate) fn group_offsets_by_topic<P>(
     offsets: &Offsets,
     partition: impl Fn(i32, i64) -> P,
 ) -> impl Iterator<Item = (Str, Vec<P>)> {

@@ -38,20 +38,20 @@ pub(super) fn cooperative_assign(
                 .get(&(topic.as_str(), index))
                 .filter(|owner| balancer.is_subscribed(owner, topic))
             {
-                Some(owner) => balancer.update(owner, topic, |all| all.push(index)),
+                Some(owner) => balancer.update_assignment(owner, topic, |all| all.push(index)),
                 None => unassigned.push((topic, index)),
             }
         }
     }
     for (topic, index) in unassigned {
-        if let Some((_, least_loaded)) = balancer.least_loaded(topic) {
-            balancer.update(least_loaded, topic, |all| all.push(index));
+        if let Some((_, least_loaded)) = balancer.least_loaded_subscriber(topic) {
+            balancer.update_assignment(least_loaded, topic, |all| all.push(index));
         }
     }
     // Each move lowers the sum of the squared loads, so the loop terminates.
     while let Some((from, topic, to)) = balancer.next_move() {
-        let index = balancer.update(from, &topic, Vec::pop);
-        balancer.update(to, &topic, |all| all.extend(index));
+        let index = balancer.update_assignment(from, &topic, Vec::pop);
+        balancer.update_assignment(to, &topic, |all| all.extend(index));
     }
     for (id, assignment) in &mut balancer.assignments {
         assignment.retain(|topic, all| {
@@ -69,7 +69,7 @@ impl<'a> Balancer<'a> {
         self.members.get(id).is_some_and(|it| it.topics.contains(topic))
     }
 
-    fn least_loaded(&self, topic: &str) -> Option<(usize, &'a String)> {
+    fn least_loaded_subscriber(&self, topic: &str) -> Option<(usize, &'a String)> {
         self.loads.iter().copied().find(|(_, id)| self.is_subscribed(id, topic))
     }
 
@@ -77,15 +77,16 @@ impl<'a> Balancer<'a> {
         self.loads.iter().rev().find_map(|(load, from)| {
             self.assignments.get(from)?.iter().filter(|(_, all)| !all.is_empty()).find_map(
                 |(topic, _)| {
-                    let (_, to) =
-                        self.least_loaded(topic).filter(|(least, _)| least + 1 < *load)?;
+                    let (_, to) = self
+                        .least_loaded_subscriber(topic)
+                        .filter(|(least, _)| least + 1 < *load)?;
                     Some((*from, topic.clone(), to))
                 },
             )
         })
     }
 
-    fn update<T>(
+    fn update_assignment<T>(
         &mut self,
         id: &'a String,
         topic: &str,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::assign::group_by_topic;
 use super::classic::{self, MetadataSnapshot};
-use super::heartbeat::{self, HeartbeatOutcome};
+use super::consumer_protocol::{self, HeartbeatOutcome};
 use super::member::{Membership, Offsets, Partitions, is_fenced, is_transient};
 use super::{GroupConsumer, GroupProtocol, MemberState};
 use crate::admin::Admin;
@@ -67,7 +67,7 @@ impl Tasks {
         self.last_commit = Instant::now();
     }
 
-    pub(super) fn cancel_lookup(&mut self) {
+    pub(super) fn cancel_offset_fetch(&mut self) {
         self.lookup.take().iter().for_each(AbortHandle::abort);
     }
 }
@@ -104,7 +104,7 @@ impl GroupConsumer {
         let interval = self.member.options.commit_interval.filter(|_| self.tasks.commit.is_none());
         if interval.is_some_and(|interval| self.tasks.last_commit + interval <= now) {
             self.tasks.last_commit = now;
-            let (member, offsets) = (Arc::clone(&self.member), self.uncommitted());
+            let (member, offsets) = (Arc::clone(&self.member), self.uncommitted_offsets());
             if !offsets.is_empty() {
                 let commit = async move {
                     TaskResult::Committed(member.commit(&offsets).await.map(|()| offsets))
@@ -129,7 +129,7 @@ impl GroupConsumer {
             (self.owned.clone(), self.topic_ids.clone(), std::mem::take(&mut self.revoked_offsets));
         self.tasks.running.spawn(async move {
             TaskResult::Heartbeat(
-                heartbeat::send_heartbeat(&member, owned, ids, revoked_offsets).await,
+                consumer_protocol::send_heartbeat(&member, owned, ids, revoked_offsets).await,
             )
         });
     }
@@ -236,7 +236,7 @@ impl GroupConsumer {
         if self.member.options.commit_interval.is_some() && !self.owned.is_subset(&assigned) {
             self.tasks.cancel_commit();
             self.revoked_offsets.extend(
-                self.uncommitted()
+                self.uncommitted_offsets()
                     .into_iter()
                     .filter(|(partition, _)| !assigned.contains(partition)),
             );
@@ -247,7 +247,7 @@ impl GroupConsumer {
         self.committed.retain(|partition, _| assigned.contains(partition));
         self.awaiting_offsets.retain(|partition| assigned.contains(partition));
         self.awaiting_offsets.extend(assigned.difference(&self.owned).cloned());
-        self.tasks.cancel_lookup();
+        self.tasks.cancel_offset_fetch();
         self.owned = assigned;
     }
 

@@ -110,7 +110,7 @@ impl ProducerBatch {
     pub(super) fn clear_sequence(&mut self) {
         self.sequence_info = None;
         if self.builder.is_none() {
-            self.builder = Some(self.rebuild(0, self.tags.len()));
+            self.builder = Some(self.rebuild_record_range(0, self.tags.len()));
         }
     }
 
@@ -119,8 +119,8 @@ impl ProducerBatch {
     pub(super) fn split(&mut self) -> Self {
         let half = self.tags.len() / 2;
         let mut second = Self::new(self.codec, (0, 0), self.created);
-        second.builder = Some(self.rebuild(half, self.tags.len()));
-        self.builder = Some(self.rebuild(0, half));
+        second.builder = Some(self.rebuild_record_range(half, self.tags.len()));
+        self.builder = Some(self.rebuild_record_range(0, half));
         second.tags = self.tags.split_off(half);
         let waiters = self.waiters.split_off(self.waiters.partition_point(|(at, _)| *at < half));
         second.waiters = waiters.into_iter().map(|(at, waiter)| (at - half, waiter)).collect();
@@ -133,7 +133,7 @@ impl ProducerBatch {
         Self { is_closed: true, is_in_doubt: self.is_in_doubt, ..second }
     }
 
-    fn rebuild(&self, from: usize, to: usize) -> BatchBuilder {
+    fn rebuild_record_range(&self, from: usize, to: usize) -> BatchBuilder {
         let records = Batch::parse(self.bytes.clone())
             .and_then(|it| it.records(&DecompressLimits::UNLIMITED));
         let mut builder = BatchBuilder::new(self.codec);

@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 
 /// The result of a Produce request; `Ok(None)` with acks=0, which has no response.
-type Outcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
+type ProduceOutcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
 
 #[derive(Default)]
 pub(super) struct BrokerChannel {
@@ -35,8 +35,8 @@ pub(super) struct BrokerChannel {
 pub(super) struct InFlightRequest {
     pub(super) id: u64,
     pub(super) queues: Vec<usize>,
-    call: Pin<Box<dyn Future<Output = Outcome> + Send>>,
-    outcome: Option<Outcome>,
+    call: Pin<Box<dyn Future<Output = ProduceOutcome> + Send>>,
+    outcome: Option<ProduceOutcome>,
 }
 
 impl BrokerChannel {
@@ -56,7 +56,7 @@ impl BrokerChannel {
             self.connection.clone().expect("batches are taken only for a connected channel");
         let call = Box::pin(async move {
             if request.acks == 0 {
-                connection.send_only(&request, version_max).await?;
+                connection.send_without_response(&request, version_max).await?;
                 return Ok(None);
             }
             let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());

@@ -336,14 +336,15 @@ impl PartitionQueue {
             if now < deadline {
                 return Some(deadline);
             }
-            let timed_out =
-                || Arc::new(ClientError::TimedOut { what: self.operation(), last: None });
+            let timed_out = || {
+                Arc::new(ClientError::TimedOut { what: self.operation_description(), last: None })
+            };
             self.complete(0, Err(self.last_error.clone().unwrap_or_else(timed_out)), send_state);
             self.may_pipeline = false;
         }
     }
 
-    pub(super) fn operation(&self) -> String {
+    pub(super) fn operation_description(&self) -> String {
         format!("sending records to {}-{}", self.topic, self.partition)
     }
 

@@ -16,15 +16,15 @@ use tokio::time::Instant;
 use super::batch::ProducerIdentity;
 use super::broker_channel::{BrokerChannel, add_batch};
 use super::partition_queue::{CompletedBatch, PartitionQueue, is_transient};
-use super::{Acknowledged, Acks, Shared, State};
-use crate::admin::millis;
+use super::{AccumulatorState, Acknowledged, Acks, SharedProducer};
+use crate::admin::duration_to_wire_ms;
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
 use crate::waits::WaitGuard;
 
 struct Sender {
-    shared: Arc<Shared>,
+    shared: Arc<SharedProducer>,
     channels: BTreeMap<NodeId, BrokerChannel>,
     tasks: JoinSet<TaskResult>,
     /// Topics whose metadata is being fetched.
@@ -42,7 +42,7 @@ enum TaskResult {
     PartitionsAdded(ProducerIdentity, Vec<usize>, Result<(), ClientError>),
 }
 
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<SharedProducer>) {
     let mut sender = Sender {
         shared: Arc::clone(&shared),
         channels: BTreeMap::new(),
@@ -81,7 +81,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Delivers batch results to the application, then frees their buffer space, so that `flush` returns after delivery.
-fn deliver_results(shared: &Shared, results: Vec<CompletedBatch>) {
+fn deliver_results(shared: &SharedProducer, results: Vec<CompletedBatch>) {
     if results.is_empty() {
         return;
     }
@@ -108,7 +108,7 @@ impl Sender {
     /// Does all work that is possible now; returns the next wake-up time and the new results.
     fn step(
         &mut self,
-        state: &mut State,
+        state: &mut AccumulatorState,
         finished: Option<TaskResult>,
         now: Instant,
     ) -> (Option<Instant>, Vec<CompletedBatch>) {
@@ -126,7 +126,7 @@ impl Sender {
         }
     }
 
-    fn handle_responses(&mut self, state: &mut State, now: Instant) {
+    fn handle_responses(&mut self, state: &mut AccumulatorState, now: Instant) {
         for request in self
             .channels
             .values_mut()
@@ -145,7 +145,7 @@ impl Sender {
     }
 
     /// Finds the queues that can send, and starts the tasks that the other queues wait for. Returns the next deadline.
-    fn find_ready_queues(&mut self, state: &mut State, now: Instant) -> Option<Instant> {
+    fn find_ready_queues(&mut self, state: &mut AccumulatorState, now: Instant) -> Option<Instant> {
         let mut next_wake = None;
         let mut wake_at = |time: Instant| next_wake = Some(time.min(next_wake.unwrap_or(time)));
         state.for_each_active(|_, queue, send_state| {
@@ -178,17 +178,17 @@ impl Sender {
             }
         });
         state.stale_topics.drain(..).for_each(|topic| self.spawn_metadata_refresh(&topic, false));
-        self.report_error(failing.map(|queue_index| &*state.queue(queue_index)), now);
+        self.publish_blocking_error(failing.map(|queue_index| &*state.queue(queue_index)), now);
         if !unregistered.is_empty() && !self.is_registering {
-            self.spawn_registration(state, unregistered);
+            self.spawn_producer_id_or_add_partitions(state, unregistered);
         }
         next_wake
     }
 
-    fn report_error(&mut self, failing: Option<&PartitionQueue>, now: Instant) {
+    fn publish_blocking_error(&mut self, failing: Option<&PartitionQueue>, now: Instant) {
         let Some(queue) = failing else { return self.error_wait = None };
         let wait = self.error_wait.get_or_insert_with(|| {
-            self.shared.client.wait_registry().register(queue.operation(), now)
+            self.shared.client.wait_registry().register(queue.operation_description(), now)
         });
         queue.last_error.iter().for_each(|error| wait.set_error(error));
     }
@@ -208,7 +208,11 @@ impl Sender {
         });
     }
 
-    fn spawn_registration(&mut self, state: &mut State, queues: Vec<usize>) {
+    fn spawn_producer_id_or_add_partitions(
+        &mut self,
+        state: &mut AccumulatorState,
+        queues: Vec<usize>,
+    ) {
         self.is_registering = true;
         let shared = Arc::clone(&self.shared);
         let Some(identity) = state.send_state.identity else {
@@ -231,8 +235,8 @@ impl Sender {
     }
 
     /// Sends at most one request to each leader that has a due batch. The request also takes lingering batches along.
-    fn send_requests(&mut self, state: &mut State) {
-        let Shared { client, options, .. } = &*self.shared;
+    fn send_requests(&mut self, state: &mut AccumulatorState) {
+        let SharedProducer { client, options, .. } = &*self.shared;
         for (node, channel) in &mut self.channels {
             if std::mem::take(&mut channel.is_due)
                 && !channel.is_connecting
@@ -251,7 +255,7 @@ impl Sender {
                     }
                     let (client, node) = (client.clone(), *node);
                     self.tasks.spawn(async move {
-                        let connection = client.node(node).await;
+                        let connection = client.connect_to_broker(node).await;
                         if let Ok(connection) = &connection {
                             connection.wait_out_throttle().await;
                         }
@@ -263,7 +267,12 @@ impl Sender {
         }
     }
 
-    fn handle_task_result(&mut self, state: &mut State, finished: TaskResult, now: Instant) {
+    fn handle_task_result(
+        &mut self,
+        state: &mut AccumulatorState,
+        finished: TaskResult,
+        now: Instant,
+    ) {
         match finished {
             TaskResult::Connected(node, result) => {
                 let channel = self.channels.entry(node).or_default();
@@ -308,12 +317,16 @@ impl Sender {
     }
 }
 
-fn send_produce_request(channel: &mut BrokerChannel, state: &mut State, shared: &Shared) {
+fn send_produce_request(
+    channel: &mut BrokerChannel,
+    state: &mut AccumulatorState,
+    shared: &SharedProducer,
+) {
     let options = &shared.options;
     let mut request = ProduceRequest {
         transactional_id: options.transactional_id.as_deref().map(Str::from),
         acks: options.acks.to_wire(),
-        timeout_ms: millis(shared.client.options().connection.request_timeout),
+        timeout_ms: duration_to_wire_ms(shared.client.options().connection.request_timeout),
         ..ProduceRequest::default()
     };
     let (request_id, mut queues, mut bytes) = (state.send_state.stats.requests, Vec::new(), 0);
@@ -346,7 +359,7 @@ fn send_produce_request(channel: &mut BrokerChannel, state: &mut State, shared: 
 }
 
 /// Sets the leader of a topic's leaderless queues from its metadata.
-fn update_leaders(state: &mut State, metadata: &TopicMetadata, now: Instant) {
+fn update_leaders(state: &mut AccumulatorState, metadata: &TopicMetadata, now: Instant) {
     state.for_each_active(|_, queue, _| {
         if queue.leader.is_some() || *queue.topic != metadata.name {
             return;
@@ -367,7 +380,7 @@ fn update_leaders(state: &mut State, metadata: &TopicMetadata, now: Instant) {
 
 /// Backs off the queues that waited for a failed task, or fails their batches if the error is permanent.
 fn back_off_or_fail(
-    state: &mut State,
+    state: &mut AccumulatorState,
     error: ClientError,
     now: Instant,
     is_affected: impl Fn(&PartitionQueue) -> bool,

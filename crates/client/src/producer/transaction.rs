@@ -19,22 +19,22 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::batch::ProducerIdentity;
-use super::{Producer, Shared};
-use crate::admin::millis;
+use super::{Producer, SharedProducer};
+use crate::admin::duration_to_wire_ms;
 use crate::client::CoordinatorType;
 use crate::coordinator::Coordinator;
 use crate::error::{BrokerError, ClientError};
-use crate::group::{GroupPosition, by_topic};
+use crate::group::{GroupPosition, group_offsets_by_topic};
 
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    phase: Phase,
+    phase: TransactionPhase,
     /// The cached coordinator of the group in the last `send_offsets` call.
     group: Option<Coordinator>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Phase {
+enum TransactionPhase {
     /// The coordinator has not assigned a producer id yet.
     #[default]
     Uninitialized,
@@ -49,11 +49,11 @@ enum Phase {
 
 impl Transaction {
     pub(super) fn is_open(&self) -> bool {
-        matches!(self.phase, Phase::Empty | Phase::Ongoing)
+        matches!(self.phase, TransactionPhase::Empty | TransactionPhase::Ongoing)
     }
 
     pub(super) fn mark_ongoing(&mut self) {
-        self.phase = Phase::Ongoing;
+        self.phase = TransactionPhase::Ongoing;
     }
 }
 
@@ -88,7 +88,7 @@ impl Producer {
     /// [`ClientError::TimedOut`], the outcome is unknown: call this method again. Any other error means that another
     /// producer has fenced this one, which is then unusable.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.end(true).await
+        self.commit_or_abort(true).await
     }
 
     /// Aborts everything sent since the last transaction ended.
@@ -96,27 +96,29 @@ impl Producer {
     /// # Errors
     /// See [`Self::commit`].
     pub async fn abort(&mut self) -> Result<(), ClientError> {
-        self.end(false).await
+        self.commit_or_abort(false).await
     }
 
-    async fn end(&mut self, is_commit: bool) -> Result<(), ClientError> {
+    async fn commit_or_abort(&mut self, is_commit: bool) -> Result<(), ClientError> {
         let shared = Arc::clone(&self.shared);
         shared.coordinator()?;
         match self.transaction.phase {
-            Phase::Uninitialized | Phase::Empty => return Ok(()),
-            Phase::Ending { is_commit: pending_is_commit } if pending_is_commit != is_commit => {
+            TransactionPhase::Uninitialized | TransactionPhase::Empty => return Ok(()),
+            TransactionPhase::Ending { is_commit: pending_is_commit }
+                if pending_is_commit != is_commit =>
+            {
                 return Err(unknown_outcome_error(pending_is_commit));
             }
-            Phase::Ongoing | Phase::Ending { .. } => self.flush().await,
+            TransactionPhase::Ongoing | TransactionPhase::Ending { .. } => self.flush().await,
         }
         let failure = shared.state().send_state.failure.clone();
         if let Some(failure) = failure.clone().filter(|_| is_commit) {
             return Err(ClientError::MustAbort(failure));
         }
-        self.transaction.phase = Phase::Ending { is_commit };
+        self.transaction.phase = TransactionPhase::Ending { is_commit };
         let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
             Err(error) if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) => {
-                self.transaction.phase = Phase::Ongoing;
+                self.transaction.phase = TransactionPhase::Ongoing;
                 return Err(shared.record_abortable_error(error));
             }
             ended => ended?,
@@ -124,14 +126,14 @@ impl Producer {
         let mut state = shared.state();
         (state.send_state.identity, state.send_state.failure) = (Some(identity), None);
         state.queues.iter_mut().for_each(|queue| queue.is_in_transaction = false);
-        self.transaction.phase = Phase::Empty;
+        self.transaction.phase = TransactionPhase::Empty;
         Ok(())
     }
 
     pub(super) async fn ensure_transaction(&mut self) -> Result<(), ClientError> {
         match self.transaction.phase {
-            Phase::Ending { is_commit } => Err(unknown_outcome_error(is_commit)),
-            Phase::Uninitialized if self.shared.coordinator.is_some() => {
+            TransactionPhase::Ending { is_commit } => Err(unknown_outcome_error(is_commit)),
+            TransactionPhase::Uninitialized if self.shared.coordinator.is_some() => {
                 self.init_producer_id().await
             }
             _ => Ok(()),
@@ -140,23 +142,25 @@ impl Producer {
 
     /// Obtains a producer id, if one is needed and no record has been sent yet.
     pub(super) async fn init_producer_id(&mut self) -> Result<(), ClientError> {
-        if !self.shared.options.idempotent || self.transaction.phase != Phase::Uninitialized {
+        if !self.shared.options.idempotent
+            || self.transaction.phase != TransactionPhase::Uninitialized
+        {
             return Ok(());
         }
         let identity = self.shared.request_producer_id(None).await?;
         if let Some(coordinator) = &self.shared.coordinator {
-            let connection = coordinator.connection().await?;
+            let connection = coordinator.get_or_connect().await?;
             let mut features = connection.api_versions().finalized_features.iter();
             self.shared.state().adds_partitions =
                 !features.any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
         }
         self.shared.state().send_state.identity = Some(identity);
-        self.transaction.phase = Phase::Empty;
+        self.transaction.phase = TransactionPhase::Empty;
         Ok(())
     }
 }
 
-impl Shared {
+impl SharedProducer {
     fn coordinator(&self) -> Result<&Coordinator, ClientError> {
         let missing = || {
             ClientError::Invalid(
@@ -188,7 +192,7 @@ impl Shared {
     ) -> Result<ProducerIdentity, ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: self.options.transactional_id.as_deref().map(Str::from),
-            transaction_timeout_ms: millis(self.options.transaction_timeout),
+            transaction_timeout_ms: duration_to_wire_ms(self.options.transaction_timeout),
             producer_id: ProducerId::option_to_wire(old.map(|old| old.id)),
             producer_epoch: ProducerEpoch::option_to_wire(old.map(|old| old.epoch)),
             ..InitProducerIdRequest::default()
@@ -198,7 +202,7 @@ impl Shared {
             let timeout = self.client.options().connection.request_timeout;
             let response = self
                 .client
-                .bootstrap()
+                .connect_to_any_broker()
                 .await?
                 .send_capped(&request, MAX_INIT_PRODUCER_ID_VERSION, timeout)
                 .await?;
@@ -243,7 +247,7 @@ impl Shared {
                 .results_by_topic_v3_and_below
                 .iter()
                 .flat_map(|it| &it.results_by_partition);
-            root_cause(all.map(|it| it.partition_error_code))
+            root_cause_code(all.map(|it| it.partition_error_code))
         });
         added.await.map(drop)
     }
@@ -263,13 +267,14 @@ impl Shared {
         if version == TV1_REQUEST_VERSION {
             coordinator.send_with_retries(&add, i16::MAX, |it| it.error_code).await?;
         }
-        let topics = by_topic(&position.offsets, |partition_index, committed_offset| {
-            TxnOffsetCommitRequestPartition {
-                partition_index,
-                committed_offset,
-                ..Default::default()
-            }
-        });
+        let topics =
+            group_offsets_by_topic(&position.offsets, |partition_index, committed_offset| {
+                TxnOffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset,
+                    ..Default::default()
+                }
+            });
         let topics = topics.map(|(name, partitions)| TxnOffsetCommitRequestTopic {
             name,
             partitions,
@@ -286,7 +291,9 @@ impl Shared {
             topics: topics.collect(),
         };
         let committed = group.send_with_retries(&request, version, |response| {
-            root_cause(response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code))
+            root_cause_code(
+                response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
+            )
         });
         committed.await.map(drop)
     }
@@ -325,7 +332,7 @@ fn identity_from_wire(id: i64, epoch: i16) -> Option<ProducerIdentity> {
 }
 
 /// Picks an error code, preferring any other to OPERATION_NOT_ATTEMPTED, which is only a consequence; 0 if none.
-fn root_cause(codes: impl Iterator<Item = i16>) -> i16 {
+fn root_cause_code(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != 0);
     failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or_default()
 }

@@ -54,7 +54,7 @@ async fn send_heartbeat(
         ..base_request(member, *epoch)
     };
     let response = member.coordinator.send(&request, i16::MAX).await?;
-    member.check(response.error_code, response.error_message.as_ref())?;
+    member.check_error_code(response.error_code, response.error_message.as_ref())?;
     *epoch = response.member_epoch;
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
     let Some(target) = response.assignment else { return Ok(interval) };
@@ -94,7 +94,7 @@ pub(super) async fn leave(member: &Member) {
 
 fn base_request(member: &Member, member_epoch: i32) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest {
-        group_id: member.group(),
+        group_id: member.group_id(),
         member_id: member.id.clone(),
         member_epoch,
         ..Default::default()

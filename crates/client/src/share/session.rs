@@ -14,7 +14,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 
 use super::{Acknowledgement, Member, RETRY_BACKOFF, SharedRecord, is_transient};
 use crate::aborted_transactions::AbortedTransactions;
-use crate::admin::millis;
+use crate::admin::duration_to_wire_ms;
 use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::consumer::records::read_batch;
@@ -40,7 +40,7 @@ pub(super) struct ShareSession {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct ExchangeOutcome {
     pub(super) records: Vec<SharedRecord>,
     pub(super) unconfirmed: Option<ClientError>,
     pub(super) failure: Option<ClientError>,
@@ -52,16 +52,16 @@ impl ShareSession {
     }
 
     /// Sends acknowledgements, and fetches from the given partitions.
-    pub(super) async fn exchange(
+    pub(super) async fn acknowledge_and_fetch(
         &mut self,
         mut acks: PendingAcks,
         to_fetch: Option<BTreeMap<TopicIdPartition, Arc<str>>>,
-    ) -> Outcome {
-        let mut outcome = Outcome::default();
+    ) -> ExchangeOutcome {
+        let mut outcome = ExchangeOutcome::default();
         if self.open.is_none() && !std::mem::take(&mut acks).is_empty() {
             outcome.unconfirmed = self
                 .member
-                .check(ErrorCode::ShareSessionNotFound.code(), None)
+                .check_error_code(ErrorCode::ShareSessionNotFound.code(), None)
                 .err()
                 .map(Into::into);
         }
@@ -95,14 +95,14 @@ impl ShareSession {
     }
 
     /// Returns the connection, opening it if needed, and the epoch for this request. Advances the session epoch.
-    async fn next_epoch(&mut self) -> Result<(Connection, i32), ClientError> {
+    async fn connect_and_advance_epoch(&mut self) -> Result<(Connection, i32), ClientError> {
         let (connection, epoch) = match self.open.take() {
             Some(open) => open,
             None => (
                 self.member
                     .coordinator
                     .client
-                    .node_for(self.node, ConnectionMode::Dedicated)
+                    .connect_to_node(self.node, ConnectionMode::Dedicated)
                     .await?,
                 0,
             ),
@@ -115,7 +115,7 @@ impl ShareSession {
         &mut self,
         acks: PendingAcks,
         has_renewal: bool,
-        outcome: &mut Outcome,
+        outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
         let batch = |(first_offset, last_offset, kind)| acknowledge::AcknowledgementBatch {
             first_offset,
@@ -132,26 +132,28 @@ impl ShareSession {
                 },
             )
         });
-        let topics = by_topic(partitions)
+        let topics = group_by_topic_id(partitions)
             .map(|(topic_id, partitions)| acknowledge::AcknowledgeTopic { topic_id, partitions });
-        let (connection, epoch) = self.next_epoch().await?;
+        let (connection, epoch) = self.connect_and_advance_epoch().await?;
         let request = ShareAcknowledgeRequest {
             is_renew_ack: has_renewal,
             topics: topics.collect(),
-            ..self.acknowledge_request(epoch)
+            ..self.build_acknowledge_request(epoch)
         };
         let response = connection.send(&request).await?;
-        self.member.check(response.error_code, response.error_message.as_ref())?;
+        self.member.check_error_code(response.error_code, response.error_message.as_ref())?;
         for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            if let Err(rejection) = self.member.check(it.error_code, it.error_message.as_ref()) {
+            if let Err(rejection) =
+                self.member.check_error_code(it.error_code, it.error_message.as_ref())
+            {
                 outcome.unconfirmed = Some(rejection.into());
             }
         }
         Ok(())
     }
 
-    fn acknowledge_request(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
-        let (group_id, member_id) = (Some(self.member.group()), Some(self.member.id.clone()));
+    fn build_acknowledge_request(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
+        let (group_id, member_id) = (Some(self.member.group_id()), Some(self.member.id.clone()));
         ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, ..Default::default() }
     }
 
@@ -159,7 +161,7 @@ impl ShareSession {
         &mut self,
         mut acks: PendingAcks,
         to_fetch: BTreeMap<TopicIdPartition, Arc<str>>,
-        outcome: &mut Outcome,
+        outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
         let mut removed = std::mem::replace(&mut self.partitions, to_fetch);
         for partition_id in
@@ -172,7 +174,7 @@ impl ShareSession {
             .keys()
             .chain(acks.keys())
             .filter(|partition_id| !self.partitions.contains_key(partition_id));
-        let forgotten = by_topic(forgotten.map(|(id, index)| (*id, index.to_wire())));
+        let forgotten = group_by_topic_id(forgotten.map(|(id, index)| (*id, index.to_wire())));
         let batch = |(first_offset, last_offset, kind)| fetch::AcknowledgementBatch {
             first_offset,
             last_offset,
@@ -185,20 +187,20 @@ impl ShareSession {
                 fetch::FetchPartition { partition_index: index.to_wire(), acknowledgement_batches },
             )
         });
-        let (connection, share_session_epoch) = self.next_epoch().await?;
+        let (connection, share_session_epoch) = self.connect_and_advance_epoch().await?;
         let (options, limit) = (&self.member.options, |it| i32::try_from(it).unwrap_or(i32::MAX));
         let request = ShareFetchRequest {
-            group_id: Some(self.member.group()),
+            group_id: Some(self.member.group_id()),
             member_id: Some(self.member.id.clone()),
             share_session_epoch,
-            max_wait_ms: millis(options.max_wait),
+            max_wait_ms: duration_to_wire_ms(options.max_wait),
             min_bytes: 1,
             max_bytes: limit(options.max_bytes),
             max_records: limit(options.max_records),
             batch_size: limit(options.max_records),
             share_acquire_mode: options.is_record_limit.into(),
             is_renew_ack: false,
-            topics: by_topic(partitions)
+            topics: group_by_topic_id(partitions)
                 .map(|(topic_id, partitions)| fetch::FetchTopic { topic_id, partitions })
                 .collect(),
             forgotten_topics_data: forgotten
@@ -208,12 +210,12 @@ impl ShareSession {
         let timeout =
             self.member.coordinator.client.options().connection.request_timeout + options.max_wait;
         let response = connection.send_capped(&request, i16::MAX, timeout).await?;
-        self.member.check(response.error_code, response.error_message.as_ref())?;
+        self.member.check_error_code(response.error_code, response.error_message.as_ref())?;
         let mut has_errors = false;
         for topic in response.responses {
             for data in topic.partitions {
                 has_errors |= data.error_code != 0;
-                self.receive(topic.topic_id, data, outcome)?;
+                self.handle_partition_data(topic.topic_id, data, outcome)?;
             }
         }
         if has_errors && outcome.records.is_empty() {
@@ -222,21 +224,24 @@ impl ShareSession {
         Ok(())
     }
 
-    fn receive(
+    fn handle_partition_data(
         &mut self,
         id: Uuid,
         data: PartitionData,
-        outcome: &mut Outcome,
+        outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
-        if let Err(rejection) =
-            self.member.check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref())
+        if let Err(rejection) = self
+            .member
+            .check_error_code(data.acknowledge_error_code, data.acknowledge_error_message.as_ref())
         {
             outcome.unconfirmed = Some(rejection.into());
         }
         let partition_id =
             (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
         let Some(topic) = self.partitions.get(&partition_id) else { return Ok(()) };
-        if let Err(rejection) = self.member.check(data.error_code, data.error_message.as_ref()) {
+        if let Err(rejection) =
+            self.member.check_error_code(data.error_code, data.error_message.as_ref())
+        {
             self.member.coordinator.client.forget_topic(topic);
             outcome.failure = outcome
                 .failure
@@ -286,10 +291,10 @@ impl ShareSession {
     /// Closes the session. If this fails, the leader releases the records when the connection closes.
     pub(super) async fn close(mut self) {
         if !self.gaps.is_empty() {
-            self.exchange(PendingAcks::new(), None).await;
+            self.acknowledge_and_fetch(PendingAcks::new(), None).await;
         }
         if let Some((connection, _)) = &self.open {
-            let _ = connection.send(&self.acknowledge_request(FINAL_EPOCH)).await;
+            let _ = connection.send(&self.build_acknowledge_request(FINAL_EPOCH)).await;
         }
     }
 }
@@ -307,7 +312,7 @@ fn ack_ranges(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)
     Vec::from_iter(ack_ranges.filter_map(to_range)).into_iter()
 }
 
-fn by_topic<T>(
+fn group_by_topic_id<T>(
     all: impl Iterator<Item = (Uuid, T)>,
 ) -> std::collections::btree_map::IntoIter<Uuid, Vec<T>> {
     let mut topics: BTreeMap<Uuid, Vec<T>> = BTreeMap::new();

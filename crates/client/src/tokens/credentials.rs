@@ -66,7 +66,7 @@ impl ProviderCredentials {
     }
 
     /// Returns the `Authorization` header and form body of a token request. Fails if the assertion cannot be built.
-    pub(super) async fn request(&self) -> Result<(Option<Secret>, Secret), String> {
+    pub(super) async fn build_token_request(&self) -> Result<(Option<Secret>, Secret), String> {
         Ok(match self {
             Self::Secret(client) => (Some(client.authorization()), client.body().into()),
             Self::Assertion { assertion, role, scope } => {
@@ -108,10 +108,10 @@ impl Assertion {
 
     async fn build(&self) -> Result<Secret, String> {
         match self {
-            Self::File(path) => read("assertion", path).await,
+            Self::File(path) => read_secret_file("assertion", path).await,
             Self::Signed { claims, algorithm, key_file, passphrase, template_file } => {
                 let template = match template_file {
-                    Some(path) => Some(read("template", path).await?),
+                    Some(path) => Some(read_secret_file("template", path).await?),
                     None => None,
                 };
                 let template = template.as_ref().map(Secret::expose);
@@ -119,7 +119,8 @@ impl Assertion {
                     claims.write(algorithm.name(), template, now(), ottla_sys::random_bytes());
                 let path = template_file.as_deref().unwrap_or_default();
                 let unsigned = unsigned.map_err(|error| format!("template {path}: {error}"))?;
-                let (key, description) = (read("key", key_file).await?, format!("key {key_file}"));
+                let (key, description) =
+                    (read_secret_file("key", key_file).await?, format!("key {key_file}"));
                 let signature =
                     algorithm.sign(unsigned.as_bytes(), &key, passphrase.as_ref(), &description);
                 Ok(unsigned.signed(&signature.map_err(|error| error.to_string())?))
@@ -132,7 +133,7 @@ fn is_enabled(setting: SettingLookup<'_, '_>, name: &str) -> bool {
     setting(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
-async fn read(what: &str, path: &str) -> Result<Secret, String> {
+async fn read_secret_file(what: &str, path: &str) -> Result<Secret, String> {
     let bytes =
         Endpoint::file(path).get().await.map_err(|error| format!("{what} {path}: {error}"))?;
     let text = str::from_utf8(&bytes)

@@ -73,7 +73,7 @@ async fn leaderless_partition_blocks_no_other_and_new_partitions_are_consumed() 
     let mut options = ConsumerOptions::default();
     options.reset = Some(OffsetSpec::Latest);
     let mut consumer = Consumer::new(client.clone(), options);
-    consumer.follow(&client.topic("t", false).await.unwrap());
+    consumer.auto_assign_new_partitions(&client.topic("t", false).await.unwrap());
     for index in 0..2 {
         consumer.assign("t", PartitionIndex(index), Offset(0));
     }

@@ -18,7 +18,7 @@ use super::{
 
 const SHORT_POLL: Duration = Duration::from_millis(20);
 
-fn member(client: Client, options: GroupOptions) -> GroupConsumer {
+fn group_consumer(client: Client, options: GroupOptions) -> GroupConsumer {
     let mut consumer_options = ConsumerOptions::default();
     consumer_options.reset = Some(OffsetSpec::Earliest);
     GroupConsumer::new(client, "g", vec!["t".to_owned()], consumer_options, options)
@@ -39,7 +39,7 @@ async fn poll_without_a_coordinator_returns_on_time_then_reports_the_error() {
     options.api_timeout = Duration::from_millis(400);
     let client = Client::new(options);
     let mut waits = client.waits();
-    let mut member = member(client, GroupOptions::default());
+    let mut member = group_consumer(client, GroupOptions::default());
     assert_eq!(member.poll(SHORT_POLL).await.unwrap(), []);
     let reported = with_timeout(waits.next(Duration::from_millis(100))).await.unwrap().to_string();
     assert!(reported.contains("finding the coordinator of group g"), "{reported}");
@@ -71,7 +71,7 @@ async fn coordinator_is_rediscovered_if_its_broker_is_gone() {
             _ => default_response(port, 1, api, version, body),
         }
     });
-    with_timeout(broker.client().coordinator("g")).await.unwrap();
+    with_timeout(broker.client().connect_to_coordinator("g")).await.unwrap();
     assert_eq!(broker.count(ApiKey::FindCoordinator), 2);
 }
 
@@ -114,7 +114,7 @@ async fn final_commit_is_retried_until_it_succeeds() {
             _ => default_response(port, 1, api, version, body),
         }
     });
-    let mut member = member(broker.client(), GroupOptions::default());
+    let mut member = group_consumer(broker.client(), GroupOptions::default());
     with_timeout(async { while member.poll(TIMEOUT).await.unwrap().is_empty() {} }).await;
     with_timeout(member.leave()).await.unwrap();
     assert_eq!(broker.count(ApiKey::OffsetCommit), 4);
@@ -149,7 +149,7 @@ async fn group_leader_and_producer_discover_new_partitions() {
     let mut options = broker.options();
     options.metadata_max_age = Duration::from_millis(30);
     let client = Client::new(options);
-    let mut member = member(client.clone(), GroupOptions::default());
+    let mut member = group_consumer(client.clone(), GroupOptions::default());
     with_timeout(async {
         while member.positions().count() < 3 {
             member.poll(SHORT_POLL).await.unwrap();

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod admin;
-mod calls;
+mod basic_requests;
 mod consumer;
 mod groups;
 mod outages;

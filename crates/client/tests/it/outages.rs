@@ -99,7 +99,7 @@ async fn unresponsive_broker_does_not_exhaust_the_timeout() {
 async fn client_waits_for_a_starting_node() {
     let port = free_port();
     let mut options = ClientOptions::new(vec![HostPort::new("127.0.0.1", port)]);
-    assert!(Client::new(options.clone()).bootstrap().await.is_err());
+    assert!(Client::new(options.clone()).connect_to_any_broker().await.is_err());
     options.start_patience = Duration::from_secs(10);
     let client = Client::new(options);
     let mut waits = client.waits();
@@ -113,7 +113,7 @@ async fn client_waits_for_a_starting_node() {
         )
     };
     let (connected, (reported, _broker)) =
-        with_timeout(async { tokio::join!(client.bootstrap(), start) }).await;
+        with_timeout(async { tokio::join!(client.connect_to_any_broker(), start) }).await;
     assert_eq!(connected.unwrap().address().port, port);
     assert!(reported.to_string().starts_with("connecting to "), "{reported}");
 }

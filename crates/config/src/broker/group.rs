@@ -35,11 +35,11 @@ pub struct GroupConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroups {
     /// The time without a heartbeat after which a member is removed.
-    pub session_timeout: Bounded,
+    pub session_timeout: BoundedDuration,
     /// Heartbeat interval of members.
-    pub heartbeat_interval: Bounded,
+    pub heartbeat_interval: BoundedDuration,
     /// The minimum time between target assignment computations.
-    pub assignment_interval: Bounded,
+    pub assignment_interval: BoundedDuration,
     /// The maximum number of members in a group.
     pub members_max: u32,
     /// Assignor names; the first is the default for members that specify none.
@@ -52,7 +52,7 @@ pub struct ConsumerGroups {
 
 /// A default duration and the bounds for per-group overrides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounded {
+pub struct BoundedDuration {
     /// The default for groups without an override.
     pub value: Duration,
     /// Lower bound.
@@ -61,7 +61,7 @@ pub struct Bounded {
     pub max: Duration,
 }
 
-impl Bounded {
+impl BoundedDuration {
     pub(super) fn read(r: &Reader<'_>, group_type: &str, setting: &str) -> Self {
         Self {
             value: r.millis(&format!("group.{group_type}.{setting}.ms")),
@@ -117,9 +117,9 @@ impl ConsumerGroups {
             "group.consumer.assignors must list one or more of the supported assignors: uniform, range".to_owned()
         });
         Self {
-            session_timeout: Bounded::read(r, "consumer", "session.timeout"),
-            heartbeat_interval: Bounded::read(r, "consumer", "heartbeat.interval"),
-            assignment_interval: Bounded::read(r, "consumer", "assignment.interval"),
+            session_timeout: BoundedDuration::read(r, "consumer", "session.timeout"),
+            heartbeat_interval: BoundedDuration::read(r, "consumer", "heartbeat.interval"),
+            assignment_interval: BoundedDuration::read(r, "consumer", "assignment.interval"),
             members_max: r.count("group.consumer.max.size"),
             assignors,
             migration_policy: r.text("group.consumer.migration.policy").unwrap_or_default(),

@@ -4,7 +4,7 @@
 
 use ottla_types::Secret;
 
-use super::security::{ClientAuth, StoreConfig, TlsConfig, key_store_password, secret_of};
+use super::security::{ClientAuth, StoreConfig, TlsConfig, key_store_password, non_empty_secret};
 use crate::reader::Reader;
 
 /// Security settings of the HTTP listener.
@@ -49,7 +49,7 @@ impl HttpConfig {
 fn read_secret_source(r: &mut Reader<'_>, name: &str) -> Option<SecretSource> {
     let file_key = format!("{name}.file");
     let file = r.text(&file_key).filter(|path| !path.trim().is_empty());
-    let inline = secret_of(r.value(name));
+    let inline = non_empty_secret(r.value(name));
     r.require(file.is_none() || inline.is_none(), || {
         format!("{name} and {file_key} are mutually exclusive: set only one of them")
     });
@@ -61,7 +61,7 @@ fn read_tls_config(r: &mut Reader<'_>) -> Option<TlsConfig> {
     let kind = r.text("ottla.http.ssl.keystore.type").unwrap_or_default().to_uppercase();
     let password =
         key_store_password(r.value("ottla.http.ssl.keystore.password"), location.is_some(), &kind);
-    let key_password = secret_of(r.value("ottla.http.ssl.key.password"));
+    let key_password = non_empty_secret(r.value("ottla.http.ssl.key.password"));
     r.require(location.is_some() || (password.is_none() && key_password.is_none()), || {
         "ottla.http.ssl.keystore.password and ottla.http.ssl.key.password require ottla.http.ssl.keystore.location"
             .to_owned()

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use ottla_types::NodeId;
 
 use crate::{
-    address::{Listener, SecurityProtocol, Voter, endpoint},
+    address::{Listener, SecurityProtocol, Voter, parse_listener_endpoint},
     error::ConfigError,
     reader::Reader,
     value::split_list,
@@ -72,7 +72,7 @@ impl Listeners {
         let controller_names: Vec<String> =
             r.list("controller.listener.names").iter().map(|name| name.to_uppercase()).collect();
         let entries = r.list("listeners");
-        let protocols = protocols(r, &controller_names, &entries);
+        let protocols = read_protocol_map(r, &controller_names, &entries);
         let all = parse_listeners(r, "listeners", &entries, &protocols);
         check_distinct_ports(r, &all);
         let explicit = r.is_set("advertised.listeners").then(|| {
@@ -87,9 +87,14 @@ impl Listeners {
                 (Vec::new(), broker.map(without_ipv6_wildcard).collect())
             }
         };
-        let advertised_controller =
-            advertised_controller(&controller_names, &controller_advertised, &all, id, voters);
-        let inter_broker = inter_broker(r, roles, &protocols);
+        let advertised_controller = advertised_controller_listeners(
+            &controller_names,
+            &controller_advertised,
+            &all,
+            id,
+            voters,
+        );
+        let inter_broker = read_inter_broker_listener_name(r, roles, &protocols);
         Self {
             all,
             advertised: broker_advertised,
@@ -103,7 +108,7 @@ impl Listeners {
 
 /// Reads `listener.security.protocol.map`. If it is not set, controller listeners default to PLAINTEXT unless TLS or
 /// SASL is in use.
-fn protocols(
+fn read_protocol_map(
     r: &mut Reader<'_>,
     controller_names: &[String],
     entries: &[String],
@@ -115,7 +120,7 @@ fn protocols(
         let (listener, protocol) = entry.rsplit_once(':').unwrap_or((&entry, ""));
         match SecurityProtocol::parse(protocol.trim()) {
             Some(protocol) => drop(map.insert(listener.trim().to_uppercase(), protocol)),
-            None => r.problems.push(ConfigError::rule(format!(
+            None => r.problems.push(ConfigError::rule_violation(format!(
                 "Invalid security protocol `{}` defined in {name}",
                 protocol.trim()
             ))),
@@ -146,15 +151,15 @@ fn parse_listeners(
 ) -> Vec<Listener> {
     let mut listeners: Vec<Listener> = Vec::new();
     for entry in entries {
-        let Some((name, host, port)) = endpoint(entry) else {
+        let Some((name, host, port)) = parse_listener_endpoint(entry) else {
             let reason = "expected NAME://host:port";
-            r.problems.push(ConfigError::value(key, entry, reason));
+            r.problems.push(ConfigError::invalid_value(key, entry, reason));
             continue;
         };
         let name = name.to_uppercase();
         let Some(protocol) = protocols.get(&name).copied() else {
             let reason = format!("No security protocol defined for listener {name}");
-            r.problems.push(ConfigError::value(key, entry, reason));
+            r.problems.push(ConfigError::invalid_value(key, entry, reason));
             continue;
         };
         r.require(!listeners.iter().any(|other| other.name == name), || {
@@ -198,7 +203,7 @@ fn without_ipv6_wildcard(mut listener: Listener) -> Listener {
 
 /// Computes the advertised controller listeners, falling back to the bound addresses. If the first controller listener
 /// is bound to a wildcard address, it advertises this node's address from `controller.quorum.voters`.
-fn advertised_controller(
+fn advertised_controller_listeners(
     names: &[String],
     explicit: &[Listener],
     all: &[Listener],
@@ -225,7 +230,7 @@ fn advertised_controller(
     listeners
 }
 
-fn inter_broker(
+fn read_inter_broker_listener_name(
     r: &mut Reader<'_>,
     roles: Roles,
     protocols: &BTreeMap<String, SecurityProtocol>,

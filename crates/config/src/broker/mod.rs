@@ -21,7 +21,7 @@ use ottla_types::{HostPort, NodeId};
 
 pub(crate) use topic::inherited_value;
 
-pub use group::{Bounded, ConsumerGroups, GroupConfig, OffsetsTopic};
+pub use group::{BoundedDuration, ConsumerGroups, GroupConfig, OffsetsTopic};
 pub use http::{HttpConfig, SecretSource};
 pub use listeners::{Listeners, Roles};
 pub use quotas::{QuotaConfig, QuotaWindow};
@@ -30,7 +30,7 @@ pub use security::{
     AuthorizerConfig, ClientAuth, IssuerConfig, ListenerSecurity, SaslConfig, SecurityConfig,
     StoreConfig, TlsConfig, TokenConfig,
 };
-pub use share::{DEAD_LETTER_TOPIC, ShareConfig, ShareGroupConfig, ShareStart};
+pub use share::{DEAD_LETTER_TOPIC, ShareAutoOffsetReset, ShareConfig, ShareGroupConfig};
 pub use streams::StreamsConfig;
 pub use topic::{
     CleanupPolicy, Compression, Durability, ThrottledReplicas, TimestampType, TopicConfig,
@@ -39,7 +39,7 @@ pub use topic::{
 pub use transaction::TransactionConfig;
 
 use crate::{
-    address::{Voter, bootstrap_servers, host_port, otlp_endpoint, voters},
+    address::{Voter, host_port, parse_bootstrap_servers, parse_otlp_endpoint, parse_voters},
     error::ConfigError,
     reader::Reader,
     settings::RawConfigs,
@@ -313,7 +313,7 @@ impl BrokerConfig {
         let texts = with_node_id(texts);
         let mut reader = Reader::new(&texts);
         let config = Self::build(&mut reader, &texts);
-        crate::rules::check(&config, &mut reader);
+        crate::rules::check_cross_key_rules(&config, &mut reader);
         if reader.problems.is_empty() { Ok(config) } else { Err(reader.problems) }
     }
 
@@ -369,7 +369,7 @@ impl BrokerConfig {
             metrics_rules: r.text("ottla.metrics.rules").filter(|path| !path.is_empty()),
             otlp: r
                 .text("ottla.otlp.endpoint")
-                .and_then(|endpoint| otlp_endpoint(&endpoint))
+                .and_then(|endpoint| parse_otlp_endpoint(&endpoint))
                 .map(|endpoint| (endpoint, r.millis("ottla.otlp.interval.ms"))),
             trace_every: r.bytes("ottla.otlp.trace.every"),
             validation,
@@ -381,8 +381,8 @@ impl QuorumConfig {
     fn read(r: &Reader<'_>) -> Self {
         let name = "controller.quorum.bootstrap.servers";
         Self {
-            voters: voters(&r.list("controller.quorum.voters")).unwrap_or_default(),
-            bootstrap_servers: bootstrap_servers(name, &r.list(name)).unwrap_or_default(),
+            voters: parse_voters(&r.list("controller.quorum.voters")).unwrap_or_default(),
+            bootstrap_servers: parse_bootstrap_servers(name, &r.list(name)).unwrap_or_default(),
             election_timeout: r.millis("controller.quorum.election.timeout.ms"),
             fetch_timeout: r.millis("controller.quorum.fetch.timeout.ms"),
             fetch_bytes_max: r.bytes("controller.quorum.fetch.max.bytes"),
@@ -441,10 +441,10 @@ impl NetworkConfig {
                 .then(|| r.count("socket.listen.backlog.size")),
             connections_max: r.count("max.connections"),
             connections_per_ip_max: r.count("max.connections.per.ip"),
-            connections_per_ip_overrides: ip_overrides(r),
+            connections_per_ip_overrides: read_connection_limits_by_ip(r),
             connection_rate_max: r.count("max.connection.creation.rate"),
-            listener_connections_max: by_listener(texts, "max.connections"),
-            listener_connection_rate_max: by_listener(texts, "max.connection.creation.rate"),
+            listener_connections_max: values_by_listener(texts, "max.connections"),
+            listener_connection_rate_max: values_by_listener(texts, "max.connection.creation.rate"),
             idle_max: r.millis_or_forever("connections.max.idle.ms"),
             setup_timeout: r.millis("socket.connection.setup.timeout.ms"),
             request_timeout: r.millis("request.timeout.ms"),
@@ -546,7 +546,7 @@ pub(crate) fn with_node_id(texts: &RawConfigs) -> RawConfigs {
     texts
 }
 
-fn ip_overrides(r: &mut Reader<'_>) -> Vec<(String, u32)> {
+fn read_connection_limits_by_ip(r: &mut Reader<'_>) -> Vec<(String, u32)> {
     let name = "max.connections.per.ip.overrides";
     let text = r.text(name).unwrap_or_default();
     let mut overrides = Vec::new();
@@ -556,7 +556,7 @@ fn ip_overrides(r: &mut Reader<'_>) -> Vec<(String, u32)> {
             Some((host, Ok(count))) if !host.is_empty() => overrides.push((host.to_owned(), count)),
             _ => {
                 let reason = "each entry should be in the form host:count";
-                r.problems.push(ConfigError::value(name, &entry, reason));
+                r.problems.push(ConfigError::invalid_value(name, &entry, reason));
             }
         }
     }
@@ -564,7 +564,7 @@ fn ip_overrides(r: &mut Reader<'_>) -> Vec<(String, u32)> {
 }
 
 /// Returns the listener name, in upper case, and the value of each `listener.name.NAME.{key}` that is set.
-fn by_listener(texts: &RawConfigs, key: &str) -> Vec<(String, u32)> {
+fn values_by_listener(texts: &RawConfigs, key: &str) -> Vec<(String, u32)> {
     let entry = |(name, text): (&String, &String)| {
         let rest = name.strip_prefix("listener.name.")?;
         let listener = rest.strip_suffix(key)?.strip_suffix('.')?;

@@ -218,7 +218,7 @@ impl ListenerKeys<'_> {
     }
 
     fn secret(&self, name: &str) -> Option<Secret> {
-        secret_of(self.value(name))
+        non_empty_secret(self.value(name))
     }
 
     fn list(&self, name: &str) -> Vec<String> {
@@ -275,7 +275,7 @@ impl TlsConfig {
             let password = keys.value(&format!("ssl.{part}.password"));
             let password = match part {
                 "keystore" => key_store_password(password, location.is_some(), &kind),
-                _ => secret_of(password),
+                _ => non_empty_secret(password),
             };
             StoreConfig { location, kind, password, certificates: keys.secret(certificates) }
         };
@@ -328,13 +328,13 @@ impl SaslConfig {
                 .any(|name| name == "OAUTHBEARER")
                 .then(|| IssuerConfig::read(keys))
                 .flatten(),
-            own_tokens: own_tokens(keys),
+            own_tokens: read_oauth_login_settings(keys),
             mechanisms,
         }
     }
 }
 
-fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
+fn read_oauth_login_settings(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
     let is_oauth_key =
         |name: &str| name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.");
     let names = keys.r.raw_values().keys().map(|name| table::listener_base(name).unwrap_or(name));
@@ -408,7 +408,7 @@ impl AuthorizerConfig {
 impl TokenConfig {
     fn read(r: &Reader<'_>) -> Option<Self> {
         Some(Self {
-            secret: secret_of(r.value("delegation.token.secret.key"))?,
+            secret: non_empty_secret(r.value("delegation.token.secret.key"))?,
             lifetime_max: r.millis("delegation.token.max.lifetime.ms"),
             expiry: r.millis("delegation.token.expiry.time.ms"),
             check_interval: r.millis("delegation.token.expiry.check.interval.ms"),
@@ -416,14 +416,15 @@ impl TokenConfig {
     }
 }
 
-/// The password of a key store. Unlike [`secret_of`], keeps an empty one for a JKS or PKCS12 file, which needs it.
+/// The password of a key store. Unlike [`non_empty_secret`], keeps an empty one for a JKS or PKCS12 file, which needs
+/// it.
 pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Option<Secret> {
     let is_set = matches!(value, Value::Secret(_));
-    secret_of(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))
+    non_empty_secret(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))
 }
 
 /// The secret in `value`, if it is set and not empty.
-pub(super) fn secret_of(value: Value) -> Option<Secret> {
+pub(super) fn non_empty_secret(value: Value) -> Option<Secret> {
     match value {
         Value::Secret(secret) => {
             Some(secret.reveal()).filter(|text| !text.is_empty()).map(Secret::from)

@@ -55,14 +55,14 @@ pub struct ShareGroupConfig {
     /// Whether only committed records are delivered.
     pub read_committed: bool,
     /// Where the group starts consuming a partition.
-    pub start: ShareStart,
+    pub start: ShareAutoOffsetReset,
     /// Whether the group has a dead letter topic.
     pub has_dead_letters: bool,
 }
 
 /// A value of `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShareStart {
+pub enum ShareAutoOffsetReset {
     /// The log start offset.
     Earliest,
     /// The end of the log.
@@ -138,24 +138,24 @@ impl ShareConfig {
             read_committed: group_override("isolation.level") == Some("read_committed"),
             has_dead_letters,
             start: group_override("auto.offset.reset")
-                .and_then(ShareStart::parse)
-                .unwrap_or(ShareStart::Latest),
+                .and_then(ShareAutoOffsetReset::parse)
+                .unwrap_or(ShareAutoOffsetReset::Latest),
         }
     }
 }
 
-impl ShareStart {
+impl ShareAutoOffsetReset {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
-            _ => iso_duration(text.strip_prefix("by_duration:")?).map(Self::Ago),
+            _ => parse_iso_duration(text.strip_prefix("by_duration:")?).map(Self::Ago),
         }
     }
 }
 
 /// Parses a non-negative ISO 8601 duration of days, hours, minutes and seconds, like Java's `Duration.parse`.
-fn iso_duration(text: &str) -> Option<Duration> {
+fn parse_iso_duration(text: &str) -> Option<Duration> {
     let upper = text.to_ascii_uppercase();
     let rest = upper.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
     let (days, mut time) = rest.split_once('T').unwrap_or((rest, ""));
@@ -181,10 +181,10 @@ mod tests {
 
     #[test]
     fn iso_durations_sum_their_components() {
-        assert_eq!(iso_duration("P1DT2H3M4.5S"), Some(Duration::from_millis(93_784_500)));
-        assert_eq!(iso_duration("pt90m"), Some(Duration::from_secs(5400)));
+        assert_eq!(parse_iso_duration("P1DT2H3M4.5S"), Some(Duration::from_millis(93_784_500)));
+        assert_eq!(parse_iso_duration("pt90m"), Some(Duration::from_secs(5400)));
         for invalid in ["P", "PT", "P1H", "PT1S1M", "PT-1S", "PT1.S", "P999999999999999999D"] {
-            assert_eq!(iso_duration(invalid), None, "{invalid}");
+            assert_eq!(parse_iso_duration(invalid), None, "{invalid}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Bounded;
+use super::BoundedDuration;
 use crate::reader::Reader;
 
 /// Streams group settings.
@@ -10,11 +10,11 @@ use crate::reader::Reader;
 #[non_exhaustive]
 pub struct StreamsConfig {
     /// The time without a heartbeat after which a member is removed.
-    pub session_timeout: Bounded,
+    pub session_timeout: BoundedDuration,
     /// The heartbeat interval.
-    pub heartbeat_interval: Bounded,
+    pub heartbeat_interval: BoundedDuration,
     /// The minimum time between target assignment computations.
-    pub assignment_interval: Bounded,
+    pub assignment_interval: BoundedDuration,
     /// How long the first rebalance of an empty group waits for more members to join.
     pub initial_delay: Duration,
     /// The maximum number of members in a group.
@@ -30,15 +30,15 @@ pub struct StreamsConfig {
     /// The maximum lag, in records, at which a warm-up task is considered caught up.
     pub recovery_lag: i64,
     /// The interval at which members report their task offsets.
-    pub offsets_interval: Bounded,
+    pub offsets_interval: BoundedDuration,
 }
 
 impl StreamsConfig {
     pub(super) fn read(r: &Reader<'_>) -> Self {
         Self {
-            session_timeout: Bounded::read(r, "streams", "session.timeout"),
-            heartbeat_interval: Bounded::read(r, "streams", "heartbeat.interval"),
-            assignment_interval: Bounded::read(r, "streams", "assignment.interval"),
+            session_timeout: BoundedDuration::read(r, "streams", "session.timeout"),
+            heartbeat_interval: BoundedDuration::read(r, "streams", "heartbeat.interval"),
+            assignment_interval: BoundedDuration::read(r, "streams", "assignment.interval"),
             initial_delay: r.millis("group.streams.initial.rebalance.delay.ms"),
             members_max: r.count("group.streams.max.size"),
             standbys: r.count("group.streams.num.standby.replicas"),
@@ -46,7 +46,7 @@ impl StreamsConfig {
             warmups: r.count("group.streams.num.warmup.replicas"),
             warmups_max: r.count("group.streams.max.warmup.replicas"),
             recovery_lag: r.number("group.streams.acceptable.recovery.lag"),
-            offsets_interval: Bounded {
+            offsets_interval: BoundedDuration {
                 value: r.millis("group.streams.task.offset.interval.ms"),
                 min: r.millis("group.streams.min.task.offset.interval.ms"),
                 max: Duration::MAX,

@@ -9,7 +9,7 @@ use ottla_types::{NodeId, PartitionIndex};
 
 use crate::{
     error::ConfigError,
-    key::{Convert, Key},
+    key::{Key, UnitConversion},
     settings::RawConfigs,
     table,
     value::Value,
@@ -159,9 +159,9 @@ impl TopicConfig {
     }
 
     fn build(f: &mut TopicValues<'_>) -> Self {
-        let internal_bytes = f.optional("internal.segment.bytes");
+        let internal_bytes = f.optional_number("internal.segment.bytes");
         Self {
-            cleanup: f.cleanup(),
+            cleanup: f.cleanup_policy(),
             compression: f.compression(),
             durability: if f.equals("ottla.durability", "os") {
                 Durability::Os
@@ -174,10 +174,10 @@ impl TopicConfig {
             index_bytes: f.number("segment.index.bytes"),
             index_interval_bytes: f.number("index.interval.bytes"),
             preallocate: f.flag("preallocate"),
-            flush_messages: f.limit("flush.messages"),
-            flush_age: f.limit("flush.ms").map(Duration::from_millis),
-            retention_age: f.optional("retention.ms").map(Duration::from_millis),
-            retention_bytes: f.optional("retention.bytes"),
+            flush_messages: f.number_unless_max("flush.messages"),
+            flush_age: f.number_unless_max("flush.ms").map(Duration::from_millis),
+            retention_age: f.optional_number("retention.ms").map(Duration::from_millis),
+            retention_bytes: f.optional_number("retention.bytes"),
             file_delete_delay: f.millis("file.delete.delay.ms"),
             message_bytes_max: f.number("max.message.bytes"),
             timestamp_type: if f.equals("message.timestamp.type", "LogAppendTime") {
@@ -186,19 +186,21 @@ impl TopicConfig {
                 TimestampType::CreateTime
             },
             timestamp_before_max: f
-                .limit("message.timestamp.before.max.ms")
+                .number_unless_max("message.timestamp.before.max.ms")
                 .map(Duration::from_millis),
             timestamp_after_max: f
-                .limit("message.timestamp.after.max.ms")
+                .number_unless_max("message.timestamp.after.max.ms")
                 .map(Duration::from_millis),
             min_insync_replicas: u32::try_from(f.number("min.insync.replicas")).unwrap_or(1),
             unclean_leader_election: f.flag("unclean.leader.election.enable"),
             tombstone_retention: f.millis("delete.retention.ms"),
             compaction_lag_min: f.millis("min.compaction.lag.ms"),
-            compaction_lag_max: f.limit("max.compaction.lag.ms").map(Duration::from_millis),
+            compaction_lag_max: f
+                .number_unless_max("max.compaction.lag.ms")
+                .map(Duration::from_millis),
             cleanable_ratio_min: f.ratio("min.cleanable.dirty.ratio"),
-            leader_throttled: f.throttled("leader.replication.throttled.replicas"),
-            follower_throttled: f.throttled("follower.replication.throttled.replicas"),
+            leader_throttled: f.throttled_replicas("leader.replication.throttled.replicas"),
+            follower_throttled: f.throttled_replicas("follower.replication.throttled.replicas"),
         }
     }
 
@@ -229,9 +231,9 @@ pub(crate) fn inherited_value(key: &Key, broker: &RawConfigs) -> Option<String> 
         |synonym: &crate::key::Synonym| Some((broker.get(synonym.name)?, synonym.convert));
     let (text, convert) = key.synonyms.iter().find_map(lookup_synonym)?;
     let unit = match convert {
-        Convert::Same => return Some(normalize_negative_retention(key.name, text)),
-        Convert::Hours => 3_600_000,
-        Convert::Minutes => 60_000,
+        UnitConversion::Same => return Some(normalize_negative_retention(key.name, text)),
+        UnitConversion::Hours => 3_600_000,
+        UnitConversion::Minutes => 60_000,
     };
     let number: i64 = text.trim().parse().ok()?;
     let millis = if number < 0 { -1 } else { number.saturating_mul(unit) };
@@ -252,7 +254,7 @@ struct TopicValues<'a> {
 
 impl TopicValues<'_> {
     /// Reads a number; `None` if it is negative or null.
-    fn optional(&mut self, name: &str) -> Option<u64> {
+    fn optional_number(&mut self, name: &str) -> Option<u64> {
         match (self.value)(name) {
             Value::Number(number) => u64::try_from(number).ok(),
             _ => None,
@@ -260,7 +262,7 @@ impl TopicValues<'_> {
     }
 
     fn number(&mut self, name: &str) -> u64 {
-        self.optional(name).unwrap_or(0)
+        self.optional_number(name).unwrap_or(0)
     }
 
     fn millis(&mut self, name: &str) -> Duration {
@@ -268,8 +270,8 @@ impl TopicValues<'_> {
     }
 
     /// Reads a number; `None` if it is `i64::MAX`, which Kafka uses for "never".
-    fn limit(&mut self, name: &str) -> Option<u64> {
-        self.optional(name).filter(|number| *number < i64::MAX.unsigned_abs())
+    fn number_unless_max(&mut self, name: &str) -> Option<u64> {
+        self.optional_number(name).filter(|number| *number < i64::MAX.unsigned_abs())
     }
 
     fn flag(&mut self, name: &str) -> bool {
@@ -287,14 +289,14 @@ impl TopicValues<'_> {
         }
     }
 
-    fn level(&mut self, name: &str) -> i32 {
+    fn compression_level(&mut self, name: &str) -> i32 {
         match (self.value)(name) {
             Value::Number(level) => i32::try_from(level).unwrap_or(0),
             _ => 0,
         }
     }
 
-    fn cleanup(&mut self) -> CleanupPolicy {
+    fn cleanup_policy(&mut self) -> CleanupPolicy {
         let Value::List(policies) = (self.value)("cleanup.policy") else {
             return CleanupPolicy { delete: true, compact: false };
         };
@@ -302,7 +304,7 @@ impl TopicValues<'_> {
         CleanupPolicy { delete: has_policy("delete"), compact: has_policy("compact") }
     }
 
-    fn throttled(&mut self, name: &str) -> ThrottledReplicas {
+    fn throttled_replicas(&mut self, name: &str) -> ThrottledReplicas {
         let Value::List(entries) = (self.value)(name) else {
             return ThrottledReplicas::Of(Vec::new());
         };
@@ -322,10 +324,10 @@ impl TopicValues<'_> {
         };
         match codec.as_str() {
             "uncompressed" => Compression::Uncompressed,
-            "gzip" => Compression::Gzip(self.level("compression.gzip.level")),
+            "gzip" => Compression::Gzip(self.compression_level("compression.gzip.level")),
             "snappy" => Compression::Snappy,
-            "lz4" => Compression::Lz4(self.level("compression.lz4.level")),
-            "zstd" => Compression::Zstd(self.level("compression.zstd.level")),
+            "lz4" => Compression::Lz4(self.compression_level("compression.lz4.level")),
+            "zstd" => Compression::Zstd(self.compression_level("compression.zstd.level")),
             _ => Compression::Producer,
         }
     }

@@ -6,75 +6,75 @@ use crate::key::{Key, int, list, long, string};
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
-    list("listeners").or("PLAINTEXT://:9092").list(&[], false).high().per_broker()
+    list("listeners").default_to("PLAINTEXT://:9092").list_of(&[], false).high_importance().per_broker()
         .doc("The addresses to listen on, as NAME://host:port. An empty host binds to all interfaces. If not set, \
              loopback is used."),
-    list("advertised.listeners").null().list(&[], false).high()
+    list("advertised.listeners").default_null().list_of(&[], false).high_importance()
         .doc("The addresses advertised to clients and other nodes (not 0.0.0.0). If not set, listeners is used."),
-    string("listener.security.protocol.map").or("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low().per_broker()
+    string("listener.security.protocol.map").default_to("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low_importance().per_broker()
         .doc("Maps each listener name to its security protocol."),
-    string("inter.broker.listener.name").null()
+    string("inter.broker.listener.name").default_null()
         .doc("The name of the listener used for inter-broker communication. It must be an advertised listener."),
-    string("security.inter.broker.protocol").or("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
+    string("security.inter.broker.protocol").default_to("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .doc("The security protocol between brokers. Set either this or inter.broker.listener.name, not both."),
-    list("early.start.listeners").null().list(&[], true).high()
+    list("early.start.listeners").default_null().list_of(&[], true).high_importance()
         .doc("The controller listeners that accept super users before ACLs are loaded (default: all). Broker listeners \
              always wait for ACLs."),
-    int("num.network.threads").or("3").at_least(1).high().cluster_wide()
+    int("num.network.threads").default_to("3").at_least(1).high_importance().cluster_wide()
         .no_effect("each connection is a task on the async runtime")
         .doc("The number of threads per listener that read requests and write responses."),
-    int("queued.max.requests").or("500").at_least(1).high()
+    int("queued.max.requests").default_to("500").at_least(1).high_importance()
         .no_effect("queued requests are limited by their total size across all connections, not by their number")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
-    long("queued.max.request.bytes").or("-1")
+    long("queued.max.request.bytes").default_to("-1")
         .doc("The memory limit for queued requests, no less than socket.request.max.bytes. -1 means 512 MiB or a \
              quarter of memory, if less."),
-    int("socket.send.buffer.bytes").or("102400").high()
+    int("socket.send.buffer.bytes").default_to("102400").high_importance()
         .doc("The SO_SNDBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
-    int("socket.receive.buffer.bytes").or("102400").high()
+    int("socket.receive.buffer.bytes").default_to("102400").high_importance()
         .doc("The SO_RCVBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
-    int("socket.request.max.bytes").or("104857600").at_least(1).high()
+    int("socket.request.max.bytes").default_to("104857600").at_least(1).high_importance()
         .doc("The maximum size of a request. The broker closes a connection that sends a larger one."),
-    int("socket.listen.backlog.size").or("50").at_least(1)
+    int("socket.listen.backlog.size").default_to("50").at_least(1)
         .doc("The maximum number of pending connections on a listener socket. If not set explicitly, 1,024 is used."),
-    long("socket.connection.setup.timeout.ms").or("10000")
+    long("socket.connection.setup.timeout.ms").default_to("10000")
         .doc("The timeout for connecting to another node. Quorum replication and metadata fetches use their own \
              timeouts."),
-    long("socket.connection.setup.timeout.max.ms").or("30000")
+    long("socket.connection.setup.timeout.max.ms").default_to("30000")
         .no_effect("the timeout is the same for every attempt")
         .doc("The upper limit for the connection setup timeout, which grows after each failed attempt."),
-    int("max.connections").or("2147483647").at_least(0).cluster_wide()
+    int("max.connections").default_to("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),
-    int("max.connections.per.ip").or("2147483647").at_least(0).cluster_wide()
+    int("max.connections.per.ip").default_to("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections from one IP address. It may be 0 only if \
              max.connections.per.ip.overrides is set."),
-    string("max.connections.per.ip.overrides").or("").cluster_wide()
+    string("max.connections.per.ip.overrides").default_to("").cluster_wide()
         .doc("Per-host overrides of max.connections.per.ip, as host:count pairs."),
-    int("max.connection.creation.rate").or("2147483647").at_least(0).cluster_wide()
+    int("max.connection.creation.rate").default_to("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of new connections per second to the broker or, with the listener.name prefix, \
              to one listener."),
-    long("connections.max.idle.ms").or("600000")
+    long("connections.max.idle.ms").default_to("600000")
         .doc("The time after which an idle connection is closed; -1 means never."),
-    int("connection.failed.authentication.delay.ms").or("100").at_least(0).low()
+    int("connection.failed.authentication.delay.ms").default_to("100").at_least(0).low_importance()
         .doc("The delay before responding to a failed authentication. It must be below connections.max.idle.ms."),
-    long("connections.max.reauth.ms").or("0")
+    long("connections.max.reauth.ms").default_to("0")
         .doc("The maximum lifetime of a SASL session before the client must re-authenticate; 0 sets no maximum."),
-    int("fetch.max.bytes").or("57671680").at_least(1024)
+    int("fetch.max.bytes").default_to("57671680").at_least(1024)
         .doc("The maximum number of bytes of records in one Fetch response, unless its first batch is larger."),
-    int("max.incremental.fetch.session.cache.slots").or("1000").at_least(0)
+    int("max.incremental.fetch.session.cache.slots").default_to("1000").at_least(0)
         .doc("The maximum number of cached incremental fetch sessions."),
-    int("max.request.partition.size.limit").or("2000").at_least(1)
+    int("max.request.partition.size.limit").default_to("2000").at_least(1)
         .doc("The maximum number of partitions in one DescribeTopicPartitions response."),
-    int("fetch.purgatory.purge.interval.requests").or("1000")
+    int("fetch.purgatory.purge.interval.requests").default_to("1000")
         .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed Fetch requests after which the purgatory is purged."),
-    int("producer.purgatory.purge.interval.requests").or("1000")
+    int("producer.purgatory.purge.interval.requests").default_to("1000")
         .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed Produce requests after which the purgatory is purged."),
-    int("delete.records.purgatory.purge.interval.requests").or("1")
+    int("delete.records.purgatory.purge.interval.requests").default_to("1")
         .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed DeleteRecords requests after which the purgatory is purged."),
-    int("share.fetch.purgatory.purge.interval.requests").or("1000")
+    int("share.fetch.purgatory.purge.interval.requests").default_to("1000")
         .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed ShareFetch requests after which the purgatory is purged."),
 ];

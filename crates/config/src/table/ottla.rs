@@ -6,66 +6,66 @@ use crate::key::{Check, Key, boolean, long, password, string};
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
-    string("ottla.durability").or("fsync").one_of(&["fsync", "os"]).high().cluster_wide()
+    string("ottla.durability").default_to("fsync").one_of(&["fsync", "os"]).high_importance().cluster_wide()
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
-    string("ottla.http.listener").or("127.0.0.1:9404").check(Check::HttpListener)
+    string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
         .doc("The HTTP address for metrics and health checks; none disables HTTP. If the default port is in use, the \
              node starts without HTTP."),
-    string("ottla.http.user").or("ottla")
+    string("ottla.http.user").default_to("ottla")
         .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
-    password("ottla.http.password").null()
+    password("ottla.http.password").default_null()
         .doc("The password for HTTP Basic authentication. /livez, /readyz, /readyz/in-sync, /healthz and /startupz \
              never require it."),
-    string("ottla.http.password.file").null()
+    string("ottla.http.password.file").default_null()
         .doc("The path of a file that contains only the HTTP Basic password; an alternative to ottla.http.password."),
-    password("ottla.http.token").null()
+    password("ottla.http.token").default_null()
         .doc("The bearer token for the HTTP listener. It grants the same access as the password; if both are \
              set, either is accepted."),
-    string("ottla.http.token.file").null()
+    string("ottla.http.token.file").default_null()
         .doc("The path of a file that contains only the bearer token, so Prometheus can read it too; an \
              alternative to ottla.http.token."),
-    string("ottla.http.ssl.keystore.location").null()
+    string("ottla.http.ssl.keystore.location").default_null()
         .doc("The path of the key store with the HTTP listener's private key and certificates. Setting it enables HTTPS."),
-    string("ottla.http.ssl.keystore.type").or("JKS")
+    string("ottla.http.ssl.keystore.type").default_to("JKS")
         .doc("The format of the HTTP listener's key store: JKS, PKCS12 or PEM."),
-    password("ottla.http.ssl.keystore.password").null()
+    password("ottla.http.ssl.keystore.password").default_null()
         .doc("The password of the HTTP listener's key store; required for JKS and PKCS12, and rejected for PEM."),
-    password("ottla.http.ssl.key.password").null()
+    password("ottla.http.ssl.key.password").default_null()
         .doc("The password of the HTTP listener's private key. If not set, the key store's password is used."),
-    string("ottla.ssl.crl.location").null().per_broker()
+    string("ottla.ssl.crl.location").default_null().per_broker()
         .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
              current CRL is rejected."),
-    boolean("ottla.ssl.crl.fetch.enable").or("false")
+    boolean("ottla.ssl.crl.fetch.enable").default_to("false")
         .doc("Whether to check certificates against CRLs from their distribution points. Also enabled by Java's \
              checkRevocation in KAFKA_OPTS."),
-    string("ottla.metrics.rules").or("")
+    string("ottla.metrics.rules").default_to("")
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),
-    string("ottla.otlp.endpoint").or("").check(Check::OtlpEndpoint)
+    string("ottla.otlp.endpoint").default_to("").check(Check::OtlpEndpoint)
         .doc("The OpenTelemetry collector that all metrics are exported to, such as http://127.0.0.1:4318. If \
              empty, export is disabled."),
-    long("ottla.otlp.interval.ms").or("60000").at_least(100)
+    long("ottla.otlp.interval.ms").default_to("60000").at_least(100)
         .doc("The interval at which metrics are exported to the OpenTelemetry collector."),
-    long("ottla.otlp.trace.every").or("0").at_least(0).cluster_wide()
+    long("ottla.otlp.trace.every").default_to("0").at_least(0).cluster_wide()
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
-    string("ottla.produce.validation").or("header").one_of(&["header", "records"])
+    string("ottla.produce.validation").default_to("header").one_of(&["header", "records"])
         .doc("Whether to validate only batch headers and CRCs (header) or every record (records, implied by compaction \
              and recompression)."),
-    long("ottla.scrub.bytes.per.second").or("4194304").at_least(0).cluster_wide()
+    long("ottla.scrub.bytes.per.second").default_to("4194304").at_least(0).cluster_wide()
         .doc("The rate, in bytes per second, of background verification of closed segments; 0 disables scrubbing."),
-    long("ottla.scrub.interval.ms").or("604800000").at_least(1).cluster_wide()
+    long("ottla.scrub.interval.ms").default_to("604800000").at_least(1).cluster_wide()
         .doc("The time between the starts of consecutive background verification passes over all logs."),
 ];
 
 /// Keys that can only be set as dynamic broker configs (KIP-73, KIP-113).
 #[rustfmt::skip] // keep one entry per key
 pub(super) const DYNAMIC_ONLY: &[Key] = &[
-    long("leader.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
+    long("leader.replication.throttled.rate").default_to("9223372036854775807").at_least(0).cluster_wide()
         .doc("The limit, in bytes per second, on what this broker's throttled leader replicas send to followers."),
-    long("follower.replication.throttled.rate").or("9223372036854775807").at_least(0).cluster_wide()
+    long("follower.replication.throttled.rate").default_to("9223372036854775807").at_least(0).cluster_wide()
         .doc("The maximum rate, in bytes per second, at which this broker fetches for throttled follower replicas."),
-    long("replica.alter.log.dirs.io.max.bytes.per.second").or("9223372036854775807").at_least(0).cluster_wide()
+    long("replica.alter.log.dirs.io.max.bytes.per.second").default_to("9223372036854775807").at_least(0).cluster_wide()
         .doc("The maximum rate, in bytes per second, at which replicas are moved between log directories."),
 ];

@@ -6,107 +6,107 @@ use crate::key::{Check, Key, boolean, double, hours, int, list, long, minutes, s
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
-    list("cleanup.policy").or("delete").list(&["compact", "delete"], true)
-        .from(&[same_unit("log.cleanup.policy")])
+    list("cleanup.policy").default_to("delete").list_of(&["compact", "delete"], true)
+        .inherits_from(&[same_unit("log.cleanup.policy")])
         .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables cleanup."),
-    int("compression.gzip.level").or("-1").check(Check::GzipLevel)
-        .from(&[same_unit("compression.gzip.level")])
+    int("compression.gzip.level").default_to("-1").check(Check::GzipLevel)
+        .inherits_from(&[same_unit("compression.gzip.level")])
         .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
-    int("compression.lz4.level").or("9").between(1, 17).from(&[same_unit("compression.lz4.level")])
+    int("compression.lz4.level").default_to("9").between(1, 17).inherits_from(&[same_unit("compression.lz4.level")])
         .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
-    string("compression.type").or("producer").one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
-        .from(&[same_unit("compression.type")])
-        .doc("The compression codec for stored batches; producer retains the codec that the producer used."),
-    int("compression.zstd.level").or("3").between(-131_072, 22)
-        .from(&[same_unit("compression.zstd.level")])
+    string("compression.type").default_to("producer").one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
+        .inherits_from(&[same_unit("compression.type")])
+        .doc("The compression codec for stored batches. The value `producer` retains the codec that the producer used."),
+    int("compression.zstd.level").default_to("3").between(-131_072, 22)
+        .inherits_from(&[same_unit("compression.zstd.level")])
         .doc("The zstd level used when the broker compresses batches."),
-    long("delete.retention.ms").or("86400000").at_least(0)
-        .from(&[same_unit("log.cleaner.delete.retention.ms")])
+    long("delete.retention.ms").default_to("86400000").at_least(0)
+        .inherits_from(&[same_unit("log.cleaner.delete.retention.ms")])
         .doc("How long tombstones are retained after they are first compacted."),
-    boolean("errors.deadletterqueue.group.enable").or("false")
+    boolean("errors.deadletterqueue.group.enable").default_to("false")
         .doc("Whether share groups may use this topic as their dead letter topic."),
-    long("file.delete.delay.ms").or("60000").at_least(0)
-        .from(&[same_unit("log.segment.delete.delay.ms")])
+    long("file.delete.delay.ms").default_to("60000").at_least(0)
+        .inherits_from(&[same_unit("log.segment.delete.delay.ms")])
         .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
-    long("flush.messages").or("9223372036854775807").at_least(1)
-        .from(&[same_unit("log.flush.interval.messages")])
+    long("flush.messages").default_to("9223372036854775807").at_least(1)
+        .inherits_from(&[same_unit("log.flush.interval.messages")])
         .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
-    long("flush.ms").or("9223372036854775807").at_least(0)
-        .from(&[same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")])
+    long("flush.ms").default_to("9223372036854775807").at_least(0)
+        .inherits_from(&[same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")])
         .doc("With ottla.durability=os, how long records may stay unflushed. The limit is checked every second."),
-    list("follower.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
+    list("follower.replication.throttled.replicas").default_to("").check(Check::ThrottledReplicas)
         .doc("The replicas that follower.replication.throttled.rate limits while they are out of sync."),
-    int("index.interval.bytes").or("4096").at_least(0).from(&[same_unit("log.index.interval.bytes")])
+    int("index.interval.bytes").default_to("4096").at_least(0).inherits_from(&[same_unit("log.index.interval.bytes")])
         .doc("The number of bytes of records appended between index entries."),
-    int("internal.segment.bytes").null().internal()
+    int("internal.segment.bytes").default_null().internal()
         .doc("For testing only. If set, it is used instead of segment.bytes and may be smaller than 1 MiB."),
-    list("leader.replication.throttled.replicas").or("").check(Check::ThrottledReplicas)
+    list("leader.replication.throttled.replicas").default_to("").check(Check::ThrottledReplicas)
         .doc("The leader replicas that leader.replication.throttled.rate limits when they serve out-of-sync \
              followers."),
-    long("local.retention.bytes").or("-2").at_least(-2)
-        .from(&[same_unit("log.local.retention.bytes")])
+    long("local.retention.bytes").default_to("-2").at_least(-2)
+        .inherits_from(&[same_unit("log.local.retention.bytes")])
         .not_implemented("tiered storage")
         .doc("The maximum local size of a tiered partition before local segments are deleted; -2 uses retention.bytes."),
-    long("local.retention.ms").or("-2").at_least(-2).from(&[same_unit("log.local.retention.ms")])
+    long("local.retention.ms").default_to("-2").at_least(-2).inherits_from(&[same_unit("log.local.retention.ms")])
         .not_implemented("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses retention.ms."),
-    long("max.compaction.lag.ms").or("9223372036854775807").at_least(1)
-        .from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
+    long("max.compaction.lag.ms").default_to("9223372036854775807").at_least(1)
+        .inherits_from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
         .doc("The age of an uncompacted record at which its log becomes eligible for compaction. In a compacted \
              topic, it also caps segment.ms."),
-    int("max.message.bytes").or("1048588").at_least(0).from(&[same_unit("message.max.bytes")])
+    int("max.message.bytes").default_to("1048588").at_least(0).inherits_from(&[same_unit("message.max.bytes")])
         .doc("The maximum size of a record batch, after compression, that the broker accepts."),
-    long("message.timestamp.after.max.ms").or("3600000").at_least(0)
-        .from(&[same_unit("log.message.timestamp.after.max.ms")])
+    long("message.timestamp.after.max.ms").default_to("3600000").at_least(0)
+        .inherits_from(&[same_unit("log.message.timestamp.after.max.ms")])
         .doc("The maximum amount by which a CreateTime timestamp may be later than the broker's clock."),
-    long("message.timestamp.before.max.ms").or("9223372036854775807").at_least(0)
-        .from(&[same_unit("log.message.timestamp.before.max.ms")])
+    long("message.timestamp.before.max.ms").default_to("9223372036854775807").at_least(0)
+        .inherits_from(&[same_unit("log.message.timestamp.before.max.ms")])
         .doc("The maximum amount by which a CreateTime timestamp may be earlier than the broker's clock."),
-    string("message.timestamp.type").or("CreateTime").one_of(&["CreateTime", "LogAppendTime"])
-        .from(&[same_unit("log.message.timestamp.type")])
+    string("message.timestamp.type").default_to("CreateTime").one_of(&["CreateTime", "LogAppendTime"])
+        .inherits_from(&[same_unit("log.message.timestamp.type")])
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
-    double("min.cleanable.dirty.ratio").or("0.5").between_f(0.0, 1.0)
-        .from(&[same_unit("log.cleaner.min.cleanable.ratio")])
+    double("min.cleanable.dirty.ratio").default_to("0.5").between_floats(0.0, 1.0)
+        .inherits_from(&[same_unit("log.cleaner.min.cleanable.ratio")])
         .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
-    long("min.compaction.lag.ms").or("0").at_least(0)
-        .from(&[same_unit("log.cleaner.min.compaction.lag.ms")])
+    long("min.compaction.lag.ms").default_to("0").at_least(0)
+        .inherits_from(&[same_unit("log.cleaner.min.compaction.lag.ms")])
         .doc("The minimum age of a record before compaction may remove it. Must not exceed max.compaction.lag.ms."),
-    int("min.insync.replicas").or("1").at_least(1).from(&[same_unit("min.insync.replicas")])
+    int("min.insync.replicas").default_to("1").at_least(1).inherits_from(&[same_unit("min.insync.replicas")])
         .doc("The minimum ISR size for a write with acks=all to succeed. It is capped at the replication factor."),
-    string("ottla.durability").or("fsync").one_of(&["fsync", "os"])
-        .from(&[same_unit("ottla.durability")])
+    string("ottla.durability").default_to("fsync").one_of(&["fsync", "os"])
+        .inherits_from(&[same_unit("ottla.durability")])
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
-    boolean("preallocate").or("false").from(&[same_unit("log.preallocate")])
+    boolean("preallocate").default_to("false").inherits_from(&[same_unit("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
              doubles the bytes written."),
-    boolean("remote.log.copy.disable").or("false")
+    boolean("remote.log.copy.disable").default_to("false")
         .not_implemented("tiered storage")
         .doc("Whether to stop copying segments to remote storage."),
-    boolean("remote.log.delete.on.disable").or("false")
+    boolean("remote.log.delete.on.disable").default_to("false")
         .not_implemented("tiered storage")
         .doc("Whether remote data is deleted when tiered storage is disabled for the topic."),
-    boolean("remote.storage.enable").or("false")
+    boolean("remote.storage.enable").default_to("false")
         .not_implemented("tiered storage")
         .doc("Whether old segments are kept in remote storage. Only false is accepted."),
-    long("retention.bytes").or("-1").from(&[same_unit("log.retention.bytes")])
+    long("retention.bytes").default_to("-1").inherits_from(&[same_unit("log.retention.bytes")])
         .doc("The size a partition may reach before the delete policy removes whole old segments; -1 means no limit."),
-    long("retention.ms").or("604800000").at_least(-1)
-        .from(&[same_unit("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
+    long("retention.ms").default_to("604800000").at_least(-1)
+        .inherits_from(&[same_unit("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
         .doc("If cleanup.policy includes delete, how long a segment is kept after its newest record; -1 is no limit."),
-    int("segment.bytes").or("1073741824").at_least(1_048_576).from(&[same_unit("log.segment.bytes")])
+    int("segment.bytes").default_to("1073741824").at_least(1_048_576).inherits_from(&[same_unit("log.segment.bytes")])
         .doc("The maximum size of a log segment file. A larger record batch is rejected."),
-    int("segment.index.bytes").or("10485760").at_least(4)
-        .from(&[same_unit("log.index.size.max.bytes")])
+    int("segment.index.bytes").default_to("10485760").at_least(4)
+        .inherits_from(&[same_unit("log.index.size.max.bytes")])
         .doc("The maximum size of a segment's offset index and of its time index. A full index rolls the segment."),
-    long("segment.jitter.ms").or("0").at_least(0)
-        .from(&[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")])
+    long("segment.jitter.ms").default_to("0").at_least(0)
+        .inherits_from(&[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")])
         .doc("The maximum random jitter subtracted from segment.ms to stagger segment rolls across partitions."),
-    long("segment.ms").or("604800000").at_least(1)
-        .from(&[same_unit("log.roll.ms"), hours("log.roll.hours")])
+    long("segment.ms").default_to("604800000").at_least(1)
+        .inherits_from(&[same_unit("log.roll.ms"), hours("log.roll.hours")])
         .doc("The age of the active segment, by record timestamps, after which the next append rolls a new one."),
-    boolean("unclean.leader.election.enable").or("false")
-        .from(&[same_unit("unclean.leader.election.enable")])
+    boolean("unclean.leader.election.enable").default_to("false")
+        .inherits_from(&[same_unit("unclean.leader.election.enable")])
         .doc("Whether an out-of-sync replica may become leader when no in-sync replica is left, risking data loss."),
 ];

@@ -1,7 +1,7 @@
 //! Admin client calls with kafka-clients: topics, configs, quotas, log directories and the metadata quorum.
 
 use anyhow::{Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeOptions, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -11,11 +11,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[test]
 fn topics_are_created_described_expanded_and_deleted() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start_with(NodeOptions::default().with("num.partitions", "3"))?;
+    let mut setup =
+        NodeFixture::start_with(NodeOptions::default().with_property("num.partitions", "3"))?;
     let created = setup.call(json!({"do": "createTopics", "topic": "defaults"}))?;
     assert_eq!(
         (&created["partitions"], &created["factor"]),
-        (&json!(3), &json!(setup.node.brokers().len()))
+        (&json!(3), &json!(setup.node.broker_addresses().len()))
     );
     ensure!(
         created["configs"].as_i64() > Some(20),
@@ -55,7 +56,7 @@ fn topics_are_created_described_expanded_and_deleted() -> Result<()> {
 #[test]
 fn invalid_requests_return_kafka_errors() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("there", 2)?;
     for (command, error) in [
         (json!({"do": "createTopics", "topic": "there"}), "TopicExistsException"),
@@ -117,7 +118,8 @@ fn invalid_requests_return_kafka_errors() -> Result<()> {
 #[test]
 fn configs_have_values_sources_and_synonyms() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start_with(NodeOptions::default().with("log.retention.hours", "48"))?;
+    let mut setup =
+        NodeFixture::start_with(NodeOptions::default().with_property("log.retention.hours", "48"))?;
     setup.create_topic("t", 1)?;
     let describe = json!({"do": "describeConfigs", "type": "TOPIC", "name": "t"});
     let configs = setup.call(describe.clone())?;
@@ -147,7 +149,7 @@ fn configs_have_values_sources_and_synonyms() -> Result<()> {
 #[test]
 fn broker_configs_change_without_a_restart() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let describe = |name: &str| json!({"do": "describeConfigs", "type": "BROKER", "name": name});
     let configs = setup.call(describe("1"))?;
     assert_eq!(configs["node.id"]["source"], json!("STATIC_BROKER_CONFIG"));
@@ -194,7 +196,7 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
 #[test]
 fn group_configs_and_resources_are_listed() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "GROUP", "name": "g", "ops": [["SET", "consumer.session.timeout.ms", "50000"]]}))?;
     let configs = setup.call(json!({"do": "describeConfigs", "type": "GROUP", "name": "g"}))?;
@@ -207,7 +209,7 @@ fn group_configs_and_resources_are_listed() -> Result<()> {
 #[test]
 fn quotas_are_stored() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let entity = json!({"client-id": "someone"});
     setup.call(
         json!({"do": "alterClientQuotas", "entity": entity, "ops": {"producer_byte_rate": 1024.0}}),
@@ -237,7 +239,7 @@ fn quotas_are_stored() -> Result<()> {
 #[test]
 fn offsets_are_listed_by_timestamp_and_by_spec() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     let records = json!([{"value": "a", "timestamp": 1000}, {"value": "b", "timestamp": 5000}, {"value": "c", "timestamp": 3000}]);
     setup.call(
@@ -275,11 +277,11 @@ fn offsets_are_listed_by_timestamp_and_by_spec() -> Result<()> {
 #[test]
 fn cluster_quorum_and_features_are_described() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let cluster = setup.call(json!({"do": "describeCluster"}))?;
     assert_eq!(cluster["cluster_id"], json!("b3R0bGEtdGVzdC1jbHVzdA"));
     let node = |(id, address)| json!({"id": id, "address": address, "fenced": false});
-    let nodes: Vec<Value> = (1..).zip(setup.node.brokers()).map(node).collect();
+    let nodes: Vec<Value> = (1..).zip(setup.node.broker_addresses()).map(node).collect();
     assert_eq!(cluster["nodes"], json!(nodes));
     ensure!(nodes.iter().any(|node| node["id"] == cluster["controller"]), "{cluster}");
     let quorum = setup.call(json!({"do": "describeMetadataQuorum"}))?;
@@ -312,7 +314,7 @@ fn cluster_quorum_and_features_are_described() -> Result<()> {
 #[test]
 fn preferred_leader_needs_no_election() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     for kind in ["PREFERRED", "UNCLEAN"] {
         let elected = setup
@@ -325,7 +327,7 @@ fn preferred_leader_needs_no_election() -> Result<()> {
 #[test]
 fn producers_of_a_partition_are_listed() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     for _ in 0..2 {
         setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 3, "size": 10}}))?;
@@ -351,10 +353,11 @@ fn log_dirs_are_described() -> Result<()> {
         dir.path().join("one").display().to_string(),
         dir.path().join("two").display().to_string(),
     ];
-    let mut setup = Setup::start_with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
+    let mut setup =
+        NodeFixture::start_with(NodeOptions::default().with_property("log.dirs", &dirs.join(",")))?;
     setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 100, "size": 100}}))?;
-    let replica_dirs = |setup: &mut Setup| -> Result<Vec<String>> {
+    let replica_dirs = |setup: &mut NodeFixture| -> Result<Vec<String>> {
         let described = setup.call(json!({"do": "describeLogDirs"}))?;
         let list = described.as_array().cloned().unwrap_or_default();
         assert_eq!(list.len(), 2);

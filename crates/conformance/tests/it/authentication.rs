@@ -10,9 +10,11 @@ use ottla_conformance::{ClientError, Driver};
 use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::{Value, json};
 
-use crate::matrix::columns::Cell;
-use crate::matrix::table::Table;
-use crate::matrix::{GO, Language, NODE, PYTHON, PYTHON_OLD, is_fetched, java, start};
+use crate::client_matrix::columns::CapabilityResult;
+use crate::client_matrix::table::Table;
+use crate::client_matrix::{
+    DriverLanguage, GO, NODE, PYTHON, PYTHON_OLD, is_downloaded, java, start_driver,
+};
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Mechanisms that a library cannot use, even with Apache Kafka 4.3.1: library name, mechanism prefix and reason.
@@ -26,63 +28,63 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
 fn confluent_kafka() -> Result<()> {
-    check(&PYTHON, "confluent-kafka")
+    check_library_authentication(&PYTHON, "confluent-kafka")
 }
 
 #[test]
 fn librdkafka() -> Result<()> {
-    check(&PYTHON_OLD, "librdkafka")
+    check_library_authentication(&PYTHON_OLD, "librdkafka")
 }
 
 #[test]
 fn kafka_python() -> Result<()> {
-    check(&PYTHON, "kafka-python")
+    check_library_authentication(&PYTHON, "kafka-python")
 }
 
 #[test]
 fn aiokafka() -> Result<()> {
-    check(&PYTHON, "aiokafka")
+    check_library_authentication(&PYTHON, "aiokafka")
 }
 
 #[test]
 fn kafkajs() -> Result<()> {
-    check(&NODE, "kafkajs")
+    check_library_authentication(&NODE, "kafkajs")
 }
 
 #[test]
 fn platformatic_kafka() -> Result<()> {
-    check(&NODE, "@platformatic/kafka")
+    check_library_authentication(&NODE, "@platformatic/kafka")
 }
 
 #[test]
 fn franz_go() -> Result<()> {
-    check(&GO, "franz-go")
+    check_library_authentication(&GO, "franz-go")
 }
 
 #[test]
 fn sarama() -> Result<()> {
-    check(&GO, "sarama")
+    check_library_authentication(&GO, "sarama")
 }
 
 #[test]
 fn kafka_clients_2() -> Result<()> {
-    check(&java("kafka-clients/libs/2.1.1/*"), "kafka-clients 2")
+    check_library_authentication(&java("kafka-clients/libs/2.1.1/*"), "kafka-clients 2")
 }
 
 #[test]
 fn kafka_clients_4() -> Result<()> {
-    check(&java("kafka-clients/libs/4.3.1/*"), "kafka-clients 4")
+    check_library_authentication(&java("kafka-clients/libs/4.3.1/*"), "kafka-clients 4")
 }
 
 /// Tests every authentication method and every failure case with one library.
-fn check(language: &Language, library: &str) -> Result<()> {
-    if !is_fetched(language, library) {
+fn check_library_authentication(language: &DriverLanguage, library: &str) -> Result<()> {
+    if !is_downloaded(language, library) {
         return Ok(());
     }
-    let secured = SecuredNode::start(NodeKind::target())?;
-    let driver = start(language, library, secured.node.bootstrap())?;
-    let cells = Client { driver, topics: 0 }.test_all_methods(library, &secured);
-    let cells = cells.with_context(|| secured.node.tail())?;
+    let secured = SecuredNode::start(NodeKind::under_test())?;
+    let driver = start_driver(language, library, secured.node.bootstrap())?;
+    let cells = LibraryClient { driver, topics: 0 }.test_all_methods(library, &secured);
+    let cells = cells.with_context(|| secured.node.output_tail())?;
     let table = Table {
         first_column: "client over TLS",
         columns: &[&MECHANISMS[..], &["certificate", "error reporting"]].concat(),
@@ -112,25 +114,31 @@ impl SecuredNode {
         let map =
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_SSL,CERTIFICATES:SSL,EXPIRED:SSL";
         let mut options = NodeOptions::default()
-            .with("listener.security.protocol.map", map)
-            .with("sasl.enabled.mechanisms", &MECHANISMS.join(","))
-            .with(
+            .with_property("listener.security.protocol.map", map)
+            .with_property("sasl.enabled.mechanisms", &MECHANISMS.join(","))
+            .with_property(
                 "listener.name.users.plain.sasl.jaas.config",
                 &format!("{package}.plain.PlainLoginModule required user_ada=\"hush\";"),
             )
-            .with("ssl.keystore.location", &store_path("server.p12"))
-            .with("ssl.keystore.type", "PKCS12")
-            .with("ssl.keystore.password", "secret")
-            .with("ssl.key.password", "secret")
-            .with("ssl.truststore.location", &store_path("trust.p12"))
-            .with("ssl.truststore.type", "PKCS12")
-            .with("ssl.truststore.password", "secret")
-            .with("listener.name.certificates.ssl.client.auth", "required")
-            .with("listener.name.expired.ssl.keystore.location", &store_path("expired.p12"))
-            .with("listener.name.expired.ssl.truststore.location", &store_path("other-trust.p12"));
+            .with_property("ssl.keystore.location", &store_path("server.p12"))
+            .with_property("ssl.keystore.type", "PKCS12")
+            .with_property("ssl.keystore.password", "secret")
+            .with_property("ssl.key.password", "secret")
+            .with_property("ssl.truststore.location", &store_path("trust.p12"))
+            .with_property("ssl.truststore.type", "PKCS12")
+            .with_property("ssl.truststore.password", "secret")
+            .with_property("listener.name.certificates.ssl.client.auth", "required")
+            .with_property(
+                "listener.name.expired.ssl.keystore.location",
+                &store_path("expired.p12"),
+            )
+            .with_property(
+                "listener.name.expired.ssl.truststore.location",
+                &store_path("other-trust.p12"),
+            );
         for mechanism in &MECHANISMS[1..] {
             let scram = format!("{mechanism}=[name=ada,password=hush]");
-            options = options.with(
+            options = options.with_property(
                 &format!("listener.name.users.{}.sasl.jaas.config", mechanism.to_lowercase()),
                 &format!("{package}.scram.ScramLoginModule required;"),
             );
@@ -153,12 +161,12 @@ fn sasl_settings(mechanism: &str) -> Value {
     })
 }
 
-struct Client {
+struct LibraryClient {
     driver: Driver,
     topics: u32,
 }
 
-impl Client {
+impl LibraryClient {
     /// Tests each SASL mechanism, client certificates and untrusted servers. Returns the library's table row.
     fn test_all_methods(&mut self, library: &str, secured: &SecuredNode) -> Result<Vec<String>> {
         let mut cells = Vec::new();
@@ -168,7 +176,7 @@ impl Client {
                 unsupported.find(|(name, kind, _)| *name == library && mechanism.starts_with(kind));
             if let Some((_, _, reason)) = limitation {
                 self.check_rejected(&secured.sasl, &sasl_settings(mechanism)).context(*reason)?;
-                cells.push(Cell::Unsupported((*reason).to_owned()).to_string());
+                cells.push(CapabilityResult::Unsupported((*reason).to_owned()).to_string());
                 continue;
             }
             self.check_accepted(&secured.sasl, &sasl_settings(mechanism)).context(mechanism)?;
@@ -176,7 +184,7 @@ impl Client {
             wrong["password"] = "hash".into();
             self.check_rejected(&secured.sasl, &wrong)
                 .with_context(|| format!("{mechanism} with a wrong password"))?;
-            cells.push(Cell::Supported.to_string());
+            cells.push(CapabilityResult::Supported.to_string());
         }
         let mut tls_settings = json!({
             "authority": store_path("ca.pem"), "truststore": store_path("trust.p12"),
@@ -189,7 +197,9 @@ impl Client {
             .context("server certificate from an untrusted CA")?;
         self.check_rejected(&secured.expired, &tls_settings)
             .context("expired server certificate")?;
-        cells.extend([Cell::Supported, Cell::Supported].map(|cell| cell.to_string()));
+        cells.extend(
+            [CapabilityResult::Supported, CapabilityResult::Supported].map(|cell| cell.to_string()),
+        );
         Ok(cells)
     }
 

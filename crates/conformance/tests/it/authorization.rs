@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 
 use table::Request;
 
-/// Allowed differences: a prefix of [`Cell::name`] (`@` marks a request to the controller), and the reason.
+/// Allowed differences: a prefix of [`OutcomeCell::name`] (`@` marks a request to the controller), and the reason.
 const REASONS: &[(&str, &str)] = &[
     ("@Vote", QUORUM_REASON),
     ("@BeginQuorumEpoch", QUORUM_REASON),
@@ -37,14 +37,14 @@ const PASSWORD: &str = "hush";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// One request of the table. `number` is the suffix of its `may` and `denied` users.
-struct Row {
+struct RequestRow {
     number: usize,
     api: ApiKey,
     request: Request,
 }
 
 /// The outcome of one request from one client.
-struct Cell {
+struct OutcomeCell {
     name: String,
     outcome: String,
 }
@@ -55,7 +55,7 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
     let rows = rows();
     let (kafka, ottla) = std::thread::scope(|scope| {
         let kafka = scope.spawn(|| collect_outcomes(NodeKind::Kafka, &rows));
-        let ottla = collect_outcomes(NodeKind::target(), &rows);
+        let ottla = collect_outcomes(NodeKind::under_test(), &rows);
         (kafka.join(), ottla)
     });
     let kafka = kafka.ok().context("the Kafka thread panicked")??;
@@ -83,7 +83,7 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
     );
     let unused: Vec<_> = REASONS.iter().filter(|(cells, _)| !used.contains(cells)).collect();
     ensure!(
-        unused.is_empty() || NodeKind::target() == NodeKind::Kafka,
+        unused.is_empty() || NodeKind::under_test() == NodeKind::Kafka,
         "reasons that match no difference: {unused:?}"
     );
     // The allowed and the denied client must get different outcomes, or the table lists the wrong permissions.
@@ -98,14 +98,14 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
     Ok(())
 }
 
-fn rows() -> Vec<Row> {
+fn rows() -> Vec<RequestRow> {
     let all = ApiKey::all().flat_map(|api| table::requests(api).iter().map(move |r| (api, *r)));
-    all.enumerate().map(|(number, (api, request))| Row { number, api, request }).collect()
+    all.enumerate().map(|(number, (api, request))| RequestRow { number, api, request }).collect()
 }
 
 /// Starts a node with the users and ACLs of all rows, and sends every request from every client.
-fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
-    let mut options = options(rows.len());
+fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCell>> {
+    let mut options = node_options(rows.len());
     options.listeners = vec!["LOGIN", "BROKERS"];
     let node = Node::start(kind, options)?;
     let (users, brokers) = (node.listener("LOGIN")?, node.listener("BROKERS")?);
@@ -113,10 +113,12 @@ fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
         address: address.to_owned(),
         credentials: Some((user.to_owned(), PASSWORD.to_owned())),
     };
-    let controller = node.controller().to_owned();
-    let mut runner =
-        ScriptRunner::connect_to(&node, [endpoint(users, "root"), endpoint(&controller, "root")])?;
-    run_script(&mut runner, &setup_script()).with_context(|| node.tail())?;
+    let controller = node.controller_address().to_owned();
+    let mut runner = ScriptRunner::connect_to_endpoints(
+        &node,
+        [endpoint(users, "root"), endpoint(&controller, "root")],
+    )?;
+    run_script(&mut runner, &setup_script()).with_context(|| node.output_tail())?;
     run_script(&mut runner, &format!("CreateAcls 3 {}", json!({"creations": acls(rows)})))?;
     // Wait until the last ACL is in effect on both the broker and the controller.
     runner.switch_client(endpoint(users, "ready"), false)?;
@@ -128,7 +130,7 @@ fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
         &format!("{describe_acls}\n  until errorCode = 0\n@{describe_acls}\n  until errorCode = 0"),
     )?;
     runner.switch_client(endpoint(users, "root"), false)?;
-    run_script(&mut runner, SHARE_GROUP).with_context(|| node.tail())?;
+    run_script(&mut runner, SHARE_GROUP).with_context(|| node.output_tail())?;
     let mut cells = Vec::new();
     for row in rows {
         for client in CLIENTS {
@@ -136,7 +138,7 @@ fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
                 "may" | "denied" => format!("{client}{}", row.number),
                 _ => client.to_owned(),
             };
-            let line = row.line(client);
+            let line = row.script_line(client);
             let at_controller = line.starts_with('@');
             let address: &str = match client {
                 _ if at_controller => &controller,
@@ -157,15 +159,15 @@ fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
                 .map(|(operation, _, name)| format!("{operation:?} {name}"))
                 .collect();
             let name = format!("{version} {client} ({})", grants.join(", "));
-            cells.push(Cell { name, outcome: outcome::outcome(&response) });
+            cells.push(OutcomeCell { name, outcome: outcome::summarize_response(&response) });
         }
     }
     Ok(cells)
 }
 
-impl Row {
+impl RequestRow {
     /// Returns the request as a script line.
-    fn line(&self, client: &str) -> String {
+    fn script_line(&self, client: &str) -> String {
         let line = self.request.line.replace("{who}", client);
         match line.strip_prefix('@') {
             Some(rest) => format!("@{} {rest}", self.api),
@@ -182,7 +184,7 @@ fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
     Ok(last)
 }
 
-fn options(rows: usize) -> NodeOptions {
+fn node_options(rows: usize) -> NodeOptions {
     let row_users = |row| [format!("may{row}"), format!("denied{row}")];
     let fixed_users = ["node", "root", "broker", "stranger", "ready"].map(str::to_owned);
     let users = fixed_users.into_iter().chain((0..rows).flat_map(row_users));
@@ -192,31 +194,34 @@ fn options(rows: usize) -> NodeOptions {
     let map =
         "PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT,BROKERS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
     NodeOptions::default()
-        .with("listener.security.protocol.map", map)
-        .with("inter.broker.listener.name", "BROKERS")
-        .with("sasl.enabled.mechanisms", "PLAIN")
-        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
-        .with("sasl.mechanism.controller.protocol", "PLAIN")
-        .with("listener.name.login.plain.sasl.jaas.config", &jaas_config("broker"))
-        .with("listener.name.brokers.plain.sasl.jaas.config", &jaas_config("broker"))
-        .with("listener.name.controller.plain.sasl.jaas.config", &jaas_config("node"))
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("super.users", "User:root;User:node")
-        .with("delegation.token.secret.key", "secret")
-        .with("transaction.state.log.num.partitions", "1")
-        .with("offsets.topic.num.partitions", "1")
-        .with("share.coordinator.state.topic.num.partitions", "1")
-        .with("group.consumer.assignment.interval.ms", "0")
-        .with("group.share.assignment.interval.ms", "0")
+        .with_property("listener.security.protocol.map", map)
+        .with_property("inter.broker.listener.name", "BROKERS")
+        .with_property("sasl.enabled.mechanisms", "PLAIN")
+        .with_property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with_property("sasl.mechanism.controller.protocol", "PLAIN")
+        .with_property("listener.name.login.plain.sasl.jaas.config", &jaas_config("broker"))
+        .with_property("listener.name.brokers.plain.sasl.jaas.config", &jaas_config("broker"))
+        .with_property("listener.name.controller.plain.sasl.jaas.config", &jaas_config("node"))
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property("super.users", "User:root;User:node")
+        .with_property("delegation.token.secret.key", "secret")
+        .with_property("transaction.state.log.num.partitions", "1")
+        .with_property("offsets.topic.num.partitions", "1")
+        .with_property("share.coordinator.state.topic.num.partitions", "1")
+        .with_property("group.consumer.assignment.interval.ms", "0")
+        .with_property("group.share.assignment.interval.ms", "0")
         // Members send only one heartbeat, so their sessions must outlast the test.
-        .with("group.consumer.max.session.timeout.ms", "600000")
-        .with("group.consumer.session.timeout.ms", "600000")
-        .with("group.share.max.session.timeout.ms", "600000")
-        .with("group.share.session.timeout.ms", "600000")
+        .with_property("group.consumer.max.session.timeout.ms", "600000")
+        .with_property("group.consumer.session.timeout.ms", "600000")
+        .with_property("group.share.max.session.timeout.ms", "600000")
+        .with_property("group.share.session.timeout.ms", "600000")
 }
 
 /// Returns the ACLs of all rows and of the broker. The last, for user `ready`, shows when all of them are in effect.
-fn acls(rows: &[Row]) -> Vec<Json> {
+fn acls(rows: &[RequestRow]) -> Vec<Json> {
     let acl = |user: &str, (operation, kind, name): table::Permission, permission: i8| {
         json!({
             "resourceType": kind as i8, "resourceName": name, "resourcePatternType": 3,
@@ -235,7 +240,7 @@ fn acls(rows: &[Row]) -> Vec<Json> {
             }
         }
     }
-    let cluster = |operation| (operation, table::Kind::Cluster, "kafka-cluster");
+    let cluster = |operation| (operation, table::ResourceKind::Cluster, "kafka-cluster");
     all.push(acl("broker", cluster(table::Operation::ClusterAction), allow));
     all.push(acl("ready", cluster(table::Operation::Describe), allow));
     all

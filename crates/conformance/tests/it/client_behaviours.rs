@@ -25,11 +25,11 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Result<Self> {
-        Self::with(NodeOptions::default())
+        Self::start_with(NodeOptions::default())
     }
 
-    fn with(options: NodeOptions) -> Result<Self> {
-        let node = Node::start(NodeKind::target(), options)?;
+    fn start_with(options: NodeOptions) -> Result<Self> {
+        let node = Node::start(NodeKind::under_test(), options)?;
         let runner = ScriptRunner::connect(&node)?;
         let mut fixture = Self { node, runner };
         // A broker accepts connections before it has registered with the controller.

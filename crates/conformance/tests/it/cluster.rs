@@ -164,7 +164,7 @@ fn check_broker_failures(fixture: &mut Fixture) -> Result<()> {
     wait_for_filters(fixture, ["", "one-0", "", ""])?;
     fixture.cluster.kill9(3)?;
     wait_for_filters(fixture, [all, two, "one-0", "one-0"])?;
-    fixture.cluster.ottla(&["produce", "two", "--acks", "all"], "only here\n")?;
+    fixture.cluster.run_ottla(&["produce", "two", "--acks", "all"], "only here\n")?;
     fixture.cluster.kill9(2)?;
     wait_for_filters(fixture, [all, "", all, leaderless])?;
     // The last in-sync replica of topic `two` is on broker 2, which stays down. Broker 3 lacks the latest record.

@@ -12,9 +12,9 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use ottla_codec::{Message, decode_exact, encode_to_bytes};
 use ottla_conformance::ensure_java;
-use ottla_testkit::codec::{Codec, CodecTable, Recoded, to_hex};
+use ottla_testkit::codec::{Codec, CodecTable, RoundTripResult, to_hex};
 use ottla_testkit::wire::{MessageVersion, Value};
-use ottla_testkit::{Java, Random, ReplayHint, cases, seed};
+use ottla_testkit::{Java, Random, ReplayHint, case_count, seed};
 use serde_json::Value as Json;
 
 const ORACLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/java/codec-oracle/CodecOracle.java");
@@ -50,15 +50,18 @@ const ABSENT_MESSAGES: &[&str] = &[
     "UnregisterControllerResponse",
 ];
 
-fn recode<M: Message + std::fmt::Debug>(bytes: Vec<u8>, version: i16) -> Result<Recoded, String> {
+fn decode_and_reencode<M: Message + std::fmt::Debug>(
+    bytes: Vec<u8>,
+    version: i16,
+) -> Result<RoundTripResult, String> {
     let value: M = decode_exact(Bytes::from(bytes), version).map_err(|e| e.to_string())?;
     let bytes = encode_to_bytes(&value, version).map_err(|e| e.to_string())?;
-    Ok(Recoded { debug: format!("{value:?}"), bytes: bytes.to_vec() })
+    Ok(RoundTripResult { debug: format!("{value:?}"), bytes: bytes.to_vec() })
 }
 
 fn codec<M: Message + std::fmt::Debug>() -> Codec {
     let decode = |bytes, version| decode_exact::<M>(bytes, version).is_ok();
-    Codec { name: M::NAME, versions: M::VERSIONS, recode: recode::<M>, decode }
+    Codec { name: M::NAME, versions: M::VERSIONS, recode: decode_and_reencode::<M>, decode }
 }
 
 /// A crate with generated code.
@@ -123,7 +126,7 @@ struct Case<'a> {
 }
 
 impl Case<'_> {
-    fn class(&self) -> String {
+    fn java_class_name(&self) -> String {
         let message = self.shape.message;
         // Kafka's generator appends `Data` to the names of requests, responses and headers.
         let suffix = match message.kind.as_str() {
@@ -133,8 +136,14 @@ impl Case<'_> {
         format!("{}.{}{suffix}", self.krate.package, message.name)
     }
 
-    fn line(&self) -> String {
-        format!("{}\t{}\t{}\t{}\n", self.class(), self.shape.version, self.json, self.encoded)
+    fn oracle_input_line(&self) -> String {
+        format!(
+            "{}\t{}\t{}\t{}\n",
+            self.java_class_name(),
+            self.shape.version,
+            self.json,
+            self.encoded
+        )
     }
 }
 
@@ -142,7 +151,7 @@ impl Case<'_> {
 fn every_message_encodes_like_kafka() -> Result<()> {
     ensure_java!();
     let crates = codec_crates();
-    let (seed, values) = (seed(3), cases(20));
+    let (seed, values) = (seed(3), case_count(20));
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-conformance --test it codec_oracle"
     ));
@@ -152,7 +161,7 @@ fn every_message_encodes_like_kafka() -> Result<()> {
     let mut differences: BTreeMap<&str, String> = BTreeMap::new();
     for (case, response) in cases.iter().zip(responses.lines()) {
         let name = case.shape.message.name.as_str();
-        match check(case, response) {
+        match check_same_encoding(case, response) {
             Ok(present) => *compared.entry(name).or_default() += u64::from(present),
             Err(error) => {
                 let text = || format!("{name} v{}: {error:#}\n{}", case.shape.version, case.json);
@@ -183,16 +192,22 @@ fn random_cases(crates: &[CodecCrate], seed: u64, values: u64) -> Result<Vec<Cas
     for krate in crates {
         for (shape, codec) in krate.table.message_versions() {
             for at in 0..=values {
-                let value = if at == 0 { shape.default() } else { shape.random(&mut random) };
+                let value =
+                    if at == 0 { shape.default_value() } else { shape.random_value(&mut random) };
                 let value = without_newer_fields(shape, value);
-                let recoded = (codec.recode)(shape.bytes(&value), shape.version);
+                let recoded = (codec.recode)(shape.encode(&value), shape.version);
                 let recoded =
                     recoded.map_err(|error| anyhow::anyhow!("{}: {error}", codec.name))?;
-                ensure!(recoded.debug == shape.debug(&value), "{} v{}", codec.name, shape.version);
+                ensure!(
+                    recoded.debug == shape.to_debug_string(&value),
+                    "{} v{}",
+                    codec.name,
+                    shape.version
+                );
                 cases.push(Case {
                     krate,
                     shape,
-                    json: with_4_3_field_names(shape, shape.json(&value)),
+                    json: with_4_3_field_names(shape, shape.to_json(&value)),
                     encoded: to_hex(&recoded.bytes),
                 });
             }
@@ -221,7 +236,7 @@ fn with_4_3_field_names(shape: MessageVersion<'_>, mut json: Json) -> Json {
 
 fn run_oracle(cases: &[Case<'_>]) -> Result<String> {
     let mut input = String::new();
-    cases.iter().for_each(|case| input.push_str(&case.line()));
+    cases.iter().for_each(|case| input.push_str(&case.oracle_input_line()));
     let output = Java::find()?.run(ORACLE, &[], &input, ORACLE_TIMEOUT)?;
     ensure!(output.code == Some(0), "the oracle exited with {:?}\n{}", output.code, output.stderr);
     ensure!(
@@ -234,7 +249,7 @@ fn run_oracle(cases: &[Case<'_>]) -> Result<String> {
 }
 
 /// Returns whether Kafka supports this message version. Fails if the encodings differ.
-fn check(case: &Case<'_>, response: &str) -> Result<bool> {
+fn check_same_encoding(case: &Case<'_>, response: &str) -> Result<bool> {
     match response.split('\t').collect::<Vec<_>>()[..] {
         ["absent"] => Ok(false),
         ["ok", bytes, json] => {

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn both_cleaners_retain_the_same_records() -> Result<()> {
     ensure_java!();
     let written = TempDir::new("written")?;
-    let mut node = Node::prepare(with_cleaner(false))?;
+    let mut node = Node::prepare(options_with_cleaner(false))?;
     node.format(NodeKind::Kafka)?;
     node.start_as(NodeKind::Kafka)?;
     let latest = fill_topics(&mut Driver::start(node.bootstrap())?)?;
@@ -35,7 +35,7 @@ fn both_cleaners_retain_the_same_records() -> Result<()> {
     copy_dir(&node.data_dir(), written.path())?;
 
     let [kafka, ottla] =
-        [NodeKind::Kafka, NodeKind::target()].map(|kind| compact_copy(written.path(), kind));
+        [NodeKind::Kafka, NodeKind::under_test()].map(|kind| compact_copy(written.path(), kind));
     let (kafka, mut ottla) = (kafka?, ottla?);
     check_same_files(&kafka.data_dir(), &ottla.data_dir())?;
     for topic in [PLAIN, MIXED] {
@@ -60,13 +60,13 @@ fn both_cleaners_retain_the_same_records() -> Result<()> {
     Ok(())
 }
 
-fn with_cleaner(enabled: bool) -> NodeOptions {
+fn options_with_cleaner(enabled: bool) -> NodeOptions {
     NodeOptions::default()
-        .with("log.cleaner.enable", if enabled { "true" } else { "false" })
-        .with("log.cleaner.backoff.ms", "50")
-        .with("log.cleaner.threads", "1")
-        .with("transaction.state.log.replication.factor", "1")
-        .with("transaction.state.log.min.isr", "1")
+        .with_property("log.cleaner.enable", if enabled { "true" } else { "false" })
+        .with_property("log.cleaner.backoff.ms", "50")
+        .with_property("log.cleaner.threads", "1")
+        .with_property("transaction.state.log.replication.factor", "1")
+        .with_property("transaction.state.log.min.isr", "1")
 }
 
 /// The latest value of each key.
@@ -157,7 +157,7 @@ fn write_transactions(
 
 /// Starts a node on a copy of `written`, and stops it once its cleaner has compacted both topics.
 fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
-    let mut node = Node::prepare(with_cleaner(true))?;
+    let mut node = Node::prepare(options_with_cleaner(true))?;
     copy_dir(written, &node.data_dir())?;
     let active = |topic: &str| -> Result<String> {
         let names = segment_files(&written.join(format!("{topic}-0")))?;
@@ -174,7 +174,7 @@ fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
         text = std::fs::read_to_string(&checkpoint).unwrap_or_default();
         expected.iter().all(|line| text.lines().any(|found| found == line))
     })
-    .with_context(|| format!("{kind:?}: {expected:?} in\n{text}\n{}", node.tail()))?;
+    .with_context(|| format!("{kind:?}: {expected:?} in\n{text}\n{}", node.output_tail()))?;
     node.stop()?;
     Ok(node)
 }

@@ -12,7 +12,7 @@ use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Java, Node, NodeOptions, Process, TempDir, free_port, wait_until};
 use serde_json::{Value, json};
 
-use crate::secured;
+use crate::tls_and_sasl;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -20,22 +20,22 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 #[test]
 fn connect_standalone_copies_lines_across_restarts() -> Result<()> {
     ensure_java!();
-    let mut node = Node::start_target(secured::options())?;
+    let mut node = Node::start_target(tls_and_sasl::options())?;
     let fixture = ConnectFiles::new(node.listener("SECURE")?)?;
-    let result = copy_lines(&mut node, &fixture);
-    result.with_context(|| node.tail())?;
+    let result = check_copy_across_restarts(&mut node, &fixture);
+    result.with_context(|| node.output_tail())?;
     check_documented("| Kafka Connect, standalone | 4.3.1 |")
 }
 
-fn copy_lines(node: &mut Node, fixture: &ConnectFiles) -> Result<()> {
+fn check_copy_across_restarts(node: &mut Node, fixture: &ConnectFiles) -> Result<()> {
     let mut worker = fixture.start_worker()?;
     fixture.append_input(0..100)?;
-    fixture.wait_for_exactly(100).with_context(|| worker.tail())?;
+    fixture.wait_for_exact_output(100).with_context(|| worker.output_tail())?;
     // After a restart, the worker resumes from its stored source offsets and its group's committed offsets.
     stop(&mut worker)?;
     fixture.append_input(100..200)?;
     let worker = fixture.start_worker()?;
-    fixture.wait_for_exactly(200).with_context(|| worker.tail())?;
+    fixture.wait_for_exact_output(200).with_context(|| worker.output_tail())?;
     node.kill9()?;
     fixture.append_input(200..300)?;
     node.restart()?;
@@ -44,7 +44,7 @@ fn copy_lines(node: &mut Node, fixture: &ConnectFiles) -> Result<()> {
         let arrived = fixture.read_output();
         (0..300).all(|number| arrived.contains(&number))
     };
-    wait_until("every line", TIMEOUT, has_all).with_context(|| worker.tail())
+    wait_until("every line", TIMEOUT, has_all).with_context(|| worker.output_tail())
 }
 
 /// The config, input and output files of one Connect worker.
@@ -67,7 +67,7 @@ offset.flush.interval.ms=1000
 plugin.discovery=service_load\n{}",
             free_port()?,
             fixture.path("offsets").display(),
-            ["", "producer.", "consumer."].map(secured::bob_settings).concat(),
+            ["", "producer.", "consumer."].map(tls_and_sasl::bob_settings).concat(),
         );
         std::fs::write(fixture.path("worker"), worker)?;
         let connector = |name: &str, class: &str, topic: &str, file: &Path| {
@@ -104,7 +104,7 @@ plugin.discovery=service_load\n{}",
         text.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
-    fn wait_for_exactly(&self, count: u32) -> Result<()> {
+    fn wait_for_exact_output(&self, count: u32) -> Result<()> {
         let has_enough = || count as usize <= self.read_output().len();
         wait_until("the lines", TIMEOUT, has_enough)?;
         let arrived = self.read_output();
@@ -118,13 +118,14 @@ plugin.discovery=service_load\n{}",
 fn mirror_maker_replicates_across_restarts() -> Result<()> {
     ensure_java!();
     let mut source_node = Node::start_target(NodeOptions::default())?;
-    let mut target_node = Node::start_target(secured::options())?;
-    let mirrored = mirror(&mut source_node, &mut target_node);
-    mirrored.with_context(|| format!("{}\n{}", source_node.tail(), target_node.tail()))?;
+    let mut target_node = Node::start_target(tls_and_sasl::options())?;
+    let mirrored = check_mirroring_across_restarts(&mut source_node, &mut target_node);
+    mirrored
+        .with_context(|| format!("{}\n{}", source_node.output_tail(), target_node.output_tail()))?;
     check_documented("| MirrorMaker 2 | 4.3.1 |")
 }
 
-fn mirror(source_node: &mut Node, target_node: &mut Node) -> Result<()> {
+fn check_mirroring_across_restarts(source_node: &mut Node, target_node: &mut Node) -> Result<()> {
     let (mut source, mut target) =
         (Driver::start(source_node.bootstrap())?, Driver::start(target_node.bootstrap())?);
     let configs = json!({"retention.ms": "7200000"});
@@ -140,26 +141,26 @@ fn mirror(source_node: &mut Node, target_node: &mut Node) -> Result<()> {
     wait_until("the records", TIMEOUT, || {
         end_offsets(&mut target).is_ok_and(|ends| ends == [250, 250])
     })
-    .with_context(|| worker.tail())?;
+    .with_context(|| worker.output_tail())?;
     let resource = json!({"do": "describeConfigs", "type": "TOPIC", "name": "near.orders"});
     let synced =
         || target.call(&resource).is_ok_and(|configs| configs.to_string().contains("7200000"));
-    wait_until("the topic's configs", TIMEOUT, synced).with_context(|| worker.tail())?;
+    wait_until("the topic's configs", TIMEOUT, synced).with_context(|| worker.output_tail())?;
     let group = json!({"do": "listConsumerGroupOffsets", "group": "readers"});
     let translated = || {
         let offsets = target.call(&group).map(|offsets| offsets.to_string()).unwrap_or_default();
         offsets.matches("near.orders").count() == 2 && offsets.matches("250").count() == 2
     };
     wait_until("the group's offsets", TIMEOUT, translated)
-        .with_context(|| format!("{:?}\n{}", target.call(&group), worker.tail()))?;
+        .with_context(|| format!("{:?}\n{}", target.call(&group), worker.output_tail()))?;
     target_node.kill9()?;
     produce(&mut source, 100)?;
     target_node.restart()?;
-    wait_until_mirrored(&mut source, &mut target, 600).with_context(|| worker.tail())?;
+    wait_until_mirrored(&mut source, &mut target, 600).with_context(|| worker.output_tail())?;
     source_node.kill9()?;
     source_node.restart()?;
     produce(&mut source, 80)?;
-    wait_until_mirrored(&mut source, &mut target, 680).with_context(|| worker.tail())
+    wait_until_mirrored(&mut source, &mut target, 680).with_context(|| worker.output_tail())
 }
 
 /// Waits until every record has arrived in order. At least once: records that were in flight may arrive twice.
@@ -227,7 +228,7 @@ plugin.discovery=service_load\n",
         source_node.bootstrap(),
         target_node.listener("SECURE")?
     );
-    text.push_str(&secured::bob_settings("far."));
+    text.push_str(&tls_and_sasl::bob_settings("far."));
     for topic in ["checkpoints.topic", "heartbeats.topic", "offset-syncs.topic"] {
         text.push_str(&format!("{topic}.replication.factor=1\n"));
     }

@@ -1,12 +1,12 @@
 //! `kafka-get-offsets` with every `--time` value, and the input and output of the console clients.
 
 use anyhow::{Result, ensure};
-use ottla_conformance::{Setup, ensure_java, tool_class};
+use ottla_conformance::{NodeFixture, ensure_java, tool_class};
 use serde_json::json;
 
 /// Writes three records, of which the second has the largest timestamp, and deletes the first.
-fn setup_with_timestamps() -> Result<Setup> {
-    let mut setup = Setup::start()?;
+fn setup_with_timestamps() -> Result<NodeFixture> {
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("times", 2)?;
     let records = json!([
         {"partition": 0, "value": "a", "timestamp": 1000},
@@ -65,7 +65,7 @@ fn get_offsets_filters_partitions() -> Result<()> {
 #[test]
 fn console_consumer_prints_the_requested_fields() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("lines", 1)?;
     let producer_args = [
         "--topic",

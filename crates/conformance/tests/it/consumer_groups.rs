@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeOptions, ottla_binary, wait_until};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node with short heartbeat intervals and this session timeout.
-fn start(session_ms: &str) -> Result<Setup> {
+fn start_with_session_timeout(session_ms: &str) -> Result<NodeFixture> {
     let overrides = [
         ("group.consumer.heartbeat.interval.ms", "300"),
         ("group.consumer.min.heartbeat.interval.ms", "300"),
@@ -19,12 +19,13 @@ fn start(session_ms: &str) -> Result<Setup> {
         ("group.consumer.min.session.timeout.ms", "3000"),
         ("group.consumer.assignment.interval.ms", "0"),
     ];
-    let options = overrides.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with(k, v));
-    Setup::start_with(options)
+    let options =
+        overrides.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with_property(k, v));
+    NodeFixture::start_with(options)
 }
 
 /// Starts a member of group `g`. `subscription` is a list of topics or a pattern.
-fn join(setup: &mut Setup, member: &str, subscription: &Value, config: &Value) -> Result<()> {
+fn join(setup: &mut NodeFixture, member: &str, subscription: &Value, config: &Value) -> Result<()> {
     let mut merged = json!({"group.protocol": "consumer", "retry.backoff.ms": "50", "reconnect.backoff.max.ms": "200"});
     for (name, value) in config.as_object().into_iter().flatten() {
         merged[name] = value.clone();
@@ -37,12 +38,12 @@ fn join(setup: &mut Setup, member: &str, subscription: &Value, config: &Value) -
     Ok(())
 }
 
-fn describe_group(setup: &mut Setup) -> Result<Value> {
+fn describe_group(setup: &mut NodeFixture) -> Result<Value> {
     let groups = setup.call(json!({"do": "describeConsumerGroups", "groups": ["g"]}))?;
     Ok(groups["g"].clone())
 }
 
-fn wait_for_state(setup: &mut Setup, state: &str) -> Result<Value> {
+fn wait_for_state(setup: &mut NodeFixture, state: &str) -> Result<Value> {
     wait_until("the group state", TIMEOUT, || {
         describe_group(setup).is_ok_and(|g| g["state"] == json!(state))
     })
@@ -50,12 +51,12 @@ fn wait_for_state(setup: &mut Setup, state: &str) -> Result<Value> {
     describe_group(setup)
 }
 
-fn consumed_count(setup: &mut Setup) -> Result<i64> {
+fn consumed_count(setup: &mut NodeFixture) -> Result<i64> {
     let seen = setup.call(json!({"do": "group.seen", "group": "g"}))?;
     Ok(seen["records"].as_i64().unwrap_or(-1))
 }
 
-fn stop_member(setup: &mut Setup, member: &str) -> Result<()> {
+fn stop_member(setup: &mut NodeFixture, member: &str) -> Result<()> {
     let state = setup.call(json!({"do": "member.stop", "member": member}))?;
     ensure!(state["error"] == Value::Null, "{member}: {state}");
     Ok(())
@@ -66,7 +67,7 @@ fn stop_member(setup: &mut Setup, member: &str) -> Result<()> {
 fn members_rebalance_under_load_and_broker_kills() -> Result<()> {
     ensure_java!();
     for assignor in ["uniform", "range"] {
-        let mut setup = start("40000")?;
+        let mut setup = start_with_session_timeout("40000")?;
         setup.create_topic("load", 6)?;
         let producer_config =
             json!({"linger.ms": "5", "retry.backoff.ms": "10", "reconnect.backoff.max.ms": "50"});
@@ -112,7 +113,7 @@ fn members_rebalance_under_load_and_broker_kills() -> Result<()> {
 #[test]
 fn static_member_rejoins_with_its_assignment() -> Result<()> {
     ensure_java!();
-    let mut setup = start("6000")?;
+    let mut setup = start_with_session_timeout("6000")?;
     setup.create_topic("static", 4)?;
     let topic = json!(["static"]);
     join(&mut setup, "a", &topic, &json!({"group.instance.id": "one"}))?;
@@ -152,7 +153,7 @@ fn static_member_rejoins_with_its_assignment() -> Result<()> {
 #[test]
 fn dead_member_loses_partitions_after_session_timeout() -> Result<()> {
     ensure_java!();
-    let mut setup = start("6000")?;
+    let mut setup = start_with_session_timeout("6000")?;
     setup.create_topic("dead", 2)?;
     let ops = json!([["SET", "consumer.session.timeout.ms", "3000"]]);
     setup
@@ -175,7 +176,7 @@ fn dead_member_loses_partitions_after_session_timeout() -> Result<()> {
 #[test]
 fn topic_changes_trigger_a_new_assignment() -> Result<()> {
     ensure_java!();
-    let mut setup = start("6000")?;
+    let mut setup = start_with_session_timeout("6000")?;
     setup.create_topic("logs-a", 2)?;
     setup.create_topic("other", 1)?;
     // With auto-commit, a client would keep retrying commits for the deleted topic for a long time.
@@ -206,7 +207,7 @@ fn topic_changes_trigger_a_new_assignment() -> Result<()> {
 #[test]
 fn tools_describe_the_group() -> Result<()> {
     ensure_java!();
-    let mut setup = start("6000")?;
+    let mut setup = start_with_session_timeout("6000")?;
     setup.create_topic("shown", 2)?;
     setup.call(json!({"do": "produce", "topic": "shown", "generate": {"count": 20, "size": 10, "partitions": 2}}))?;
     join(&mut setup, "a", &json!(["shown"]), &json!({"client.id": "someone"}))?;
@@ -222,7 +223,7 @@ fn tools_describe_the_group() -> Result<()> {
     assert_eq!(member["assigned"], json!(["shown-0", "shown-1"]));
     let listed = json!({"type": "Consumer", "protocol": "consumer", "state": "Stable"});
     assert_eq!(setup.call(json!({"do": "listGroups"}))?["g"], listed);
-    let rows = |setup: &Setup, extra_args: &[&str]| -> Result<Vec<Vec<String>>> {
+    let rows = |setup: &NodeFixture, extra_args: &[&str]| -> Result<Vec<Vec<String>>> {
         let all = [&["--describe", "--group", "g"], extra_args].concat();
         let out = setup.tool_stdout("kafka-consumer-groups", &all)?;
         let lines = out.lines().skip(1).filter(|line| line.starts_with('g'));
@@ -260,7 +261,7 @@ fn tools_describe_the_group() -> Result<()> {
 }
 
 /// Returns the output of `ottla group describe` for group `g`.
-fn describe_with_ottla(setup: &Setup) -> Result<Value> {
+fn describe_with_ottla(setup: &NodeFixture) -> Result<Value> {
     let out = std::process::Command::new(ottla_binary()?)
         .args(["group", "describe", "g", "--output", "json", "--brokers", setup.node.bootstrap()])
         .output()?;
@@ -277,7 +278,7 @@ fn group_upgrades_and_downgrades_its_protocol() -> Result<()> {
         "org.apache.kafka.clients.consumer.CooperativeStickyAssignor",
     ];
     for assignor in assignors {
-        let mut setup = start("40000")?;
+        let mut setup = start_with_session_timeout("40000")?;
         setup.create_topic("load", 6)?;
         setup.call(json!({"do": "load.start", "load": "l", "topic": "load", "partitions": 6, "per_second": 500, "config": {"linger.ms": "5"}}))?;
         let topic = json!(["load"]);

@@ -36,7 +36,7 @@ fn start_cluster() -> Result<Cluster> {
     ];
     let cluster = Cluster::start(3, &overrides)?;
     let create = ["topic", "create", TOPIC, "--partitions", "4", "--replication-factor", "3"];
-    cluster.ottla(&create, "")?;
+    cluster.run_ottla(&create, "")?;
     Ok(cluster)
 }
 

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java, repetitions};
+use ottla_conformance::{NodeFixture, ensure_java, repetitions};
 use ottla_testkit::{NodeKind, Random, ReplayHint, seed, wait_until};
 use serde_json::{Value, json};
 
@@ -16,14 +16,14 @@ const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1);
 fn acknowledged_records_survive_kills() -> Result<()> {
     ensure_java!();
     // Kafka takes seconds for each start, and then waits for its previous broker session to expire.
-    let default_kills = if NodeKind::target() == NodeKind::Kafka { 2 } else { 10 };
+    let default_kills = if NodeKind::under_test() == NodeKind::Kafka { 2 } else { 10 };
     let kills = repetitions("OTTLA_KILLS", default_kills);
     let seed = seed(0x6b69_6c6c);
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} cargo xtask conformance --only crash --kills {kills}"
     ));
     let mut random = Random::new(seed);
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("crash", 3)?;
     start_load(&mut setup)?;
     let mut recovery_times = Vec::new();
@@ -59,7 +59,7 @@ fn acknowledged_records_survive_kills() -> Result<()> {
 #[test]
 fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("crash", 3)?;
     start_load(&mut setup)?;
     wait_for_more_acks(&mut setup, 2000)?;
@@ -86,7 +86,7 @@ fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
 }
 
 /// Starts an idempotent producer with acks=all that reconnects quickly after a restart of the node.
-fn start_load(setup: &mut Setup) -> Result<()> {
+fn start_load(setup: &mut NodeFixture) -> Result<()> {
     let config = json!({
         "acks": "all",
         "linger.ms": "2",
@@ -99,17 +99,18 @@ fn start_load(setup: &mut Setup) -> Result<()> {
     Ok(())
 }
 
-fn acknowledged(setup: &mut Setup) -> u64 {
+fn acknowledged_count(setup: &mut NodeFixture) -> u64 {
     let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-fn wait_for_more_acks(setup: &mut Setup, count: u64) -> Result<()> {
-    let goal = acknowledged(setup) + count;
-    let waited =
-        wait_until("acknowledged records", Duration::from_secs(90), || acknowledged(setup) >= goal);
+fn wait_for_more_acks(setup: &mut NodeFixture, count: u64) -> Result<()> {
+    let goal = acknowledged_count(setup) + count;
+    let waited = wait_until("acknowledged records", Duration::from_secs(90), || {
+        acknowledged_count(setup) >= goal
+    });
     waited.with_context(|| {
         let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
-        format!("{state:?}\n{}", setup.node.tail())
+        format!("{state:?}\n{}", setup.node.output_tail())
     })
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::http_request;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, free_port, ottla_at, ottla_binary, peers_dir,
-    report_skip, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, Process, free_port, ottla_binary, peers_dir, report_skip,
+    run_ottla_at, run_with_timeout, wait_until,
 };
 use serde_json::Value as Json;
 
@@ -41,17 +41,18 @@ struct Fixture {
 impl Fixture {
     /// Returns `None` if Prometheus is missing or the target is Apache Kafka.
     fn start(test: &str) -> Result<Option<Self>> {
-        let (Some(binary), NodeKind::Ottla) = (binary_path(test, "prometheus"), NodeKind::target())
+        let (Some(binary), NodeKind::Ottla) =
+            (binary_path(test, "prometheus"), NodeKind::under_test())
         else {
             return Ok(None);
         };
         let metrics = format!("127.0.0.1:{}", free_port()?);
-        let options = NodeOptions::default().with("ottla.http.listener", &metrics);
+        let options = NodeOptions::default().with_property("ottla.http.listener", &metrics);
         let node = Node::start(NodeKind::Ottla, options)?;
         let dir = node.dir().join("prometheus");
         std::fs::create_dir(&dir)?;
         let rules = dir.join("rules.yml").display().to_string();
-        generate(&["prometheus-rules", "--file", &rules])?;
+        run_ottla_generate(&["prometheus-rules", "--file", &rules])?;
         let config = dir.join("prometheus.yml");
         let text = format!(
             "global: {{scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}}\n\
@@ -68,7 +69,7 @@ impl Fixture {
         let fixture = Self { node, prometheus, address };
         let scraped = || fixture.has_data("up == 1").unwrap_or(false);
         wait_until("a first scrape", TIMEOUT, scraped)
-            .with_context(|| fixture.prometheus.tail())?;
+            .with_context(|| fixture.prometheus.output_tail())?;
         Ok(Some(fixture))
     }
 
@@ -97,7 +98,7 @@ impl Fixture {
     /// Sends each kind of client request, including some that are rejected.
     fn run_workload(&self) -> Result<()> {
         let run =
-            |arguments: &[&str], input: &str| ottla_at(self.node.bootstrap(), arguments, input);
+            |arguments: &[&str], input: &str| run_ottla_at(self.node.bootstrap(), arguments, input);
         let quota = ["--client-defaults", "--set", "producer_byte_rate=1000000000"];
         run(&[&["quota", "alter"], &quota[..]].concat(), "")?;
         run(&["produce", "orders"], &"some record\n".repeat(20))?;
@@ -109,7 +110,7 @@ impl Fixture {
     }
 }
 
-fn generate(arguments: &[&str]) -> Result<()> {
+fn run_ottla_generate(arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(ottla_binary()?);
     let output = run_with_timeout(command.arg("generate").args(arguments), "", TIMEOUT)?;
     ensure!(output.code == Some(0), "{arguments:?}: {output:?}");
@@ -119,7 +120,7 @@ fn generate(arguments: &[&str]) -> Result<()> {
 /// Returns every dashboard query with its panel title, as Grafana would send it with every variable set to All.
 fn panel_queries(node: &Node) -> Result<Vec<(String, String)>> {
     let dir = node.dir().join("dashboards");
-    generate(&["grafana", "--dir", &dir.display().to_string()])?;
+    run_ottla_generate(&["grafana", "--dir", &dir.display().to_string()])?;
     let mut out = Vec::new();
     for file in std::fs::read_dir(&dir)? {
         let dashboard: Json = serde_json::from_slice(&std::fs::read(file?.path())?)?;
@@ -153,7 +154,7 @@ fn every_panel_query_returns_data() -> Result<()> {
         [("narrow", "max.message.bytes=1000"), ("compacted", "cleanup.policy=compact")]
     {
         let create = ["topic", "create", topic, "--config", config];
-        ottla_at(fixture.node.bootstrap(), &create, "")?;
+        run_ottla_at(fixture.node.bootstrap(), &create, "")?;
     }
     // A share group reports lag only while it has a member.
     let links = fixture.node.dir();

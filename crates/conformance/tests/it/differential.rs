@@ -36,17 +36,17 @@ struct AllowedDifference {
 fn responses_match_kafka() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
-        .with("ottla.produce.validation", "records")
-        .with("group.consumer.assignment.interval.ms", "0")
-        .with("group.streams.assignment.interval.ms", "0")
-        .with("group.streams.initial.rebalance.delay.ms", "0")
-        .with("group.streams.num.standby.replicas", "1")
-        .with("auto.create.topics.enable", "false")
+        .with_property("ottla.produce.validation", "records")
+        .with_property("group.consumer.assignment.interval.ms", "0")
+        .with_property("group.streams.assignment.interval.ms", "0")
+        .with_property("group.streams.initial.rebalance.delay.ms", "0")
+        .with_property("group.streams.num.standby.replicas", "1")
+        .with_property("auto.create.topics.enable", "false")
         // Keep retention from running during the test. The nodes start at different times, so one would delete the
         // records with old timestamps before the other.
-        .with("log.initial.task.delay.ms", "3600000");
+        .with_property("log.initial.task.delay.ms", "3600000");
     let kafka = Node::start(NodeKind::Kafka, options.clone())?;
-    let ottla = Node::start(NodeKind::target(), options)?;
+    let ottla = Node::start(NodeKind::under_test(), options)?;
     let mut runners = (ScriptRunner::connect(&kafka)?, ScriptRunner::connect(&ottla)?);
     let supported = [
         supported_versions(&mut runners.0, "ApiVersions 0")?,
@@ -68,7 +68,8 @@ fn responses_match_kafka() -> Result<()> {
                 .execute(&step, version)
                 .with_context(|| format!("Kafka, {}", context()))?;
             let right = runners.1.execute(&step, version);
-            let right = right.with_context(|| format!("Ottla, {}\n{}", context(), ottla.tail()))?;
+            let right =
+                right.with_context(|| format!("Ottla, {}\n{}", context(), ottla.output_tail()))?;
             compared += 1;
             let mut diffs = differences(&left, &right);
             if is_transient(&step, &diffs) {
@@ -110,7 +111,7 @@ fn responses_match_kafka() -> Result<()> {
         .map(|a| format!("{} {}", a.api, a.path))
         .collect();
     let is_full_run =
-        std::env::var_os("OTTLA_SCRIPT").is_none() && NodeKind::target() == NodeKind::Ottla;
+        std::env::var_os("OTTLA_SCRIPT").is_none() && NodeKind::under_test() == NodeKind::Ottla;
     ensure!(unused.is_empty() || !is_full_run, "unused entries in allowed.txt: {unused:?}");
     Ok(())
 }

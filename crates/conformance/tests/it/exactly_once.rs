@@ -3,7 +3,7 @@
 mod bank;
 mod copy;
 mod delayed_requests;
-mod matrix;
+mod fault_matrix;
 mod streams;
 mod workers;
 
@@ -35,5 +35,5 @@ fn start_cluster() -> Result<Cluster> {
 
 fn create_topic(cluster: &Cluster, topic: &str, partitions: &str) -> Result<()> {
     let args = ["topic", "create", topic, "--partitions", partitions, "--replication-factor", "3"];
-    cluster.ottla(&args, "").map(drop)
+    cluster.run_ottla(&args, "").map(drop)
 }

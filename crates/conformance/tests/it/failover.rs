@@ -32,7 +32,7 @@ fn start_cluster() -> Result<Cluster> {
     let cluster = Cluster::start(3, &overrides)?;
     let partitions = PARTITIONS.to_string();
     let create = ["topic", "create", TOPIC, "--partitions", &partitions];
-    cluster.ottla(&[&create[..], &["--replication-factor", "3"]].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &["--replication-factor", "3"]].concat(), "")?;
     Ok(cluster)
 }
 
@@ -118,7 +118,7 @@ fn librdkafka_survives_leader_failover() -> Result<()> {
     ensure!(load["failed"] == json!([]), "{load}");
     let partitions: Vec<u64> = (0..PARTITIONS).collect();
     let sent = load["acknowledged"].as_u64().unwrap_or_default();
-    let all = cluster.ottla(&["consume", TOPIC, "--from-beginning", "--exit-at-end"], "")?;
+    let all = cluster.run_ottla(&["consume", TOPIC, "--from-beginning", "--exit-at-end"], "")?;
     ensure!(
         all.lines().count() as u64 == sent,
         "found {} records, but the producer reported {load}",

@@ -99,16 +99,18 @@ fn delete_first_record(client: &mut RawClient) -> Result<i64> {
 
 #[test]
 fn consumer_fetches_from_the_replica_in_its_rack() -> Result<()> {
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         ottla_conformance::ensure_java!();
     }
     let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     let options = |rack: &str| {
-        NodeOptions::default().with("broker.rack", rack).with("replica.selector.class", selector)
+        NodeOptions::default()
+            .with_property("broker.rack", rack)
+            .with_property("replica.selector.class", selector)
     };
-    let mut first = Node::start(NodeKind::target(), options("a"))?;
-    let second = options("b").with("node.id", "2");
-    let mut second = Node::start_broker(NodeKind::target(), &first, second)?;
+    let mut first = Node::start(NodeKind::under_test(), options("a"))?;
+    let second = options("b").with_property("node.id", "2");
+    let mut second = Node::start_broker(NodeKind::under_test(), &first, second)?;
     let mut leader = RawClient::connect(first.bootstrap())?;
     let mut follower = RawClient::connect(second.bootstrap())?;
     wait_for("both brokers", TIMEOUT, || {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start_member(
-    setup: &mut Setup,
+    setup: &mut NodeFixture,
     member: &str,
     group: &str,
     topic: &str,
@@ -25,14 +25,14 @@ fn start_member(
     Ok(())
 }
 
-fn consumed_counts(setup: &mut Setup, group: &str) -> Result<(i64, i64)> {
+fn consumed_counts(setup: &mut NodeFixture, group: &str) -> Result<(i64, i64)> {
     let seen = setup.call(json!({"do": "group.seen", "group": group}))?;
     Ok((seen["records"].as_i64().unwrap_or(-1), seen["deliveries"].as_i64().unwrap_or(-1)))
 }
 
 /// Members join and leave while records are written; every acknowledged record is delivered, at least once.
 fn rebalance_under_load(assignor: &str) -> Result<()> {
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("load", 6)?;
     setup.call(json!({"do": "load.start", "load": "l", "topic": "load", "partitions": 6, "per_second": 2000, "config": {"linger.ms": "5"}}))?;
     let config = json!({"partition.assignment.strategy": assignor});
@@ -78,7 +78,7 @@ fn cooperative_members_rebalance_under_load() -> Result<()> {
 #[test]
 fn static_member_rejoins_without_a_rebalance() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("static", 4)?;
     let config =
         |instance: &str| json!({"group.instance.id": instance, "session.timeout.ms": "45000"});
@@ -111,7 +111,7 @@ fn static_member_rejoins_without_a_rebalance() -> Result<()> {
 #[test]
 fn dead_member_loses_partitions_after_session_timeout() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("dead", 2)?;
     let mut other = ottla_conformance::Driver::start(setup.node.bootstrap())?;
     let config = json!({"group.protocol": "classic", "session.timeout.ms": "6000", "heartbeat.interval.ms": "500"});
@@ -130,7 +130,7 @@ fn dead_member_loses_partitions_after_session_timeout() -> Result<()> {
 #[test]
 fn offsets_are_committed_read_changed_and_deleted() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("offsets", 2)?;
     setup.call(json!({"do": "produce", "topic": "offsets", "generate": {"count": 20, "size": 10, "partitions": 2}}))?;
     start_member(&mut setup, "a", "g", "offsets", &json!({}))?;
@@ -181,7 +181,7 @@ fn offsets_are_committed_read_changed_and_deleted() -> Result<()> {
 #[test]
 fn a_group_is_described_with_its_members() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("described", 3)?;
     start_member(&mut setup, "a", "g", "described", &json!({"client.id": "someone"}))?;
     setup.wait_for_balance(&["a"], 3)?;
@@ -195,7 +195,7 @@ fn a_group_is_described_with_its_members() -> Result<()> {
     let group = &groups["g"];
     assert_eq!(group["assignor"], json!("range"));
     let coordinator = group["coordinator"].as_u64().unwrap_or_default();
-    ensure!((1..=setup.node.brokers().len() as u64).contains(&coordinator), "{group}");
+    ensure!((1..=setup.node.broker_addresses().len() as u64).contains(&coordinator), "{group}");
     let member = &group["members"][0];
     assert_eq!((&member["client_id"], &member["host"]), (&json!("someone"), &json!("/127.0.0.1")));
     assert_eq!(member["assigned"], json!(["described-0", "described-1", "described-2"]));
@@ -212,7 +212,7 @@ fn a_group_is_described_with_its_members() -> Result<()> {
 #[test]
 fn group_survives_broker_kills_under_load() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("killed", 6)?;
     let short_backoffs = json!({
         "reconnect.backoff.ms": "10", "reconnect.backoff.max.ms": "50",
@@ -260,7 +260,7 @@ fn group_survives_broker_kills_under_load() -> Result<()> {
 }
 
 /// Committed offsets of group `g` by partition.
-fn committed_offsets(setup: &mut Setup) -> Result<BTreeMap<String, i64>> {
+fn committed_offsets(setup: &mut NodeFixture) -> Result<BTreeMap<String, i64>> {
     let offsets = setup.call(json!({"do": "listConsumerGroupOffsets", "group": "g"}))?;
     let offsets = offsets.as_object().cloned().unwrap_or_default();
     Ok(offsets.into_iter().filter_map(|(p, o)| Some((p, o["offset"].as_i64()?))).collect())

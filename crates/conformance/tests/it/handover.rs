@@ -10,22 +10,24 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
 
 /// Runs each broker in turn on the same directories. Each reads everything that its predecessors wrote and writes more.
-fn hand_over(brokers: &[NodeKind]) -> Result<()> {
+fn run_brokers_in_turn(brokers: &[NodeKind]) -> Result<()> {
     let disks = TempDir::new("disks")?;
     let dirs = ["a", "b", "c"].map(|name| disks.path().join(name).display().to_string());
     let options = NodeOptions::default()
-        .with("log.dirs", &dirs.join(","))
-        .with("log.cleaner.backoff.ms", "50");
+        .with_property("log.dirs", &dirs.join(","))
+        .with_property("log.cleaner.backoff.ms", "50");
     let mut node = Node::prepare(options)?;
     node.format(brokers[0])?;
     let mut compacted = CompactedTopic::default();
     let (mut records, mut committed) = (0, Vec::new());
     for (turn, broker) in brokers.iter().enumerate() {
-        let result = take_turn(&mut node, *broker, turn, records).and_then(|mut driver| {
-            compacted.take_turn(&mut driver, disks.path(), turn)?;
-            check_transactions(&mut driver, turn, &mut committed)
-        });
-        result.with_context(|| format!("turn {turn}, {broker:?}\n{}", node.tail()))?;
+        let result = start_broker_and_write_turn(&mut node, *broker, turn, records).and_then(
+            |mut driver| {
+                compacted.write_and_compact(&mut driver, disks.path(), turn)?;
+                check_transactions(&mut driver, turn, &mut committed)
+            },
+        );
+        result.with_context(|| format!("turn {turn}, {broker:?}\n{}", node.output_tail()))?;
         records += RECORDS;
         node.stop()?;
     }
@@ -35,7 +37,12 @@ fn hand_over(brokers: &[NodeKind]) -> Result<()> {
 /// The number of records that each turn adds to the shared topic.
 const RECORDS: usize = 500;
 
-fn take_turn(node: &mut Node, broker: NodeKind, turn: usize, records: usize) -> Result<Driver> {
+fn start_broker_and_write_turn(
+    node: &mut Node,
+    broker: NodeKind,
+    turn: usize,
+    records: usize,
+) -> Result<Driver> {
     node.start_as(broker)?;
     // Use a new client, which has no state from the previous turn.
     let mut driver = Driver::start(node.bootstrap())?;
@@ -100,7 +107,7 @@ struct CompactedTopic {
 }
 
 impl CompactedTopic {
-    fn take_turn(&mut self, driver: &mut Driver, disks: &Path, turn: usize) -> Result<()> {
+    fn write_and_compact(&mut self, driver: &mut Driver, disks: &Path, turn: usize) -> Result<()> {
         if turn == 0 {
             let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576",
                 "min.cleanable.dirty.ratio": "0.01"});
@@ -230,14 +237,14 @@ fn check_all_data(driver: &mut Driver, turns: usize, records: usize) -> Result<(
 #[test]
 fn ottla_writes_kafka_takes_over_and_hands_back() -> Result<()> {
     ensure_java!();
-    let target = NodeKind::target();
-    hand_over(&[target, NodeKind::Kafka, target])
+    let target = NodeKind::under_test();
+    run_brokers_in_turn(&[target, NodeKind::Kafka, target])
 }
 
 #[test]
 fn kafka_writes_ottla_takes_over_and_hands_back() -> Result<()> {
     ensure_java!();
-    hand_over(&[NodeKind::Kafka, NodeKind::target(), NodeKind::Kafka])
+    run_brokers_in_turn(&[NodeKind::Kafka, NodeKind::under_test(), NodeKind::Kafka])
 }
 
 /// After a kill, acknowledged records of many partitions may exist only in Ottla's journal. Kafka refuses to start
@@ -245,10 +252,11 @@ fn kafka_writes_ottla_takes_over_and_hands_back() -> Result<()> {
 #[test]
 fn kafka_refuses_to_start_until_ottla_recovers_its_journal() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
-    let mut node = Node::prepare(NodeOptions::default().with("ottla.durability", "fsync"))?;
+    let mut node =
+        Node::prepare(NodeOptions::default().with_property("ottla.durability", "fsync"))?;
     node.format(NodeKind::Ottla)?;
     node.start_as(NodeKind::Ottla)?;
     let mut driver = Driver::start(node.bootstrap())?;
@@ -266,7 +274,7 @@ fn kafka_refuses_to_start_until_ottla_recovers_its_journal() -> Result<()> {
         "{:#}",
         node.start_as(NodeKind::Kafka).err().context("Kafka started unexpectedly")?
     );
-    let output = format!("{error}\n{}", node.tail());
+    let output = format!("{error}\n{}", node.output_tail());
     ensure!(output.contains("ottla-journal"), "{output}");
     node.start_as(NodeKind::Ottla)?;
     node.stop()?;

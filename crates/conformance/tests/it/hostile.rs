@@ -7,7 +7,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{RawClient, WellBehavedClient, frame, repetitions, stuck};
+use ottla_conformance::{
+    RawClient, WellBehavedClient, encode_frame, repetitions, stalled_connections,
+};
 use ottla_protocol::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use ottla_testkit::wire::MessageVersion;
 use ottla_testkit::{Node, NodeKind, NodeOptions, Random, ReplayHint, seed};
@@ -30,7 +32,7 @@ const SCHEMA_TABLE: &str = include_str!("../../../protocol/schemas/rpc.schema");
 
 #[test]
 fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // A JVM's heap hides memory growth, and Kafka's robustness is not under test.
         return Ok(());
     }
@@ -63,15 +65,15 @@ fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
             ensure!(
                 node.process()?.exit_status().is_none(),
                 "the broker exited after {sent} frames\n{}",
-                node.tail()
+                node.output_tail()
             );
             well_behaved
                 .produce_and_fetch(round)
-                .with_context(|| format!("after {sent} frames\n{}", node.tail()))?;
+                .with_context(|| format!("after {sent} frames\n{}", node.output_tail()))?;
             round += 1;
         }
     }
-    well_behaved.produce_and_fetch(round).with_context(|| node.tail())?;
+    well_behaved.produce_and_fetch(round).with_context(|| node.output_tail())?;
     let after = node.usage()?.resident;
     println!(
         "{sent} frames, {response_count} responses: resident {} KiB before, {} KiB after",
@@ -85,7 +87,7 @@ fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
         "resident memory grew from {before} to {after} bytes"
     );
     let output = node.process()?.output();
-    ensure!(!output.contains("panicked"), "{}", node.tail());
+    ensure!(!output.contains("panicked"), "{}", node.output_tail());
     node.stop()?;
     Ok(())
 }
@@ -93,25 +95,25 @@ fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
 /// Opens 1,000 stalled and 1,000 half-open connections, whose requests together exceed `queued.max.request.bytes`.
 #[test]
 fn stuck_connections_use_bounded_memory_and_block_no_clients() -> Result<()> {
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
     let options = NodeOptions::default()
-        .with("queued.max.request.bytes", "8388608")
-        .with("socket.request.max.bytes", "2097152");
+        .with_property("queued.max.request.bytes", "8388608")
+        .with_property("socket.request.max.bytes", "2097152");
     let mut node = Node::start(NodeKind::Ottla, options)?;
     let mut well_behaved = WellBehavedClient::start(&node)?;
-    well_behaved.fill(32, 1_000_000)?;
+    well_behaved.produce_records(32, 1_000_000)?;
     well_behaved.produce_and_fetch(0)?;
     let before = node.usage()?.resident;
-    let stalled = stuck::connect_stalled(node.bootstrap(), "honest", 1000)?;
-    let half_open = stuck::connect_half_open(node.bootstrap(), 1000)?;
+    let stalled = stalled_connections::connect_stalled(node.bootstrap(), "honest", 1000)?;
+    let half_open = stalled_connections::connect_half_open(node.bootstrap(), 1000)?;
     for round in 1..=50 {
-        well_behaved.produce_and_fetch(round).with_context(|| node.tail())?;
+        well_behaved.produce_and_fetch(round).with_context(|| node.output_tail())?;
     }
     // A new client is served as well.
     let mut late = WellBehavedClient { client: RawClient::connect(node.bootstrap())? };
-    late.produce_and_fetch(51).with_context(|| node.tail())?;
+    late.produce_and_fetch(51).with_context(|| node.output_tail())?;
     let after = node.usage()?.resident;
     ensure!(
         after.saturating_sub(before) <= MAX_MEMORY_GROWTH,
@@ -145,8 +147,8 @@ fn hostile_frame(requests: &[ottla_schema::Message], random: &mut Random) -> Res
     let versions: Vec<i16> = (0..=20).filter(|v| message.versions.contains(*v)).collect();
     let version = *random.choose(&versions);
     let shape = MessageVersion { message, version };
-    let body = shape.bytes(&shape.random(random));
-    let mut frame = frame(api, version, 1, &body)?;
+    let body = shape.encode(&shape.random_value(random));
+    let mut frame = encode_frame(api, version, 1, &body)?;
     for _ in 0..random.below(3) {
         mutate(&mut frame, random);
     }

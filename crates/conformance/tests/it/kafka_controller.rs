@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_conformance::script::{self, ScriptRunner};
 use ottla_testkit::{
-    Ballast, Node, NodeKind, NodeOptions, Signal, SmallDisk, TempDir, ottla_at, wait_until,
+    DiskFiller, Node, NodeKind, NodeOptions, Signal, SmallDisk, TempDir, run_ottla_at, wait_until,
 };
 use serde_json::Value;
 
@@ -34,9 +34,9 @@ impl MixedCluster {
 
     fn with_session_timeout(min_isr: u32, timeout_ms: &str) -> Result<Self> {
         let options = NodeOptions::default()
-            .with("process.roles", "controller")
-            .with("remote.log.storage.system.enable", "true")
-            .with("broker.session.timeout.ms", timeout_ms);
+            .with_property("process.roles", "controller")
+            .with_property("remote.log.storage.system.enable", "true")
+            .with_property("broker.session.timeout.ms", timeout_ms);
         let (controller, dir) = (Node::start(NodeKind::Kafka, options)?, TempDir::new("disks")?);
         let (mut brokers, mut disks, mut log_dirs) = (Vec::new(), Vec::new(), Vec::new());
         for id in ["2", "3"] {
@@ -46,57 +46,57 @@ impl MixedCluster {
             let [data, metadata] =
                 [mount_point.join("data"), mount_point.with_extension("metadata")];
             let options = NodeOptions::default()
-                .with("node.id", id)
-                .with("broker.heartbeat.interval.ms", "200")
-                .with("replica.fetch.wait.max.ms", "100")
-                .with("log.dirs", &data.display().to_string())
-                .with("metadata.log.dir", &metadata.display().to_string());
+                .with_property("node.id", id)
+                .with_property("broker.heartbeat.interval.ms", "200")
+                .with_property("replica.fetch.wait.max.ms", "100")
+                .with_property("log.dirs", &data.display().to_string())
+                .with_property("metadata.log.dir", &metadata.display().to_string());
             brokers.push(Node::start_broker(NodeKind::Ottla, &controller, options)?);
             log_dirs.push(data);
         }
         let cluster = Self { brokers, controller, disks, log_dirs, _dir: dir };
         let create = format!("topic create t -p 2 -r 2 -c min.insync.replicas={min_isr}");
-        wait_until("both brokers", TIMEOUT, || cluster.ottla(&create, "").is_ok())?;
-        cluster.await_in_sync()?;
-        cluster.ottla("produce t --partition 0 --acks all", RECORDS)?;
+        wait_until("both brokers", TIMEOUT, || cluster.run_ottla(&create, "").is_ok())?;
+        cluster.wait_until_in_sync()?;
+        cluster.run_ottla("produce t --partition 0 --acks all", RECORDS)?;
         Ok(cluster)
     }
 
-    fn ottla(&self, line: &str, input: &str) -> Result<String> {
+    fn run_ottla(&self, line: &str, input: &str) -> Result<String> {
         let brokers = Vec::from_iter(self.brokers.iter().map(Node::bootstrap)).join(",");
-        ottla_at(&brokers, &Vec::from_iter(line.split(' ')), input)
+        run_ottla_at(&brokers, &Vec::from_iter(line.split(' ')), input)
     }
 
     fn partitions(&self) -> Vec<Value> {
-        let listed = self.ottla("partition list t --json", "").unwrap_or_default();
+        let listed = self.run_ottla("partition list t --json", "").unwrap_or_default();
         serde_json::from_str(&listed).unwrap_or_default()
     }
 
-    fn await_partitions(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
+    fn wait_for_partitions(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
         let mut seen = Vec::new();
         wait_until(what, TIMEOUT, || {
             seen = self.partitions();
             seen.len() == 2 && seen.iter().all(&condition)
         })
         .with_context(|| {
-            format!("{seen:?}\n{}", String::from_iter(self.brokers.iter().map(Node::tail)))
+            format!("{seen:?}\n{}", String::from_iter(self.brokers.iter().map(Node::output_tail)))
         })
     }
 
-    fn await_in_sync(&self) -> Result<()> {
-        self.await_partitions("both replicas to be in sync", |partition| {
+    fn wait_until_in_sync(&self) -> Result<()> {
+        self.wait_for_partitions("both replicas to be in sync", |partition| {
             partition["leader"].is_u64() && partition["isr"][1].is_u64()
         })
     }
 
-    fn await_log(&mut self, broker: usize, text: &str) -> Result<()> {
+    fn wait_for_log_line(&mut self, broker: usize, text: &str) -> Result<()> {
         let process = self.brokers[broker].process()?;
         wait_until(text, TIMEOUT, || process.output().contains(text))
-            .with_context(|| process.tail())
+            .with_context(|| process.output_tail())
     }
 
     fn check_records(&self) -> Result<()> {
-        let read = self.ottla("consume t --partition 0 --from-beginning --exit-at-end", "")?;
+        let read = self.run_ottla("consume t --partition 0 --from-beginning --exit-at-end", "")?;
         ensure!(read.starts_with(RECORDS), "{read:.100}");
         Ok(())
     }
@@ -127,17 +127,17 @@ fn an_eligible_replica_with_a_missing_or_corrupt_log_does_not_lead_and_rejoins()
         cluster.brokers[0].restart()?;
         if is_other_down {
             // The intact partition gets a leader once the broker is unfenced.
-            cluster.await_partitions(
+            cluster.wait_for_partitions(
                 "only the intact replica to lead",
                 only_second_partition_has_leader,
             )?;
             cluster.brokers[1].restart()?;
         }
-        cluster.await_in_sync()?;
+        cluster.wait_until_in_sync()?;
         cluster.check_records()?;
     }
     cluster.brokers[1].stop()?;
-    cluster.await_partitions("a new leader", |partition| partition["leader"] == 2)?;
+    cluster.wait_for_partitions("a new leader", |partition| partition["leader"] == 2)?;
     cluster.check_records()
 }
 
@@ -152,14 +152,14 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     std::fs::rename(&directory, &backup)?;
     cluster.brokers[0].restart()?;
     cluster
-        .await_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
+        .wait_for_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
     cluster.brokers[0].stop()?;
     std::fs::rename(&backup, &directory)?;
     cluster.brokers[0].restart()?;
-    cluster.await_partitions("the restored replica to lead", has_leader)?;
+    cluster.wait_for_partitions("the restored replica to lead", has_leader)?;
     cluster.check_records()?;
     cluster.brokers[1].restart()?;
-    cluster.await_in_sync()?;
+    cluster.wait_until_in_sync()?;
 
     // Delete the replica and delay its first fetch, so that it is still empty when the broker shuts down again.
     cluster.brokers[0].stop()?;
@@ -175,7 +175,7 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     ensure!(marker.contains("-1"), "the broker would stay in the ELR: {marker}");
     std::fs::write(&file, properties)?;
     cluster.brokers[0].restart()?;
-    cluster.await_in_sync()?;
+    cluster.wait_until_in_sync()?;
     cluster.check_records()
 }
 
@@ -184,19 +184,19 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
 fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     ensure_java!();
     let mut cluster = MixedCluster::start(1)?;
-    cluster.ottla("partition move t --to 2,3 --partition 0", "")?;
+    cluster.run_ottla("partition move t --to 2,3 --partition 0", "")?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
     std::fs::remove_dir_all(cluster.log_dirs[0].join("t-0"))?;
     cluster.brokers[0].restart()?;
     wait_until("an election", TIMEOUT, || {
         // Ignore the result: the election must fail for partition 0, whose log is missing.
-        drop(cluster.ottla("partition elect --unclean t --yes", ""));
+        drop(cluster.run_ottla("partition elect --unclean t --yes", ""));
         cluster.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
     cluster
-        .await_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
+        .wait_for_partitions("only the intact replica to lead", only_second_partition_has_leader)?;
     cluster.brokers[1].restart()?;
-    cluster.await_in_sync()?;
+    cluster.wait_until_in_sync()?;
     cluster.check_records()
 }
 
@@ -209,25 +209,28 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
     let original_len = segment(&cluster.log_dirs[0]).metadata()?.len();
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    cluster.await_in_sync()?;
-    cluster.ottla("produce t --partition 0 --acks all", "lost\n")?;
+    cluster.wait_until_in_sync()?;
+    cluster.run_ottla("produce t --partition 0 --acks all", "lost\n")?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
     for log_dir in &cluster.log_dirs {
         std::fs::File::options().write(true).open(segment(log_dir))?.set_len(original_len)?;
     }
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    (0..2).try_for_each(|broker| cluster.await_log(broker, "the replica has lost records"))?;
-    cluster
-        .await_partitions("only the intact replicas to lead", only_second_partition_has_leader)?;
+    (0..2)
+        .try_for_each(|broker| cluster.wait_for_log_line(broker, "the replica has lost records"))?;
+    cluster.wait_for_partitions(
+        "only the intact replicas to lead",
+        only_second_partition_has_leader,
+    )?;
     cluster.brokers[0].stop()?;
     for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
         std::fs::write(cluster.log_dirs[0].join(name), "0\n1\nt 1 0\n")?;
     }
     cluster.brokers[0].restart()?;
     wait_until("an election", TIMEOUT, || {
-        cluster.ottla("partition elect --unclean t --yes", "").is_ok()
+        cluster.run_ottla("partition elect --unclean t --yes", "").is_ok()
     })?;
-    cluster.await_in_sync()?;
+    cluster.wait_until_in_sync()?;
     cluster.check_records()
 }
 
@@ -243,26 +246,26 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     cluster.controller.process()?.signal(Signal::STOP)?;
     let mut ballasts = Vec::new();
     for disk in &cluster.disks {
-        ballasts.push(Ballast::create(disk.path())?);
-        ballasts.iter().try_for_each(|ballast| ballast.fill(0))?;
+        ballasts.push(DiskFiller::create(disk.path())?);
+        ballasts.iter().try_for_each(|ballast| ballast.fill_until_free(0))?;
     }
     let large = "x".repeat(900_000);
     for partition in 0..2 {
         let produce = format!("--timeout 1 produce t --partition {partition} --acks 1");
         ensure!(
-            cluster.ottla(&produce, &large).is_err(),
+            cluster.run_ottla(&produce, &large).is_err(),
             "the write to partition {partition} succeeded on a full disk"
         );
     }
-    (0..2).try_for_each(|broker| cluster.await_log(broker, "No space left on device"))?;
+    (0..2).try_for_each(|broker| cluster.wait_for_log_line(broker, "No space left on device"))?;
     cluster.controller.process()?.signal(Signal::CONT)?;
-    cluster.await_partitions("a leader after the handover", |partition| {
+    cluster.wait_for_partitions("a leader after the handover", |partition| {
         partition["leader"].is_u64() && partition["isr"][1].is_null()
     })?;
     cluster.check_records()?;
     drop(ballasts);
-    cluster.await_in_sync()?;
-    cluster.ottla("produce t --acks all", &large).map(drop)
+    cluster.wait_until_in_sync()?;
+    cluster.run_ottla("produce t --acks all", &large).map(drop)
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl Fixture {
 
     fn run(&self, args: &str, input: &str) -> Result<String> {
         let output = run_with_timeout(&mut self.command(args)?, input, TIMEOUT)?;
-        ensure!(output.code == Some(0), "{args}: {output:?}\n{}", self.node.tail());
+        ensure!(output.code == Some(0), "{args}: {output:?}\n{}", self.node.output_tail());
         Ok(output.stdout)
     }
 }
@@ -59,7 +59,7 @@ fn lists_metadata_as_json() -> Result<()> {
     fixture.run("-P -t made", "x\n")?;
     let listed: Json = serde_json::from_str(&fixture.run("-L -J", "")?)?;
     let broker = |(id, name)| json!({"id": id, "name": name});
-    let brokers: Vec<Json> = (1..).zip(fixture.node.brokers()).map(broker).collect();
+    let brokers: Vec<Json> = (1..).zip(fixture.node.broker_addresses()).map(broker).collect();
     ensure!(listed["brokers"] == json!(brokers), "{listed}");
     let topics = listed["topics"].as_array().cloned().unwrap_or_default();
     let created =
@@ -138,12 +138,12 @@ fn group_resumes_after_a_broker_kill() -> Result<()> {
         seen.len() == count
     };
     wait_until("500 records", TIMEOUT, || has_consumed(&member, 500))
-        .with_context(|| member.tail())?;
+        .with_context(|| member.output_tail())?;
     fixture.node.kill9()?;
     fixture.node.restart()?;
     fixture.run("-P -t t -X acks=all", &numbers(500))?;
     wait_until("1000 records", TIMEOUT, || has_consumed(&member, 1000))
-        .with_context(|| member.tail())?;
+        .with_context(|| member.output_tail())?;
     member.terminate()?;
     member.wait(TIMEOUT)?;
     Ok(())

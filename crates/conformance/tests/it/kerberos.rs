@@ -34,7 +34,7 @@ impl Realm {
         }
         fs::create_dir_all(dir)?;
         let (port, dir_name) = (free_port()?, dir.display());
-        let plugins = libraries()?.join("krb5/plugins/kdb");
+        let plugins = library_dir()?.join("krb5/plugins/kdb");
         fs::write(
             dir.join("krb5.conf"),
             format!(
@@ -54,7 +54,7 @@ impl Realm {
         )?;
         let command = |program: &str| -> Result<Command> {
             let mut command = Command::new(programs.join(program));
-            command.envs(environment(dir)?);
+            command.envs(kerberos_env_vars(dir)?);
             Ok(command)
         };
         let run = |program: &str, arguments: &[&str]| -> Result<()> {
@@ -81,7 +81,7 @@ impl Realm {
         wait_until("the KDC to listen", TIMEOUT, || {
             kdc.exit_status().is_some() || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         })?;
-        ensure!(kdc.exit_status().is_none(), "{}", kdc.tail());
+        ensure!(kdc.exit_status().is_none(), "{}", kdc.output_tail());
         Ok(Some(Self { dir: dir.to_path_buf(), _kdc: kdc }))
     }
 
@@ -109,17 +109,17 @@ fn keytab(dir: &Path, user: &str) -> PathBuf {
 }
 
 /// Returns the directory of the downloaded libraries, whose name depends on the CPU architecture.
-fn libraries() -> Result<PathBuf> {
+fn library_dir() -> Result<PathBuf> {
     let lib_root = peers_dir().join("kerberos/usr/lib");
     let found = fs::read_dir(&lib_root)?.filter_map(|entry| Some(entry.ok()?.path()));
     let mut found = found.filter(|path| path.join("krb5/plugins/kdb").is_dir());
     found.next().with_context(|| format!("no libraries in {}", lib_root.display()))
 }
 
-fn environment(dir: &Path) -> Result<Vec<(String, String)>> {
+fn kerberos_env_vars(dir: &Path) -> Result<Vec<(String, String)>> {
     let text = |path: PathBuf| path.display().to_string();
     // Some packages install their libraries in /lib, others in /usr/lib.
-    let (usr_lib, name) = (libraries()?, libraries()?);
+    let (usr_lib, name) = (library_dir()?, library_dir()?);
     let name = name.file_name().context("the library directory has no name")?;
     let lib = peers_dir().join("kerberos/lib").join(name);
     Ok(vec![
@@ -130,24 +130,27 @@ fn environment(dir: &Path) -> Result<Vec<(String, String)>> {
 }
 
 /// Starts a node on which `ada` is the only authorized user. Returns it with the address of its GSSAPI listener.
-fn start(kind: NodeKind, realm: &Realm) -> Result<(Node, String)> {
+fn start_gssapi_node(kind: NodeKind, realm: &Realm) -> Result<(Node, String)> {
     let keytab = keytab(&realm.dir, "kafka/localhost");
     let module = format!(
         "{LOGIN_MODULE} storeKey=true keyTab=\"{}\" principal=\"kafka/localhost@{REALM}\";",
         keytab.display()
     );
     let mut options = NodeOptions::default()
-        .with(
+        .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TICKETS:SASL_PLAINTEXT",
         )
-        .with("sasl.enabled.mechanisms", "GSSAPI")
-        .with("sasl.kerberos.service.name", "kafka")
-        .with("listener.name.tickets.gssapi.sasl.jaas.config", &module)
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("super.users", "User:ANONYMOUS;User:ada");
+        .with_property("sasl.enabled.mechanisms", "GSSAPI")
+        .with_property("sasl.kerberos.service.name", "kafka")
+        .with_property("listener.name.tickets.gssapi.sasl.jaas.config", &module)
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property("super.users", "User:ANONYMOUS;User:ada");
     options.jvm = vec!["-Xmx512m".into(), realm.jvm_flag()];
-    options.environment = environment(&realm.dir)?;
+    options.environment = kerberos_env_vars(&realm.dir)?;
     options.listeners = vec!["TICKETS"];
     let node = Node::start(kind, options)?;
     let address = node.listener("TICKETS")?.to_owned();
@@ -173,7 +176,7 @@ fn create_topic(
         NodeKind::Ottla => {
             let mut command = Command::new(ottla_binary()?);
             command.args(args).args(["topic", "create", topic]);
-            command.envs(environment(&realm.dir)?);
+            command.envs(kerberos_env_vars(&realm.dir)?);
             command
         }
     };
@@ -188,7 +191,7 @@ fn one_process_uses_keytabs_of_several_users() -> Result<()> {
         let dir = ottla_testkit::TempDir::new("realm")?;
         let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
         let mut child = Command::new(std::env::current_exe()?);
-        child.args(["--exact", test]).envs(environment(&realm.dir)?);
+        child.args(["--exact", test]).envs(kerberos_env_vars(&realm.dir)?);
         let output = run_with_timeout(child.env("OTTLA_REALM", &realm.dir), "", TIMEOUT)?;
         ensure!(output.stdout.contains("1 passed"), "{}{}", output.stdout, output.stderr);
         return Ok(());
@@ -210,7 +213,7 @@ fn gssapi_authenticates_every_client_and_server_pair() -> Result<()> {
     let test = "kerberos::gssapi_authenticates_every_client_and_server_pair";
     let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
     for server in [NodeKind::Ottla, NodeKind::Kafka] {
-        let (node, address) = start(server, &realm)?;
+        let (node, address) = start_gssapi_node(server, &realm)?;
         for client in [NodeKind::Ottla, NodeKind::Kafka] {
             let pair = format!("{client:?} client against {server:?}");
             let output = create_topic(&realm, client, &address, "ada", &format!("{client:?}"))?;
@@ -219,7 +222,7 @@ fn gssapi_authenticates_every_client_and_server_pair() -> Result<()> {
                 "{pair}: {}{}\n{}",
                 output.stdout,
                 output.stderr,
-                node.tail()
+                node.output_tail()
             );
             let output = create_topic(&realm, client, &address, "eve", "other")?;
             let text = format!("{}{}", output.stdout, output.stderr);

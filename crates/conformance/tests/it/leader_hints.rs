@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_conformance::{Driver, RawClient, ensure_java, load};
+use ottla_conformance::{Driver, RawClient, ensure_java, produce_requests};
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::{
     ApiKey, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse, ProduceResponse,
 };
-use ottla_testkit::{Cluster, ottla_at, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_until};
 use ottla_types::{ErrorCode, Uuid};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ fn topic_id(cluster: &Cluster, topic: &str) -> Result<Uuid> {
 
 /// Produces a record to partition 0 on the broker at this address.
 fn produce(address: &str, version: i16, (topic, id): (&str, Uuid)) -> Result<LeaderHint> {
-    let mut request = load::produce((topic, 0), -1, b"x", 1)?;
+    let mut request = produce_requests::build_produce_request((topic, 0), -1, b"x", 1)?;
     request.topic_data[0].topic_id = id;
     let mut client = RawClient::connect(address)?;
     let response: ProduceResponse = client.call(ApiKey::Produce, version, &request)?;
@@ -86,8 +86,8 @@ fn move_leader(cluster: &Cluster, topic: &str) -> Result<u64> {
     let mut replicas = cluster.partitions(topic)?[0].replicas.clone();
     replicas.swap(0, 1);
     let to: Vec<String> = replicas.iter().map(u64::to_string).collect();
-    cluster.ottla(&["partition", "move", topic, "--to", &to.join(",")], "")?;
-    cluster.ottla(&["partition", "elect", topic], "")?;
+    cluster.run_ottla(&["partition", "move", topic, "--to", &to.join(",")], "")?;
+    cluster.run_ottla(&["partition", "elect", topic], "")?;
     Ok(replicas[0])
 }
 
@@ -103,7 +103,7 @@ fn start_cluster() -> Result<Cluster> {
 #[test]
 fn non_leader_returns_the_current_leader() -> Result<()> {
     let cluster = start_cluster()?;
-    cluster.ottla(&["topic", "create", "two", "-p", "1", "-r", "2"], "")?;
+    cluster.run_ottla(&["topic", "create", "two", "-p", "1", "-r", "2"], "")?;
     let replicas = cluster.wait_in_sync("two")?[0].replicas.clone();
     let (leader, other) = (replicas[0], replicas[1]);
     let non_replica = 6 - leader - other;
@@ -139,7 +139,7 @@ fn non_leader_returns_the_current_leader() -> Result<()> {
 
 /// The leader changes while a produce request waits for replication.
 fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
-    cluster.ottla(&["topic", "create", "three", "-p", "1", "-r", "3"], "")?;
+    cluster.run_ottla(&["topic", "create", "three", "-p", "1", "-r", "3"], "")?;
     let replicas = cluster.wait_in_sync("three")?[0].replicas.clone();
     let (id, leader) = (topic_id(cluster, "three")?, cluster.bootstrap_of(replicas[0]).to_owned());
     cluster.pause(replicas[2])?;
@@ -151,8 +151,8 @@ fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
         })?;
         let servers = format!("{leader},{}", cluster.bootstrap_of(replicas[1]));
         let to = format!("{},{},{}", replicas[1], replicas[0], replicas[2]);
-        ottla_at(&servers, &["partition", "move", "three", "--to", &to, "--no-wait"], "")?;
-        ottla_at(&servers, &["partition", "elect", "three"], "")?;
+        run_ottla_at(&servers, &["partition", "move", "three", "--to", &to, "--no-wait"], "")?;
+        run_ottla_at(&servers, &["partition", "elect", "three"], "")?;
         waiting.join().ok().context("the producer panicked")?
     })?;
     cluster.resume(replicas[2])?;
@@ -161,7 +161,7 @@ fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn acknowledged(driver: &mut Driver) -> u64 {
+fn acknowledged_count(driver: &mut Driver) -> u64 {
     let state = driver.call(&json!({"do": "load.state", "load": "l"}));
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
@@ -171,15 +171,15 @@ fn acknowledged(driver: &mut Driver) -> u64 {
 fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     ensure_java!();
     let cluster = start_cluster()?;
-    cluster.ottla(&["topic", "create", "moves", "-p", "1", "-r", "2"], "")?;
+    cluster.run_ottla(&["topic", "create", "moves", "-p", "1", "-r", "2"], "")?;
     cluster.wait_in_sync("moves")?;
     let mut driver = Driver::start(cluster.bootstrap())?;
     let minute = "60000";
     let config = json!({"acks": "all", "retry.backoff.ms": minute, "retry.backoff.max.ms": minute});
     driver.call(&json!({"do": "load.start", "load": "l", "topic": "moves", "partitions": 1, "per_second": 200, "config": config}))?;
     let wait_for_more = |driver: &mut Driver| {
-        let goal = acknowledged(driver) + 400;
-        wait_until("acknowledged records", TIMEOUT, || acknowledged(driver) >= goal)
+        let goal = acknowledged_count(driver) + 400;
+        wait_until("acknowledged records", TIMEOUT, || acknowledged_count(driver) >= goal)
     };
     wait_for_more(&mut driver)?;
     let started = Instant::now();

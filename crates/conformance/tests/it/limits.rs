@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{WellBehavedClient, frame};
+use ottla_conformance::{WellBehavedClient, encode_frame};
 use ottla_protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_protocol::{ApiKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use ottla_testkit::{Node, NodeKind, NodeOptions};
@@ -40,7 +40,7 @@ impl Fixture {
     /// Checks that the well-behaved client can produce and fetch.
     fn check_serving(&mut self) -> Result<()> {
         self.round += 1;
-        self.well_behaved.produce_and_fetch(self.round).with_context(|| self.node.tail())
+        self.well_behaved.produce_and_fetch(self.round).with_context(|| self.node.output_tail())
     }
 
     fn connect(&self) -> Result<TcpStream> {
@@ -62,7 +62,7 @@ impl Fixture {
             "resident memory grew by {growth} bytes, but the limit is {max_growth}"
         );
         let output = self.node.process()?.output();
-        ensure!(!output.contains("panicked"), "{}", self.node.tail());
+        ensure!(!output.contains("panicked"), "{}", self.node.output_tail());
         self.node.stop().map(drop)
     }
 
@@ -91,8 +91,8 @@ impl Fixture {
 }
 
 /// Returns an ApiVersions request, which a broker accepts at any time and which has a small response.
-fn api_versions() -> Result<Vec<u8>> {
-    frame(ApiKey::ApiVersions, 0, 1, &[])
+fn api_versions_frame() -> Result<Vec<u8>> {
+    encode_frame(ApiKey::ApiVersions, 0, 1, &[])
 }
 
 fn receives_response(stream: &mut TcpStream) -> Result<bool> {
@@ -122,7 +122,7 @@ fn write_until_blocked(stream: &mut TcpStream, bytes: &[u8]) -> Result<()> {
 #[test]
 fn byte_by_byte_requests_do_not_block_other_clients() -> Result<()> {
     let mut fixture = Fixture::start(NodeOptions::default())?;
-    let request = api_versions()?;
+    let request = api_versions_frame()?;
     let mut slow: Vec<_> = (0..300).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for byte in &request {
         for stream in &mut slow {
@@ -139,7 +139,7 @@ fn byte_by_byte_requests_do_not_block_other_clients() -> Result<()> {
 #[test]
 fn thousands_of_partial_frames_use_little_memory() -> Result<()> {
     let mut fixture = Fixture::start(NodeOptions::default())?;
-    let request = api_versions()?;
+    let request = api_versions_frame()?;
     let half = request.get(..9).context("the frame is too short")?;
     let mut open = Vec::new();
     for round in 0..3000 {
@@ -162,8 +162,8 @@ fn thousands_of_partial_frames_use_little_memory() -> Result<()> {
 fn huge_frames_allocate_only_received_bytes_within_the_budget() -> Result<()> {
     const BUDGET: u64 = 16 << 20;
     let options = NodeOptions::default()
-        .with("queued.max.request.bytes", &BUDGET.to_string())
-        .with("socket.request.max.bytes", &BUDGET.to_string());
+        .with_property("queued.max.request.bytes", &BUDGET.to_string())
+        .with_property("socket.request.max.bytes", &BUDGET.to_string());
     let mut fixture = Fixture::start(options)?;
     let mut open = Vec::new();
     for round in 0..500 {
@@ -198,7 +198,7 @@ fn huge_frames_allocate_only_received_bytes_within_the_budget() -> Result<()> {
 #[test]
 fn clients_that_never_read_responses_are_muted() -> Result<()> {
     let mut fixture = Fixture::start(NodeOptions::default())?;
-    let requests = api_versions()?.repeat(20_000);
+    let requests = api_versions_frame()?.repeat(20_000);
     let mut non_reading: Vec<_> = (0..50).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for _ in 0..5 {
         for stream in &mut non_reading {
@@ -237,14 +237,15 @@ fn malformed_request_logs_one_line() -> Result<()> {
     }
     let output = fixture.node.process()?.output();
     let lines = output.lines().filter(|line| line.contains("connection closed")).count();
-    ensure!(lines == REPEATS * malformed.len(), "{lines} lines\n{}", fixture.node.tail());
+    ensure!(lines == REPEATS * malformed.len(), "{lines} lines\n{}", fixture.node.output_tail());
     fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
 fn connections_over_the_limit_wait_until_others_close() -> Result<()> {
-    let mut fixture = Fixture::start(NodeOptions::default().with("max.connections", "20"))?;
-    let request = api_versions()?;
+    let mut fixture =
+        Fixture::start(NodeOptions::default().with_property("max.connections", "20"))?;
+    let request = api_versions_frame()?;
     let mut open: Vec<_> = (0..60).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
@@ -278,8 +279,9 @@ fn connections_over_the_limit_wait_until_others_close() -> Result<()> {
 
 #[test]
 fn connections_over_the_per_ip_limit_are_rejected() -> Result<()> {
-    let mut fixture = Fixture::start(NodeOptions::default().with("max.connections.per.ip", "5"))?;
-    let request = api_versions()?;
+    let mut fixture =
+        Fixture::start(NodeOptions::default().with_property("max.connections.per.ip", "5"))?;
+    let request = api_versions_frame()?;
     let open_connections = |fixture: &Fixture, count: usize| -> Result<(Vec<TcpStream>, usize)> {
         let (mut open, mut rejected) = (Vec::new(), 0);
         for _ in 0..count {
@@ -311,8 +313,8 @@ fn connections_over_the_per_ip_limit_are_rejected() -> Result<()> {
 #[test]
 fn listener_connection_limit_applies_immediately() -> Result<()> {
     let name = "listener.name.plaintext.max.connections";
-    let mut fixture = Fixture::start(NodeOptions::default().with(name, "3"))?;
-    let request = api_versions()?;
+    let mut fixture = Fixture::start(NodeOptions::default().with_property(name, "3"))?;
+    let request = api_versions_frame()?;
     let mut open: Vec<_> = (0..3).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
@@ -351,7 +353,7 @@ fn listener_connection_limit_applies_immediately() -> Result<()> {
 fn connection_creation_rate_is_limited() -> Result<()> {
     let mut fixture = Fixture::start(NodeOptions::default())?;
     fixture.set_configs(&[("max.connection.creation.rate", "1")])?;
-    let request = api_versions()?;
+    let request = api_versions_frame()?;
     let mut open: Vec<_> = (0..40).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
@@ -387,6 +389,6 @@ fn rejected_connections_do_not_flood_the_log() -> Result<()> {
         ensure!(!receives_response(&mut stream)?, "the connection should be rejected");
     }
     let lines = fixture.node.process()?.output().lines().count();
-    ensure!(lines < 100, "{lines} lines\n{}", fixture.node.tail());
+    ensure!(lines < 100, "{lines} lines\n{}", fixture.node.output_tail());
     fixture.check_memory_and_stop(MEMORY_SLACK)
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Bug, Proxy};
 use ottla_testkit::{
-    Cluster, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, ottla_at, ottla_binary,
-    run_with_timeout, wait_until,
+    Cluster, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, ottla_binary,
+    run_ottla_at, run_with_timeout, wait_until,
 };
 use serde_json::Value;
 
@@ -59,29 +59,29 @@ impl LoadFixture {
         Ok(output)
     }
 
-    fn run_summary(&self, code: i32, args: &str) -> Result<Value> {
+    fn run_and_read_summary(&self, code: i32, args: &str) -> Result<Value> {
         self.run_expecting(code, &format!("run plan.yaml --summary-export s.json {args}"))?;
         Ok(serde_json::from_str(&self.read("s.json")?)?)
     }
 }
 
-fn node() -> Result<Node> {
+fn start_node() -> Result<Node> {
     Node::start(NodeKind::Ottla, NodeOptions::default())
 }
 
 /// Runs `load/actions.yaml`, which uses every action. Most assertions are the thresholds in that file.
-pub(crate) fn every_action_runs_and_is_checked(brokers: &str) -> Result<()> {
-    let summary =
-        LoadFixture::new(brokers, include_str!("load/actions.yaml"))?.run_summary(0, "")?;
+pub(crate) fn check_every_action(brokers: &str) -> Result<()> {
+    let summary = LoadFixture::new(brokers, include_str!("load/actions.yaml"))?
+        .run_and_read_summary(0, "")?;
     assert_eq!(summary["root_group"]["checks"]["nothing lost"]["passes"], 100 + 50 + 60 + 15);
     wait_until("the teardown", TIMEOUT, || {
-        ottla_at(brokers, &["topic", "list"], "").is_ok_and(|all| !all.contains("load-"))
+        run_ottla_at(brokers, &["topic", "list"], "").is_ok_and(|all| !all.contains("load-"))
     })
 }
 
 #[test]
 fn injected_broker_bugs_are_detected() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     for (bug, failed, example) in [
         (
             Bug::Drops,
@@ -104,7 +104,7 @@ fn injected_broker_bugs_are_detected() -> Result<()> {
         let plan = format!(
             "{{setup: {{topics: {{{bug:?}: {{}}}}}}, client: {{enable.idempotence: false}}, scenarios: {{a: {{topic: {bug:?}, iterations: 20}}}}}}"
         );
-        let summary = LoadFixture::new(proxy.bootstrap(), &plan)?.run_summary(99, "")?;
+        let summary = LoadFixture::new(proxy.bootstrap(), &plan)?.run_and_read_summary(99, "")?;
         let checks = summary["root_group"]["checks"].as_object().context("no checks")?;
         let found: Vec<_> = checks.iter().filter(|(_, it)| it["fails"] != 0).collect();
         assert_eq!(found.iter().map(|it| it.0.as_str()).collect::<Vec<_>>().join(", "), failed);
@@ -118,14 +118,14 @@ fn faults_hit_the_chosen_nodes_and_no_record_is_lost() -> Result<()> {
     let cluster = Cluster::start(3, &[])?;
     let load = LoadFixture::new(cluster.bootstrap(), include_str!("load/faults.yaml"))?;
     ensure!(load.run_expecting(104, "run plan.yaml")?.stderr.contains("need --faults ADDRESS"));
-    let (faults, other) = (format!("--faults {}", cluster.faults_address()), node()?);
+    let (faults, other) = (format!("--faults {}", cluster.faults_address()), start_node()?);
     ensure!(
         load.run_expecting(104, &format!("run plan.yaml {faults} -b {}", other.bootstrap()))?
             .stderr
             .contains("does not belong")
     );
     let before = [1, 2, 3].map(|node| cluster.pid(node));
-    load.run_summary(0, &format!("{faults} --out html"))?;
+    load.run_and_read_summary(0, &format!("{faults} --out html"))?;
     cluster.wait_ready()?;
     let after = [1, 2, 3].map(|node| cluster.pid(node));
     assert_eq!([0, 1, 2].map(|at| before[at] == after[at]), [true, false, true]);
@@ -136,12 +136,12 @@ fn faults_hit_the_chosen_nodes_and_no_record_is_lost() -> Result<()> {
 
 #[test]
 fn aborted_run_is_still_checked_and_exits_like_k6() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     let endless = "setup: {topics: {t: {}}}\nscenarios: {a: {topic: t, rate: 50, duration: 1h}, later: {topic: t, iterations: 1, startTime: 1h}}\n";
     let aborts = format!(
         "{endless}thresholds: {{kafka_records_sent: [{{threshold: count<5, abortOnFail: true}}]}}"
     );
-    let summary = LoadFixture::new(node.bootstrap(), &aborts)?.run_summary(99, "")?;
+    let summary = LoadFixture::new(node.bootstrap(), &aborts)?.run_and_read_summary(99, "")?;
     assert_eq!(summary["metrics"]["kafka_records_sent"]["thresholds"]["count<5"], true);
     assert_eq!(summary["metrics"]["checks"]["value"], 1);
 
@@ -154,7 +154,7 @@ fn aborted_run_is_still_checked_and_exits_like_k6() -> Result<()> {
     running.terminate()?;
     ensure!(
         running.wait(TIMEOUT)?.code() == Some(105) && running.output().contains("✓ nothing lost"),
-        running.tail()
+        running.output_tail()
     );
 
     for (code, message, plan) in [
@@ -175,7 +175,7 @@ fn aborted_run_is_still_checked_and_exits_like_k6() -> Result<()> {
 
 #[test]
 fn execution_segments_split_the_load_and_check_their_own_records() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     let load = LoadFixture::new(
         node.bootstrap(),
         "setup: {topics: {t: {}}}\nscenarios: {a: {topic: t, rate: 600, duration: 500ms}}",
@@ -183,8 +183,8 @@ fn execution_segments_split_the_load_and_check_their_own_records() -> Result<()>
     let mut checked = Vec::new();
     for segment in ["0:1/3", "1/3:1"] {
         checked.extend(
-            load.run_summary(0, &format!("--execution-segment {segment}"))?["root_group"]["checks"]
-                ["nothing lost"]["passes"]
+            load.run_and_read_summary(0, &format!("--execution-segment {segment}"))?["root_group"]
+                ["checks"]["nothing lost"]["passes"]
                 .as_u64(),
         );
     }
@@ -194,11 +194,11 @@ fn execution_segments_split_the_load_and_check_their_own_records() -> Result<()>
 
 #[test]
 fn records_evicted_from_the_page_cache_are_read_completely() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     let plan = "{setup: {topics: {t: {partitions: 2}}}, checks: false, client: {batch.size: 200000}, \
         scenarios: {a: {topic: t, iterations: 10, records: 20, value: {size: 100KB, compressibility: 1}}}}";
     let load = LoadFixture::new(node.bootstrap(), plan)?;
-    load.run_summary(0, "")?;
+    load.run_and_read_summary(0, "")?;
     let evict = "-name *.log -exec dd if={} iflag=nocache count=0 status=none ;";
     ensure!(Command::new("find").arg(node.data_dir()).args(evict.split(' ')).status()?.success());
     let args =

@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the current and future log directory of partition `crash-0`, and the lag of both replicas.
-fn describe_replica(setup: &mut Setup) -> Result<Value> {
+fn describe_replica(setup: &mut NodeFixture) -> Result<Value> {
     setup.call(json!({"do": "describeReplicaLogDirs", "topic": "crash", "partition": 0}))
 }
 
-fn throttle(setup: &mut Setup, bytes: &str) -> Result<()> {
+fn set_log_dir_move_throttle(setup: &mut NodeFixture, bytes: &str) -> Result<()> {
     let op = json!(["SET", "replica.alter.log.dirs.io.max.bytes.per.second", bytes]);
     // An empty name selects the cluster-wide default.
     let command =
@@ -24,15 +24,15 @@ fn throttle(setup: &mut Setup, bytes: &str) -> Result<()> {
     Ok(())
 }
 
-fn acknowledged(setup: &mut Setup) -> u64 {
+fn acknowledged_count(setup: &mut NodeFixture) -> u64 {
     let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-fn wait_for_more_acks(setup: &mut Setup, count: u64) -> Result<()> {
-    let goal = acknowledged(setup) + count;
-    wait_until("acknowledged records", TIMEOUT, || acknowledged(setup) >= goal)
-        .with_context(|| setup.node.tail())
+fn wait_for_more_acks(setup: &mut NodeFixture, count: u64) -> Result<()> {
+    let goal = acknowledged_count(setup) + count;
+    wait_until("acknowledged records", TIMEOUT, || acknowledged_count(setup) >= goal)
+        .with_context(|| setup.node.output_tail())
 }
 
 #[test]
@@ -40,7 +40,8 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     ensure_java!();
     let root = TempDir::new("dirs")?;
     let dirs = ["one", "two"].map(|dir| root.path().join(dir).display().to_string());
-    let mut setup = Setup::start_with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
+    let mut setup =
+        NodeFixture::start_with(NodeOptions::default().with_property("log.dirs", &dirs.join(",")))?;
     setup.create_topic("crash", 1)?;
     let config = json!({
         "acks": "all",
@@ -52,7 +53,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     });
     setup.call(json!({"do": "load.start", "load": "l", "topic": "crash", "partitions": 1, "per_second": 2000, "config": config}))?;
     wait_for_more_acks(&mut setup, 2000)?;
-    throttle(&mut setup, "10000")?;
+    set_log_dir_move_throttle(&mut setup, "10000")?;
     let from = describe_replica(&mut setup)?;
     ensure!(from["future"].is_null(), "{from}");
     let to = if from["current"] == json!(dirs[0]) { &dirs[1] } else { &dirs[0] };
@@ -68,7 +69,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     wait_for_more_acks(&mut setup, 500)?;
     let moving = describe_replica(&mut setup)?;
     assert_eq!((&moving["current"], &moving["future"]), (&from["current"], &json!(to)));
-    throttle(&mut setup, "1000000000")?;
+    set_log_dir_move_throttle(&mut setup, "1000000000")?;
     wait_until("the move to complete", TIMEOUT, || {
         describe_replica(&mut setup)
             .is_ok_and(|now| now["current"] == json!(to) && now["future"].is_null())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{WellBehavedClient, ensure_java, http_request};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, free_port, ottla_at, peers_dir, report_skip, run_with_timeout,
+    Node, NodeKind, NodeOptions, free_port, peers_dir, report_skip, run_ottla_at, run_with_timeout,
 };
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ impl JolokiaNode {
         let jolokia = format!("127.0.0.1:{port}");
         let mut options = NodeOptions::default();
         match kind {
-            NodeKind::Ottla => options = options.with("ottla.http.listener", &jolokia),
+            NodeKind::Ottla => options = options.with_property("ottla.http.listener", &jolokia),
             NodeKind::Kafka => {
                 let agent = peers_dir().join(AGENT);
                 ensure!(agent.is_file(), "{} does not exist", agent.display());
@@ -57,18 +57,18 @@ impl JolokiaNode {
         let mut quotas = vec!["quota", "alter", "--client-defaults"];
         quotas.extend(["--set", "producer_byte_rate=1e9", "--set", "consumer_byte_rate=1e9"]);
         quotas.extend(["--set", "request_percentage=1e4", "--set", "controller_mutation_rate=1e4"]);
-        ottla_at(self.node.bootstrap(), &quotas, "")?;
+        run_ottla_at(self.node.bootstrap(), &quotas, "")?;
         let mut well_behaved = WellBehavedClient::start(&self.node)?;
         let before = self.beans()?;
         run_known_workload(&mut well_behaved)?;
         let after = self.beans()?;
         let read = ["consume", "honest", "--group", "g", "--from-beginning", "--count", "3"];
-        ottla_at(self.node.bootstrap(), &read, "")?;
+        run_ottla_at(self.node.bootstrap(), &read, "")?;
         Ok([before, after])
     }
 }
 
-fn python() -> Option<PathBuf> {
+fn find_python() -> Option<PathBuf> {
     let python = peers_dir().join("python/bin/python");
     if !python.is_file() {
         let test = "mbeans::mbean_names_and_counts_match_kafka";
@@ -79,7 +79,7 @@ fn python() -> Option<PathBuf> {
 }
 
 /// Returns the MBeans as read by the `jolokia` package from PyPI.
-fn read_by_python(python: &Path, node: &JolokiaNode) -> Result<Value> {
+fn read_mbeans_with_python(python: &Path, node: &JolokiaNode) -> Result<Value> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/with_jolokia.py");
     let url = format!("http://{}/jolokia/", node.jolokia);
     let output = run_with_timeout(Command::new(python).args([script, &url]), "", TIMEOUT)?;
@@ -87,7 +87,7 @@ fn read_by_python(python: &Path, node: &JolokiaNode) -> Result<Value> {
 }
 
 /// Returns an MBean's family, which is its name without tag values: `kafka.log:type=Log,name=Size,partition,topic`.
-fn family(bean: &str) -> String {
+fn mbean_family(bean: &str) -> String {
     let (domain, mut rest) = bean.split_once(':').unwrap_or((bean, ""));
     let mut properties = BTreeMap::new();
     while let Some((key, value)) = rest.split_once('=') {
@@ -107,23 +107,23 @@ fn family(bean: &str) -> String {
     family
 }
 
-fn families(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTreeSet<String>> {
+fn attributes_by_family(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTreeSet<String>> {
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     // Skip the DelayedFetch MBeans, which Kafka creates only after a delayed fetch has expired.
     for (bean, attributes) in beans.iter().filter(|(bean, _)| !bean.contains("DelayedFetch")) {
         let attributes = attributes.as_object().into_iter().flat_map(|map| map.keys().cloned());
-        all.entry(family(bean)).or_default().extend(attributes);
+        all.entry(mbean_family(bean)).or_default().extend(attributes);
     }
     all
 }
 
 /// A row of docs/mbeans.md: patterns for MBeans and attributes that exist on only one side.
-struct Row {
+struct DocumentedDifference {
     family: String,
     attributes: Vec<String>,
 }
 
-impl Row {
+impl DocumentedDifference {
     fn parse_all(page: &str, heading: &str) -> Result<Vec<Self>> {
         let (_, table) = page.split_once(heading).context("no such table")?;
         let rows = table.lines().skip(3).take_while(|line| line.starts_with('|'));
@@ -161,7 +161,7 @@ impl Row {
 fn undocumented_differences(
     left: &BTreeMap<String, BTreeSet<String>>,
     right: &BTreeMap<String, BTreeSet<String>>,
-    rows: &[Row],
+    rows: &[DocumentedDifference],
 ) -> Vec<String> {
     let mut used = BTreeSet::new();
     let mut problems = Vec::new();
@@ -199,7 +199,7 @@ const COUNTERS: [(&str, &str); 9] = [
 ];
 
 /// Returns an attribute's value. The order of key properties in the name is ignored, because it differs between agents.
-fn value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option<f64> {
+fn attribute_value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option<f64> {
     let sorted = |name: &str| {
         let mut parts: Vec<_> = name.split([':', ',']).map(String::from).collect();
         parts.sort_unstable();
@@ -212,7 +212,7 @@ fn value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option
 #[test]
 fn mbean_names_and_counts_match_kafka() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // Skip the test, which would compare Kafka with itself.
         return Ok(());
     }
@@ -220,8 +220,8 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
         (JolokiaNode::start(NodeKind::Kafka)?, JolokiaNode::start(NodeKind::Ottla)?);
     let [from_kafka, from_ottla] = [kafka.run_workload()?, ottla.run_workload()?];
     let increase = |[before, after]: &[BTreeMap<String, Value>; 2], bean, attribute| {
-        let before = value(before, bean, attribute).unwrap_or_default();
-        value(after, bean, attribute).map(|after| after - before)
+        let before = attribute_value(before, bean, attribute).unwrap_or_default();
+        attribute_value(after, bean, attribute).map(|after| after - before)
     };
     for (bean, attribute) in COUNTERS {
         let [kafka, ottla] =
@@ -231,8 +231,9 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
             "{bean} increased by {kafka:?} in Kafka and {ottla:?} in Ottla"
         );
     }
-    if let Some(python) = python() {
-        let [from_kafka, from_ottla] = [&kafka, &ottla].map(|node| read_by_python(&python, node));
+    if let Some(python) = find_python() {
+        let [from_kafka, from_ottla] =
+            [&kafka, &ottla].map(|node| read_mbeans_with_python(&python, node));
         let (from_kafka, from_ottla) = (from_kafka?, from_ottla?);
         ensure!(
             from_kafka == from_ottla,
@@ -241,16 +242,17 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
     }
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mbeans.md"))?;
-    let (from_kafka, from_ottla) = (families(&kafka.beans()?), families(&ottla.beans()?));
+    let (from_kafka, from_ottla) =
+        (attributes_by_family(&kafka.beans()?), attributes_by_family(&ottla.beans()?));
     let absent = undocumented_differences(
         &from_kafka,
         &from_ottla,
-        &Row::parse_all(&page, "## Missing MBeans\n")?,
+        &DocumentedDifference::parse_all(&page, "## Missing MBeans\n")?,
     );
     let added = undocumented_differences(
         &from_ottla,
         &from_kafka,
-        &Row::parse_all(&page, "## Additional MBeans\n")?,
+        &DocumentedDifference::parse_all(&page, "## Additional MBeans\n")?,
     );
     ensure!(
         absent.is_empty() && added.is_empty(),
@@ -261,7 +263,7 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
 
 #[test]
 fn family_omits_tag_values() {
-    let check = |bean, expected: &str| assert_eq!(family(bean), expected);
+    let check = |bean, expected: &str| assert_eq!(mbean_family(bean), expected);
     check(
         "kafka.log:name=Size,partition=0,topic=a,type=Log",
         "kafka.log:type=Log,name=Size,partition,topic",

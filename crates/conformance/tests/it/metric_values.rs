@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeKind, NodeOptions, free_port, http_get, wait_until};
 use serde_json::json;
 
@@ -40,12 +40,13 @@ impl MetricsPage {
 #[test]
 fn known_workload_is_counted_exactly() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut setup =
-        Setup::start_with(NodeOptions::default().with("ottla.http.listener", &address))?;
+    let mut setup = NodeFixture::start_with(
+        NodeOptions::default().with_property("ottla.http.listener", &address),
+    )?;
     setup.create_topic("counted", 2)?;
     setup.create_topic("other", 1)?;
     let config = json!({"linger.ms": "5", "batch.size": "16384", "compression.type": "none"});
@@ -116,12 +117,13 @@ fn check_request_metrics(page: &MetricsPage) -> Result<()> {
 #[test]
 fn group_metrics_track_the_group_lifecycle() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut setup =
-        Setup::start_with(NodeOptions::default().with("ottla.http.listener", &address))?;
+    let mut setup = NodeFixture::start_with(
+        NodeOptions::default().with_property("ottla.http.listener", &address),
+    )?;
     setup.create_topic("t", 3)?;
     let generate = json!({"count": 30, "size": 10, "partitions": 3});
     setup.call(json!({"do": "produce", "topic": "t", "generate": generate}))?;

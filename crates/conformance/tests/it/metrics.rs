@@ -9,11 +9,11 @@ use ottla_protocol::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     MetadataRequest, MetadataResponse, metadata_request::MetadataRequestTopic,
 };
-use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, run_ottla_at, wait_until};
 use serde_json::json;
 
 /// Returns all series with their current values.
-fn series(address: &str) -> Result<BTreeMap<String, f64>> {
+fn scrape_series(address: &str) -> Result<BTreeMap<String, f64>> {
     let body = http_request(address, "GET", "/metrics", "")?;
     let lines = body.lines().filter(|line| !line.starts_with('#'));
     let pair = |line: &str| {
@@ -54,17 +54,17 @@ pub(crate) fn run_known_workload(well_behaved: &mut WellBehavedClient) -> Result
 
 #[test]
 fn known_workload_increases_metrics_exactly() -> Result<()> {
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // Kafka's metrics are available over JMX only.
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
-    let options = NodeOptions::default().with("ottla.http.listener", &address);
+    let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let mut node = Node::start(NodeKind::Ottla, options)?;
     let mut well_behaved = WellBehavedClient::start(&node)?;
-    let before = series(&address)?;
+    let before = scrape_series(&address)?;
     run_known_workload(&mut well_behaved)?;
-    let after = series(&address)?;
+    let after = scrape_series(&address)?;
     let increase = |name: &str| {
         after.get(name).copied().unwrap_or_default() - before.get(name).copied().unwrap_or_default()
     };
@@ -119,7 +119,7 @@ fn known_workload_increases_metrics_exactly() -> Result<()> {
 /// Starts a node that subscribes to all client metrics, with a push interval of one second.
 fn start_with_subscription() -> Result<(Node, String)> {
     let address = format!("127.0.0.1:{}", free_port()?);
-    let options = NodeOptions::default().with("ottla.http.listener", &address);
+    let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let node = Node::start(NodeKind::Ottla, options)?;
     let all = ["--alter", "--name", "all", "--metrics", "*", "--interval", "1000"];
     let arguments = [&["--bootstrap-server", node.bootstrap()], &all[..]].concat();
@@ -132,13 +132,13 @@ fn start_with_subscription() -> Result<(Node, String)> {
 #[test]
 fn streams_application_pushes_its_metrics() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // Kafka accepts client metrics only with a plugin.
         return Ok(());
     }
     let (mut node, address) = start_with_subscription()?;
     for topic in ["lines", "counts"] {
-        ottla_at(node.bootstrap(), &["topic", "create", topic], "")?;
+        run_ottla_at(node.bootstrap(), &["topic", "create", topic], "")?;
     }
     let dir = TempDir::new("streams-metrics")?;
     let mut driver = Driver::start(node.bootstrap())?;
@@ -147,9 +147,10 @@ fn streams_application_pushes_its_metrics() -> Result<()> {
         "num.stream.threads": "1", "commit.interval.ms": "100", "auto.offset.reset": "earliest",
     });
     driver.call(&json!({"do": "countWords", "from": "lines", "to": "counts", "config": config}))?;
-    ottla_at(node.bootstrap(), &["produce", "lines"], "some words\n")?;
-    let sent =
-        || series(&address).is_ok_and(|all| all.keys().any(|it| it.contains("kafka_stream_")));
+    run_ottla_at(node.bootstrap(), &["produce", "lines"], "some words\n")?;
+    let sent = || {
+        scrape_series(&address).is_ok_and(|all| all.keys().any(|it| it.contains("kafka_stream_")))
+    };
     wait_until("Streams metrics", Duration::from_secs(90), sent)?;
     node.stop().map(drop)
 }
@@ -157,14 +158,14 @@ fn streams_application_pushes_its_metrics() -> Result<()> {
 #[test]
 fn clients_push_their_metrics() -> Result<()> {
     ensure_java!();
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // Kafka accepts client metrics only with a plugin.
         return Ok(());
     }
     let (mut node, address) = start_with_subscription()?;
     let mut producer = Driver::start(node.bootstrap())?;
     let mut consumer = Driver::start(node.bootstrap())?;
-    ottla_at(node.bootstrap(), &["topic", "create", "t"], "")?;
+    run_ottla_at(node.bootstrap(), &["topic", "create", "t"], "")?;
     let mut step = |step: &str| {
         let config = json!({"transactional.id": "p"});
         let command = json!({
@@ -177,7 +178,7 @@ fn clients_push_their_metrics() -> Result<()> {
     }
     let all_equal_three = |name: &str| {
         let name = format!("org_apache_kafka_{name}{{");
-        let all = series(&address).unwrap_or_default();
+        let all = scrape_series(&address).unwrap_or_default();
         let mut found = all.iter().filter(|(series, _)| series.starts_with(&name)).peekable();
         let java = |series: &str| series.contains("client_software_name=\"apache-kafka-java\"");
         found.peek().is_some() && found.all(|(series, value)| *value == 3.0 && java(series))
@@ -200,7 +201,7 @@ fn clients_push_their_metrics() -> Result<()> {
         }
         reading.join().map_err(|_panic| anyhow!("the consumer's thread panicked"))?.map(drop)
     })?;
-    let after = series(&address)?;
+    let after = scrape_series(&address)?;
     let lag = after.get("kafka_consumergroup_lag{consumergroup=\"g\",topic=\"t\",partition=\"0\"}");
     ensure!(lag == Some(&0.0), "{lag:?}");
     node.stop().map(drop)

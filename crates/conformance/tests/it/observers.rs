@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Driver, Setup, ensure_java, run_tool};
+use ottla_conformance::{Driver, NodeFixture, ensure_java, run_tool};
 use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_binary, run_with_timeout, wait_until};
 use serde_json::{Value, json};
 
@@ -15,11 +15,11 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(60);
 fn start_kafka_broker(controller: &Node) -> Result<Node> {
     // A small limit, so that a snapshot takes several fetches.
     let options = NodeOptions::default()
-        .with("node.id", "2")
-        .with("controller.quorum.fetch.snapshot.max.bytes", "4096")
-        .with("replica.lag.time.max.ms", "2000");
+        .with_property("node.id", "2")
+        .with_property("controller.quorum.fetch.snapshot.max.bytes", "4096")
+        .with_property("replica.lag.time.max.ms", "2000");
     let started = Node::start_broker(NodeKind::Kafka, controller, options);
-    started.with_context(|| controller.tail())
+    started.with_context(|| controller.output_tail())
 }
 
 fn create_topic(driver: &mut Driver, topic: &str, assignment: Value) -> Result<Value> {
@@ -117,7 +117,11 @@ fn check_mutual_replication(driver: &mut Driver) -> Result<()> {
 }
 
 /// Checks topic creation, produce and consume, config changes and replication through both the Ottla and Kafka brokers.
-fn check_mixed_cluster(ottla: &mut Setup, kafka_driver: &mut Driver, kafka: &Node) -> Result<()> {
+fn check_mixed_cluster(
+    ottla: &mut NodeFixture,
+    kafka_driver: &mut Driver,
+    kafka: &Node,
+) -> Result<()> {
     wait_for_both_brokers(kafka_driver)?;
     wait_for_both_brokers(&mut ottla.driver)?;
     wait_for_topics(kafka_driver, &["before"])?;
@@ -146,18 +150,19 @@ fn check_mixed_cluster(ottla: &mut Setup, kafka_driver: &mut Driver, kafka: &Nod
     check_mutual_replication(kafka_driver)?;
     check_listed_as_observer(&["--bootstrap-server", ottla.node.bootstrap()])?;
     check_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])?;
-    check_listed_as_observer(&["--bootstrap-controller", ottla.node.controller()])?;
+    check_listed_as_observer(&["--bootstrap-controller", ottla.node.controller_address()])?;
     check_ottla_lists_observer(&ottla.node)
 }
 
 #[test]
 fn kafka_broker_replicates_the_metadata_log() -> Result<()> {
     ensure_java!();
-    let mut ottla = Setup::start()?;
+    let mut ottla = NodeFixture::start()?;
     ottla.create_topic("before", 3)?;
     let mut kafka = start_kafka_broker(&ottla.node)?;
     let mut kafka_driver = Driver::start(kafka.bootstrap())?;
-    check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka).with_context(|| kafka.tail())?;
+    check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka)
+        .with_context(|| kafka.output_tail())?;
     // Stop and restart the Kafka broker. It is fenced, and then catches up on the changes that it missed.
     kafka.stop()?;
     wait_until("the stopped broker to be fenced", PROPAGATION_TIMEOUT, || {
@@ -176,10 +181,10 @@ fn kafka_broker_replicates_the_metadata_log() -> Result<()> {
     ottla.node.kill9()?;
     ottla.node.restart()?;
     create_topic(&mut ottla.driver, "after", json!({"0": [2]}))?;
-    wait_for_topics(&mut kafka_driver, &["after"]).with_context(|| kafka.tail())
+    wait_for_topics(&mut kafka_driver, &["after"]).with_context(|| kafka.output_tail())
 }
 
-fn checkpoints(node: &Node) -> Vec<PathBuf> {
+fn metadata_snapshot_files(node: &Node) -> Vec<PathBuf> {
     let dir = node.data_dir().join("__cluster_metadata-0");
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
     let mut found: Vec<PathBuf> =
@@ -191,10 +196,10 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
 /// Returns options with short segments and low retention, so that a snapshot soon replaces the metadata log's start.
 fn short_metadata_retention() -> NodeOptions {
     NodeOptions::default()
-        .with("metadata.log.segment.ms", "200")
-        .with("metadata.log.max.record.bytes.between.snapshots", "20000")
-        .with("metadata.max.retention.bytes", "20000")
-        .with("metadata.max.idle.interval.ms", "100")
+        .with_property("metadata.log.segment.ms", "200")
+        .with_property("metadata.log.max.record.bytes.between.snapshots", "20000")
+        .with_property("metadata.max.retention.bytes", "20000")
+        .with_property("metadata.max.idle.interval.ms", "100")
 }
 
 fn grow_until_first_segment_is_deleted(driver: &mut Driver, node: &Node) -> Result<()> {
@@ -207,23 +212,31 @@ fn grow_until_first_segment_is_deleted(driver: &mut Driver, node: &Node) -> Resu
             .call(&json!({"do": "createTopics", "topic": topic, "partitions": 50, "factor": 1}));
         created.is_ok() && !first.exists()
     })?;
-    ensure!(checkpoints(node).iter().any(|path| path.metadata().is_ok_and(|m| m.len() > 10_000)));
+    ensure!(
+        metadata_snapshot_files(node)
+            .iter()
+            .any(|path| path.metadata().is_ok_and(|m| m.len() > 10_000))
+    );
     Ok(())
 }
 
 #[test]
 fn kafka_broker_bootstraps_from_a_snapshot() -> Result<()> {
     ensure_java!();
-    let dynamic = short_metadata_retention().with("controller.quorum.voters", "");
+    let dynamic = short_metadata_retention().with_property("controller.quorum.voters", "");
     for options in [short_metadata_retention(), dynamic] {
-        let mut ottla = Setup::start_with(options)?;
+        let mut ottla = NodeFixture::start_with(options)?;
         ottla.create_topic("before", 3)?;
         grow_until_first_segment_is_deleted(&mut ottla.driver, &ottla.node)?;
         let kafka = start_kafka_broker(&ottla.node)?;
-        ensure!(!checkpoints(&kafka).is_empty(), "the broker has not fetched a snapshot");
+        ensure!(
+            !metadata_snapshot_files(&kafka).is_empty(),
+            "the broker has not fetched a snapshot"
+        );
         let mut kafka_driver = Driver::start(kafka.bootstrap())?;
         wait_for_topics(&mut kafka_driver, &["many-000"])?;
-        check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka).with_context(|| kafka.tail())?;
+        check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka)
+            .with_context(|| kafka.output_tail())?;
     }
     Ok(())
 }
@@ -231,8 +244,8 @@ fn kafka_broker_bootstraps_from_a_snapshot() -> Result<()> {
 #[test]
 fn kafka_broker_runs_under_a_dedicated_controller() -> Result<()> {
     ensure_java!();
-    let options = NodeOptions::default().with("process.roles", "controller");
-    let controller = Node::start(NodeKind::target(), options)?;
+    let options = NodeOptions::default().with_property("process.roles", "controller");
+    let controller = Node::start(NodeKind::under_test(), options)?;
     let kafka = start_kafka_broker(&controller)?;
     let mut kafka_driver = Driver::start(kafka.bootstrap())?;
     create_topic(&mut kafka_driver, "alone", json!({"0": [2]}))?;
@@ -243,16 +256,16 @@ fn kafka_broker_runs_under_a_dedicated_controller() -> Result<()> {
         &json!({"do": "consume", "topic": "alone", "count": 100, "group": "g", "brief": true}),
     )?;
     assert_eq!(seen["count"], json!(100));
-    check_listed_as_observer(&["--bootstrap-controller", controller.controller()])?;
+    check_listed_as_observer(&["--bootstrap-controller", controller.controller_address()])?;
     check_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])
 }
 
 #[test]
 fn ottla_broker_runs_under_a_kafka_controller() -> Result<()> {
     ensure_java!();
-    let options = NodeOptions::default().with("process.roles", "controller");
+    let options = NodeOptions::default().with_property("process.roles", "controller");
     let mut controller = Node::start(NodeKind::Kafka, options)?;
-    let options = NodeOptions::default().with("node.id", "2");
+    let options = NodeOptions::default().with_property("node.id", "2");
     let mut ottla = Node::start_broker(NodeKind::Ottla, &controller, options)?;
     let check_round_trip = |ottla: &Node, topic: &str| -> Result<()> {
         let mut driver = Driver::start(ottla.bootstrap())?;
@@ -267,13 +280,13 @@ fn ottla_broker_runs_under_a_kafka_controller() -> Result<()> {
         Ok(())
     };
     check_round_trip(&ottla, "first")
-        .with_context(|| format!("{}\n{}", ottla.tail(), controller.tail()))?;
+        .with_context(|| format!("{}\n{}", ottla.output_tail(), controller.output_tail()))?;
     // The broker resumes from its own disk after a restart, and survives a restart of the controller.
     ottla.stop()?;
     ottla.restart()?;
-    check_round_trip(&ottla, "second").with_context(|| ottla.tail())?;
+    check_round_trip(&ottla, "second").with_context(|| ottla.output_tail())?;
     controller.kill9()?;
     controller.restart()?;
-    check_round_trip(&ottla, "third").with_context(|| ottla.tail())?;
+    check_round_trip(&ottla, "third").with_context(|| ottla.output_tail())?;
     ottla.stop().map(drop)
 }

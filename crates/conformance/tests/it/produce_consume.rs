@@ -3,14 +3,14 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java};
+use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
 #[test]
 fn records_round_trip_unchanged() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("plain", 2)?;
     let records = json!([
         {"partition": 0, "key": "k", "value": "v", "timestamp": 1_700_000_000_000_i64, "headers": [["h", "1"], ["h", null], ["ü", ""]]},
@@ -37,7 +37,7 @@ fn records_round_trip_unchanged() -> Result<()> {
 #[test]
 fn every_codec_round_trips() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let mut checksums = Vec::new();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let topic = format!("codec-{codec}");
@@ -59,7 +59,7 @@ fn every_codec_round_trips() -> Result<()> {
 #[test]
 fn topic_compression_type_recompresses_batches() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.call(json!({"do": "createTopics", "topic": "zstd", "partitions": 1, "configs": {"compression.type": "zstd"}}))?;
     let generate = json!({"count": 500, "size": 1000});
     setup.call(json!({"do": "produce", "topic": "zstd", "generate": generate, "config": {"compression.type": "gzip"}}))?;
@@ -67,7 +67,8 @@ fn topic_compression_type_recompresses_batches() -> Result<()> {
         setup.call(json!({"do": "consume", "topic": "zstd", "count": 500, "brief": true}))?;
     assert_eq!(seen["count"], json!(500));
     let segment = setup.node.data_dir().join("zstd-0/00000000000000000000.log");
-    let dump = setup.tool("kafka-dump-log", &["--files", &segment.display().to_string()], "")?;
+    let dump =
+        setup.run_kafka_tool("kafka-dump-log", &["--files", &segment.display().to_string()], "")?;
     let codecs: Vec<&str> = dump.stdout.lines().filter(|l| l.contains("compresscodec:")).collect();
     ensure!(
         !codecs.is_empty() && codecs.iter().all(|l| l.contains("compresscodec: zstd")),
@@ -80,7 +81,7 @@ fn topic_compression_type_recompresses_batches() -> Result<()> {
 #[test]
 fn large_records_pass_up_to_the_limit() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("large", 1)?;
     let client = json!({"max.request.size": "20000000", "buffer.memory": "64000000"});
     let near_limit = json!({"count": 3, "size": 1_000_000});
@@ -106,7 +107,7 @@ fn large_records_pass_up_to_the_limit() -> Result<()> {
 #[test]
 fn producer_gets_offsets_unless_acks_is_0() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("acks", 1)?;
     let one = json!([{"partition": 0, "value": "x"}]);
     let unknown = setup.call(json!({"do": "produce", "topic": "acks", "records": one, "config": {"acks": "0", "enable.idempotence": "false"}}))?;
@@ -123,7 +124,7 @@ fn producer_gets_offsets_unless_acks_is_0() -> Result<()> {
 #[test]
 fn broker_sets_log_append_time() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let configs = json!({"message.timestamp.type": "LogAppendTime"});
     setup.call(
         json!({"do": "createTopics", "topic": "stamped", "partitions": 1, "configs": configs}),
@@ -140,7 +141,7 @@ fn broker_sets_log_append_time() -> Result<()> {
 #[test]
 fn timestamps_out_of_bounds_are_rejected() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     let configs = json!({"message.timestamp.before.max.ms": "60000", "message.timestamp.after.max.ms": "1000"});
     setup.call(
         json!({"do": "createTopics", "topic": "bounded", "partitions": 1, "configs": configs}),
@@ -173,7 +174,7 @@ fn timestamps_out_of_bounds_are_rejected() -> Result<()> {
 #[test]
 fn an_unknown_topic_is_created_on_first_use() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.call(json!({"do": "produce", "topic": "fresh", "records": [{"value": "x"}]}))?;
     let seen = setup.call(json!({"do": "consume", "topic": "fresh", "count": 1}))?;
     assert_eq!(seen[0]["value"], json!("x"));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::script::{self, Endpoint, ScriptRunner};
-use ottla_conformance::{RawClient, Setup, ensure_java};
+use ottla_conformance::{NodeFixture, RawClient, ensure_java};
 use ottla_protocol::ApiKey;
 use ottla_testkit::{Node, NodeKind, NodeOptions, wait_for, wait_until};
 use serde_json::Value as Json;
@@ -61,7 +61,7 @@ impl QuotaClient {
 
     /// Repeats the request until it is throttled, because a new quota takes a moment to apply. Returns the throttle
     /// time in milliseconds and the response.
-    fn first_throttle(&mut self, line: &str) -> Result<(f64, Json)> {
+    fn send_until_throttled(&mut self, line: &str) -> Result<(f64, Json)> {
         wait_for("the quota to take effect", TIMEOUT, || {
             let response = self.send(line).ok()?;
             let throttle_ms =
@@ -72,13 +72,13 @@ impl QuotaClient {
 }
 
 /// Returns the throttle time in milliseconds that each type of quota causes on this broker.
-fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
+fn measure_throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
     let (_node, mut client) = QuotaClient::start(kind)?;
     let mut times = Vec::new();
     client.create_and_produce()?;
 
     client.set_default_quota("producer_byte_rate", Some(1000.0))?;
-    let (throttle_ms, _) = client.first_throttle(PRODUCE)?;
+    let (throttle_ms, _) = client.send_until_throttled(PRODUCE)?;
     times.push(("bytes sent", throttle_ms));
     let started = Instant::now();
     client.set_default_quota("producer_byte_rate", None)?;
@@ -89,7 +89,7 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
 
     // The quota allows 20 kB per ten-second window, so the second fetch of the 12 kB batch is throttled.
     client.set_default_quota("consumer_byte_rate", Some(2000.0))?;
-    let (throttle_ms, response) = client.first_throttle(FETCH)?;
+    let (throttle_ms, response) = client.send_until_throttled(FETCH)?;
     times.push(("bytes read", throttle_ms));
     ensure!(
         response["responses"] == Json::Array(Vec::new()),
@@ -99,7 +99,7 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
 
     // Any request exceeds this quota by so much that it gets the maximum throttle time.
     client.set_default_quota("request_percentage", Some(0.000_001))?;
-    let (throttle_ms, _) = client.first_throttle(r#"Metadata 9 {"topics": []}"#)?;
+    let (throttle_ms, _) = client.send_until_throttled(r#"Metadata 9 {"topics": []}"#)?;
     times.push(("requests", throttle_ms));
     client.set_default_quota("request_percentage", None)?;
 
@@ -109,10 +109,10 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
             r##"CreateTopics {version} {{"topics": [{{"name": "m#", "numPartitions": 24, "replicationFactor": 1}}], "timeoutMs": 20000}}"##
         )
     };
-    let (throttle_ms, response) = client.first_throttle(&create(7))?;
+    let (throttle_ms, response) = client.send_until_throttled(&create(7))?;
     times.push(("partitions rejected", throttle_ms));
     ensure!(response["topics"][0]["errorCode"] == 89, "{response}");
-    let (throttle_ms, response) = client.first_throttle(&create(5))?;
+    let (throttle_ms, response) = client.send_until_throttled(&create(5))?;
     ensure!(
         response["topics"][0]["errorCode"] == 0,
         "an old client should not be rejected: {response}"
@@ -124,7 +124,8 @@ fn throttle_times(kind: NodeKind) -> Result<Vec<(&'static str, f64)>> {
 #[test]
 fn throttle_times_match_kafka() -> Result<()> {
     ensure_java!();
-    let (kafka, ottla) = (throttle_times(NodeKind::Kafka)?, throttle_times(NodeKind::target())?);
+    let (kafka, ottla) =
+        (measure_throttle_times(NodeKind::Kafka)?, measure_throttle_times(NodeKind::under_test())?);
     for ((label, kafka), (_, ottla)) in kafka.iter().zip(&ottla) {
         println!("{label}: {kafka} ms with Kafka, {ottla} ms with Ottla");
     }
@@ -142,7 +143,7 @@ fn throttle_times_match_kafka() -> Result<()> {
 #[test]
 fn java_clients_are_throttled_without_losing_records() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("slow", 1)?;
     let quotas = "producer_byte_rate=100000,consumer_byte_rate=100000";
     let alter = ["--alter", "--add-config", quotas, "--entity-type", "clients", "--entity-default"];
@@ -152,7 +153,7 @@ fn java_clients_are_throttled_without_losing_records() -> Result<()> {
     let mut send = vec!["--topic", "slow", "--num-records", "150", "--record-size", "10000"];
     send.extend(["--throughput", "-1", "--print-metrics", "--command-property", &bootstrap]);
     let started = Instant::now();
-    let output = setup.tool("kafka-producer-perf-test", &send, "")?;
+    let output = setup.run_kafka_tool("kafka-producer-perf-test", &send, "")?;
     ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
     ensure!(
         Duration::from_secs(4) < started.elapsed(),
@@ -173,20 +174,20 @@ fn java_clients_are_throttled_without_losing_records() -> Result<()> {
 
 #[test]
 fn batch_larger_than_the_quota_is_still_fetched() -> Result<()> {
-    if NodeKind::target() == NodeKind::Kafka {
+    if NodeKind::under_test() == NodeKind::Kafka {
         // Kafka never returns a batch that is larger than the quota.
         return Ok(());
     }
     let (_node, mut client) = QuotaClient::start(NodeKind::Ottla)?;
     client.create_and_produce()?;
     client.set_default_quota("consumer_byte_rate", Some(1000.0))?;
-    let (throttle_ms, response) = client.first_throttle(FETCH)?;
+    let (throttle_ms, response) = client.send_until_throttled(FETCH)?;
     ensure!(response["responses"] != Json::Array(Vec::new()), "{response}");
     ensure!(
         (2000.0..2200.0).contains(&throttle_ms),
         "unexpected throttle time of {throttle_ms} ms"
     );
-    let (_, response) = client.first_throttle(FETCH)?;
+    let (_, response) = client.send_until_throttled(FETCH)?;
     ensure!(
         response["responses"] == Json::Array(Vec::new()),
         "the next fetch should be empty: {response}"
@@ -197,7 +198,7 @@ fn batch_larger_than_the_quota_is_still_fetched() -> Result<()> {
 #[test]
 fn per_ip_connection_rate_is_enforced() -> Result<()> {
     ensure_java!();
-    let (node, mut client) = QuotaClient::start(NodeKind::target())?;
+    let (node, mut client) = QuotaClient::start(NodeKind::under_test())?;
     let entry = r#"{"entity": [{"entityType": "ip", "entityName": null}], "ops": [{"key": "connection_creation_rate", "value": 1, "remove": false}]}"#;
     let response = client.send(&format!(r#"AlterClientQuotas 1 {{"entries": [{entry}]}}"#))?;
     ensure!(response["entries"][0]["errorCode"] == 0, "{response}");
@@ -218,12 +219,12 @@ fn user_quota_applies_only_to_that_user() -> Result<()> {
     let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_bob=\"b\" user_eve=\"e\";";
     for kind in [NodeKind::Kafka, NodeKind::Ottla] {
         let mut options = NodeOptions::default()
-            .with(
+            .with_property(
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
             )
-            .with("sasl.enabled.mechanisms", "PLAIN")
-            .with("listener.name.login.plain.sasl.jaas.config", users);
+            .with_property("sasl.enabled.mechanisms", "PLAIN")
+            .with_property("listener.name.login.plain.sasl.jaas.config", users);
         options.listeners = vec!["LOGIN"];
         let node = Node::start(kind, options)?;
         let mut client = QuotaClient { runner: ScriptRunner::connect(&node)?, sequence: 0 };
@@ -238,7 +239,7 @@ fn user_quota_applies_only_to_that_user() -> Result<()> {
             Ok(Endpoint { address: node.listener("LOGIN")?.to_owned(), credentials })
         };
         client.runner.switch_client(endpoint("bob", "b")?, false)?;
-        client.first_throttle(PRODUCE).with_context(|| format!("{kind:?}"))?;
+        client.send_until_throttled(PRODUCE).with_context(|| format!("{kind:?}"))?;
         client.runner.switch_client(endpoint("eve", "e")?, false)?;
         for _ in 0..3 {
             let response = client.send(PRODUCE)?;

@@ -42,11 +42,12 @@ pub(crate) fn recording_target() -> Option<(PathBuf, PathBuf)> {
 #[test]
 fn released_interface_is_still_supported() -> Result<()> {
     if let Some((binary, dir)) = recording_target() {
-        let lines: String = Surface::collect(binary)?.into_iter().map(|line| line + "\n").collect();
+        let lines: String =
+            InterfaceCollector::collect(binary)?.into_iter().map(|line| line + "\n").collect();
         return Ok(std::fs::write(dir.join("surface.txt"), lines)?);
     }
     ensure!(!is_hidden_flag("command topic list --never-was"));
-    let current = Surface::collect(ottla_binary()?)?;
+    let current = InterfaceCollector::collect(ottla_binary()?)?;
     for dir in release_dirs()?.into_iter().filter(|dir| dir.join("api.txt").exists()) {
         let recorded = std::fs::read_to_string(dir.join("surface.txt"))?;
         let missing: Vec<_> = recorded
@@ -81,19 +82,19 @@ fn is_hidden_flag(line: &str) -> bool {
     })
 }
 
-struct Surface {
+struct InterfaceCollector {
     binary: PathBuf,
     node: Node,
     http: String,
     lines: BTreeSet<String>,
 }
 
-impl Surface {
+impl InterfaceCollector {
     fn collect(binary: PathBuf) -> Result<BTreeSet<String>> {
         let http = format!("127.0.0.1:{}", free_port()?);
         // A key that has no effect makes `config check` print a notice.
-        let options = NodeOptions::default().with("share.coordinator.threads", "2");
-        let mut node = Node::prepare(options.with("ottla.http.listener", &http))?;
+        let options = NodeOptions::default().with_property("share.coordinator.threads", "2");
+        let mut node = Node::prepare(options.with_property("ottla.http.listener", &http))?;
         node.use_program(Some(binary.clone()));
         node.format(NodeKind::Ottla)?;
         node.start_as(NodeKind::Ottla)?;

@@ -18,7 +18,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_TIMEOUT: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
-struct Bootstrap<'a>(&'a str);
+struct TargetCluster<'a>(&'a str);
 
 fn run_step(name: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -27,7 +27,7 @@ fn run_step(name: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
         .context(name.to_owned())
 }
 
-impl Bootstrap<'_> {
+impl TargetCluster<'_> {
     fn client_with(self, configs: &str) -> Result<(Client, Settings)> {
         let all = format!(
             "auto.offset.reset=earliest isolation.level=read_committed heartbeat.interval.ms=100 fetch.max.wait.ms=50 {configs}"
@@ -45,7 +45,7 @@ impl Bootstrap<'_> {
         self.client_with(configs).map(|(client, settings)| Producer::new(client, settings.producer))
     }
 
-    fn member(self, topic: &str, configs: &str) -> Result<GroupConsumer> {
+    fn group_consumer(self, topic: &str, configs: &str) -> Result<GroupConsumer> {
         self.client_with(configs).map(|(client, it)| {
             GroupConsumer::new(client, topic, vec![topic.into()], it.consumer, it.group)
         })
@@ -95,11 +95,11 @@ async fn send(
     Ok(all)
 }
 
-async fn check_batch_splits_and_retries(cluster: Bootstrap<'_>, codec: &str) -> Result<()> {
+async fn check_batch_splits_and_retries(cluster: TargetCluster<'_>, codec: &str) -> Result<()> {
     cluster.create_topic(codec, 1).await?;
     let proxy = Proxy::start(cluster.0)?;
     proxy.drop_responses(ApiKey::Produce, 7);
-    let mut producer = Bootstrap(proxy.bootstrap())
+    let mut producer = TargetCluster(proxy.bootstrap())
         .producer(&format!("compression.type={codec} buffer.memory=20000"))?;
     let sent = send(&mut producer, codec, 0..2000).await?;
     ensure!(producer.stats().buffered_bytes < 20_100);
@@ -112,7 +112,7 @@ async fn check_batch_splits_and_retries(cluster: Bootstrap<'_>, codec: &str) -> 
     Ok(())
 }
 
-async fn check_transactions(cluster: Bootstrap<'_>, topic: &str) -> Result<()> {
+async fn check_transactions(cluster: TargetCluster<'_>, topic: &str) -> Result<()> {
     cluster.create_topic(topic, 1).await?;
     let configs = format!("transactional.id={topic}");
     let mut producer = cluster.producer(&configs)?;
@@ -133,7 +133,7 @@ async fn check_transactions(cluster: Bootstrap<'_>, topic: &str) -> Result<()> {
     );
     producer.abort().await?;
 
-    let mut member = cluster.member(topic, "enable.auto.commit=false")?;
+    let mut member = cluster.group_consumer(topic, "enable.auto.commit=false")?;
     for commits in [false, true] {
         member.rewind_to_committed();
         while member.poll(POLL_TIMEOUT).await?.is_empty() {}
@@ -152,14 +152,14 @@ async fn check_transactions(cluster: Bootstrap<'_>, topic: &str) -> Result<()> {
 }
 
 /// A second member joins and leaves. No record is consumed twice.
-async fn check_rebalances(cluster: Bootstrap<'_>, topic: &str, configs: &str) -> Result<()> {
+async fn check_rebalances(cluster: TargetCluster<'_>, topic: &str, configs: &str) -> Result<()> {
     cluster.create_topic(topic, 4).await?;
     let (mut producer, mut seen, mut fewest) = (cluster.producer("")?, BTreeSet::new(), 4);
     let mut members = Vec::new();
     for (count, first) in [(1, 0), (2, 100), (1, 200)] {
         match members.pop_if(|_| count == 1) {
             Some(second) => GroupConsumer::leave(second).await?,
-            None => members.push(cluster.member(topic, configs)?),
+            None => members.push(cluster.group_consumer(topic, configs)?),
         }
         send(&mut producer, topic, first..first + 100).await?;
         while seen.len() < first as usize + 100
@@ -186,7 +186,7 @@ async fn check_rebalances(cluster: Bootstrap<'_>, topic: &str, configs: &str) ->
 }
 
 async fn check_pattern_subscription(
-    cluster: Bootstrap<'_>,
+    cluster: TargetCluster<'_>,
     name: &str,
     configs: &str,
 ) -> Result<()> {
@@ -213,13 +213,16 @@ async fn check_pattern_subscription(
 }
 
 /// Checks a group with a Rust and a Java member, first with the Rust member as group leader, then with the Java member.
-async fn check_group_with_java_member(cluster: Bootstrap<'_>, driver: &mut Driver) -> Result<()> {
+async fn check_group_with_java_member(
+    cluster: TargetCluster<'_>,
+    driver: &mut Driver,
+) -> Result<()> {
     const STICKY: &str = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     cluster.create_topic("mixed", 4).await?;
     let config = json!({"partition.assignment.strategy": STICKY, "heartbeat.interval.ms": "100"});
     for leads in [true, false] {
         let mut rust_member =
-            cluster.member("mixed", &format!("partition.assignment.strategy={STICKY}"))?;
+            cluster.group_consumer("mixed", &format!("partition.assignment.strategy={STICKY}"))?;
         while leads && rust_member.positions().count() < 4 {
             rust_member.poll(POLL_TIMEOUT).await?;
         }
@@ -253,7 +256,7 @@ pub(crate) fn check_fetch_from_follower(
 ) -> Result<()> {
     run_step("reading from a follower", async {
         let (client, settings) =
-            Bootstrap(bootstrap).client_with(&format!("client.rack={rack}"))?;
+            TargetCluster(bootstrap).client_with(&format!("client.rack={rack}"))?;
         let mut consumer = Consumer::new(client, settings.consumer);
         consumer.assign(topic, PartitionIndex(0), Offset::ZERO);
         while consumer.poll(POLL_TIMEOUT).await?.is_empty() {}
@@ -265,12 +268,12 @@ pub(crate) fn check_fetch_from_follower(
 fn run_all_steps(kind: NodeKind) -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
-        .with("group.consumer.heartbeat.interval.ms", "100")
-        .with("group.consumer.min.heartbeat.interval.ms", "100")
-        .with("group.consumer.assignment.interval.ms", "0")
-        .with("transaction.state.log.num.partitions", "2");
+        .with_property("group.consumer.heartbeat.interval.ms", "100")
+        .with_property("group.consumer.min.heartbeat.interval.ms", "100")
+        .with_property("group.consumer.assignment.interval.ms", "0")
+        .with_property("transaction.state.log.num.partitions", "2");
     let node = Node::start(kind, options)?;
-    let cluster = Bootstrap(node.bootstrap());
+    let cluster = TargetCluster(node.bootstrap());
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         run_step(codec, check_batch_splits_and_retries(cluster, codec))?;
     }
@@ -284,7 +287,7 @@ fn run_all_steps(kind: NodeKind) -> Result<()> {
     }
     run_step("with Java", check_group_with_java_member(cluster, &mut Driver::start(cluster.0)?))?;
     run_step("transactions", check_transactions(cluster, "implicit"))?;
-    crate::load::every_action_runs_and_is_checked(cluster.0)?;
+    crate::load::check_every_action(cluster.0)?;
     run_step("transactions before KIP-890", async {
         Admin::new(cluster.client_with("")?.0)
             .update_features(&[("transaction.version", 1)], FeatureUpgrade::SafeDowngrade, false)
@@ -295,7 +298,7 @@ fn run_all_steps(kind: NodeKind) -> Result<()> {
         while cluster
             .client_with("")?
             .0
-            .bootstrap()
+            .connect_to_any_broker()
             .await?
             .api_versions()
             .finalized_features

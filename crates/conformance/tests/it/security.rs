@@ -1,13 +1,13 @@
 //! Security across restarts, delayed requests and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka`, the tests run
 //! against Apache Kafka as a control. Tests of behaviour that only Ottla has, such as those named `ottla_*`, do not.
 
+mod auditing;
 mod certificates;
 mod listeners;
-mod operators;
 mod revocation;
 mod rotation;
-mod settings;
-mod stale;
+mod sasl_configs;
+mod stale_authorization;
 
 use std::time::Duration;
 
@@ -33,32 +33,35 @@ const ALLOW: i8 = 3;
 /// authenticate on `USERS`.
 fn options() -> NodeOptions {
     NodeOptions { listeners: vec!["USERS"], ..NodeOptions::default() }
-        .with(
+        .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
         )
-        .with("sasl.enabled.mechanisms", "PLAIN")
-        .with(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD} user_eve={PASSWORD};"))
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("super.users", "User:ANONYMOUS")
+        .with_property("sasl.enabled.mechanisms", "PLAIN")
+        .with_property(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD} user_eve={PASSWORD};"))
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property("super.users", "User:ANONYMOUS")
 }
 
 /// Connects to an address, authenticating with PLAIN if `user` is given and anonymously otherwise.
-fn client(node: &Node, address: &str, user: Option<&str>) -> Result<ScriptRunner> {
+fn connect_client(node: &Node, address: &str, user: Option<&str>) -> Result<ScriptRunner> {
     let credentials = user.map(|user| (user.to_owned(), PASSWORD.to_owned()));
-    ScriptRunner::connect_to(
+    ScriptRunner::connect_to_endpoints(
         node,
         [(); 2]
             .map(|()| Endpoint { address: address.to_owned(), credentials: credentials.clone() }),
     )
 }
 
-fn user(node: &Node, name: &str) -> Result<ScriptRunner> {
-    client(node, node.listener("USERS")?, Some(name))
+fn connect_as_user(node: &Node, name: &str) -> Result<ScriptRunner> {
+    connect_client(node, node.listener("USERS")?, Some(name))
 }
 
-fn admin(node: &Node) -> Result<ScriptRunner> {
-    client(node, node.bootstrap(), None)
+fn connect_as_admin(node: &Node) -> Result<ScriptRunner> {
+    connect_client(node, node.bootstrap(), None)
 }
 
 fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {

@@ -2,14 +2,14 @@
 //! state between the two, and broker kills.
 
 mod members;
-mod stuck;
+mod stuck_records;
 
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::script::{self, Endpoint, ScriptRunner};
-use ottla_conformance::{Driver, Setup, ensure_java};
+use ottla_conformance::{Driver, NodeFixture, ensure_java};
 use ottla_testkit::{
     Cluster, Node, NodeKind, NodeOptions, ottla_binary, run_with_timeout, wait_until,
 };
@@ -32,7 +32,7 @@ const SETTINGS: [(&str, &str); 12] = [
 ];
 
 fn options() -> NodeOptions {
-    SETTINGS.iter().fold(NodeOptions::default(), |all, (key, value)| all.with(key, value))
+    SETTINGS.iter().fold(NodeOptions::default(), |all, (key, value)| all.with_property(key, value))
 }
 
 /// Runs the Java driver's share group script. In its transcript, a poll is a list such as `0x1 1x2` (offset `x`
@@ -51,7 +51,7 @@ fn run_script(kind: NodeKind) -> Result<()> {
         "starts": "2x1 3x1; 6x1",
         "types": "0x1 1x1 2x1 3x1 4x1; lag 1; 1x2; 1x3; 5x1; lag 0",
     });
-    ensure!(transcript == expected, "{transcript:#}\n{}", node.tail());
+    ensure!(transcript == expected, "{transcript:#}\n{}", node.output_tail());
     members::check_rust_share_consumer(&node)?;
     check_group_commands(&node)
 }
@@ -113,12 +113,13 @@ fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
     ensure_java!();
     let partition_count_keys =
         ["share.coordinator.state.topic.num.partitions", "offsets.topic.num.partitions"];
-    let options =
-        partition_count_keys.iter().fold(NodeOptions::default(), |all, key| all.with(key, "1"));
-    let mut setup = Setup::start_with(
+    let options = partition_count_keys
+        .iter()
+        .fold(NodeOptions::default(), |all, key| all.with_property(key, "1"));
+    let mut setup = NodeFixture::start_with(
         options
-            .with("group.share.heartbeat.interval.ms", "200")
-            .with("group.share.min.heartbeat.interval.ms", "200"),
+            .with_property("group.share.heartbeat.interval.ms", "200")
+            .with_property("group.share.min.heartbeat.interval.ms", "200"),
     )?;
     setup.call(json!({"do": "queue.turn", "records": 3, "letters": "ax"}))?;
     let split_args = |line: &'static str| Vec::from_iter(line.split(' '));
@@ -142,7 +143,8 @@ fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
     ] {
         let file =
             setup.node.data_dir().join(format!("{topic}-0/{:020}.log", 0)).display().to_string();
-        let kafka_output = setup.tool("kafka-dump-log", &["--files", &file, decoder], "")?.stdout;
+        let kafka_output =
+            setup.run_kafka_tool("kafka-dump-log", &["--files", &file, decoder], "")?.stdout;
         ensure!(
             kafka_output.contains(field) && !kafka_output.contains("skipping"),
             "{kafka_output}"
@@ -158,9 +160,11 @@ fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
 
 /// Checks that the streams group `app` is as the previous broker described it, adds one member, and returns the new
 /// description.
-fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
-    let mut runner =
-        ScriptRunner::connect_to(broker, [broker.bootstrap(); 2].map(Endpoint::unauthenticated))?;
+fn check_and_join_streams_group(broker: &Node, before: Option<&Value>) -> Result<Value> {
+    let mut runner = ScriptRunner::connect_to_endpoints(
+        broker,
+        [broker.bootstrap(); 2].map(Endpoint::unauthenticated),
+    )?;
     let mut send = |line: &str| runner.execute(&script::parse(line)?[0], 0);
     let describe =
         "StreamsGroupDescribe 0 {\"groupIds\": [\"app\"]}\n  until groups[0].errorCode = 0";
@@ -187,29 +191,30 @@ fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
 #[test]
 fn kafka_and_ottla_resume_from_each_others_state() -> Result<()> {
     ensure_java!();
-    let controller = Node::start(NodeKind::Ottla, options().with("process.roles", "controller"))?;
+    let controller =
+        Node::start(NodeKind::Ottla, options().with_property("process.roles", "controller"))?;
     let mut broker =
-        Node::start_broker(NodeKind::Ottla, &controller, options().with("node.id", "2"))?;
+        Node::start_broker(NodeKind::Ottla, &controller, options().with_property("node.id", "2"))?;
     let turn = |broker: &Node, mut command: Value| {
         command["do"] = json!("queue.turn");
         Driver::start(broker.bootstrap())?.call(&command)
     };
     assert_eq!(turn(&broker, json!({"records": 5, "letters": "axjx"}))?, "0x1 1x1 2x1 3x1 4x1");
-    let (mut before, mut application) = (1, streams_turn(&broker, None)?);
+    let (mut before, mut application) = (1, check_and_join_streams_group(&broker, None)?);
     for (kind, letters, offsets) in
         [(NodeKind::Kafka, "xax", &[1, 3, 4][..]), (NodeKind::Ottla, "a", &[1, 4])]
     {
         broker.stop()?;
         broker.start_as(kind)?;
         let delivered = turn(&broker, json!({"letters": letters}))?;
-        application = streams_turn(&broker, Some(&application))?;
+        application = check_and_join_streams_group(&broker, Some(&application))?;
         // The client prefetches, so it may have re-acquired records that it had just released.
         let matches_count = |count: &u32| {
             delivered == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")
         };
-        before = (before + 1..=before + 2)
-            .find(matches_count)
-            .with_context(|| format!("{delivered} after {before} deliveries\n{}", broker.tail()))?;
+        before = (before + 1..=before + 2).find(matches_count).with_context(|| {
+            format!("{delivered} after {before} deliveries\n{}", broker.output_tail())
+        })?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Counts the real binary's system calls per request in steady state.
 //!
-//! Allocations per request are counted in `crates/broker/tests/counts.rs`.
+//! Allocations per request are counted in `crates/broker/tests/allocations.rs`.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -21,11 +21,11 @@ const BACKGROUND_CALLS: f64 = 0.25;
 
 #[test]
 fn request_takes_at_most_four_system_calls() -> Result<()> {
-    let options = NodeOptions::default().with("ottla.durability", "os");
+    let options = NodeOptions::default().with_property("ottla.durability", "os");
     let mut node = Node::start(NodeKind::Ottla, options)?;
     let pid = node.process()?.pid();
     let mut client = WellBehavedClient::start(&node)?.client;
-    let (produce, fetch) = (produce()?, fetch()?);
+    let (produce, fetch) = (encode_produce_request()?, encode_fetch_request()?);
     let mut check = |label: &str, api, version, body: &[u8]| -> Result<()> {
         let mut failed = None;
         let calls = count_system_calls(pid, REQUESTS, || {
@@ -33,7 +33,7 @@ fn request_takes_at_most_four_system_calls() -> Result<()> {
                 failed.get_or_insert(error);
             }
         });
-        let calls = calls.with_context(|| node.tail())?;
+        let calls = calls.with_context(|| node.output_tail())?;
         if let Some(error) = failed {
             return Err(error).context(label.to_owned());
         }
@@ -50,7 +50,7 @@ fn request_takes_at_most_four_system_calls() -> Result<()> {
 }
 
 /// Encodes a Produce request with one 16 KiB batch and acks=1.
-fn produce() -> Result<Bytes> {
+fn encode_produce_request() -> Result<Bytes> {
     let now = Timestamp(i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?);
     let mut builder = BatchBuilder::new(Compression::None);
     for _ in 0..16 {
@@ -73,7 +73,7 @@ fn produce() -> Result<Bytes> {
 }
 
 /// Encodes a Fetch request for the first 16 KiB batch. It is at offset 1, after the record that the client setup wrote.
-fn fetch() -> Result<Bytes> {
+fn encode_fetch_request() -> Result<Bytes> {
     let partition = FetchPartition {
         fetch_offset: 1,
         partition_max_bytes: 16 << 10,

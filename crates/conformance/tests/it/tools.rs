@@ -1,7 +1,7 @@
 //! Kafka's own command-line tools, against a running node and its files.
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java, run_tool};
+use ottla_conformance::{NodeFixture, ensure_java, run_tool};
 use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 use serde_json::json;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::time::Duration;
 #[test]
 fn kafka_topics_creates_describes_alters_and_deletes() -> Result<()> {
     ensure_java!();
-    let setup = Setup::start()?;
+    let setup = NodeFixture::start()?;
     let out = setup.tool_stdout(
         "kafka-topics",
         &["--create", "--topic", "orders", "--partitions", "3", "--config", "retention.ms=60000"],
@@ -20,7 +20,7 @@ fn kafka_topics_creates_describes_alters_and_deletes() -> Result<()> {
     let out = setup.tool_stdout("kafka-topics", &["--describe", "--topic", "orders"])?;
     let fields: Vec<&str> = out.split_whitespace().collect();
     ensure!(out.starts_with("Topic: orders"), "{out}");
-    let brokers = setup.node.brokers().len();
+    let brokers = setup.node.broker_addresses().len();
     let factor = format!("ReplicationFactor: {brokers}");
     for expected in ["PartitionCount: 3", &factor, "retention.ms=60000"] {
         ensure!(fields.join(" ").contains(expected), "{out}");
@@ -39,7 +39,7 @@ fn kafka_topics_creates_describes_alters_and_deletes() -> Result<()> {
 #[test]
 fn kafka_configs_alters_topics_brokers_and_quotas() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     let topic = ["--entity-type", "topics", "--entity-name", "t"];
     let with = |extra_args: &[&'static str]| [topic.as_slice(), extra_args].concat();
@@ -98,7 +98,7 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
     let options = NodeOptions { format_arguments, ..NodeOptions::default() };
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Kafka)?;
-    for broker in [NodeKind::target(), NodeKind::Kafka, NodeKind::target()] {
+    for broker in [NodeKind::under_test(), NodeKind::Kafka, NodeKind::under_test()] {
         node.start_as(broker)?;
         let describe = |extra_args: &[&str]| -> Result<String> {
             let common_args = ["--bootstrap-server", node.bootstrap(), "--entity-type", "users"];
@@ -107,7 +107,13 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
                 &[common_args.as_slice(), extra_args, &["--describe"]].concat(),
                 "",
             )?;
-            ensure!(result.code == Some(0), "{}{}\n{}", result.stdout, result.stderr, node.tail());
+            ensure!(
+                result.code == Some(0),
+                "{}{}\n{}",
+                result.stdout,
+                result.stderr,
+                node.output_tail()
+            );
             Ok(result.stdout)
         };
         let ada =
@@ -125,7 +131,7 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
 #[test]
 fn console_clients_and_group_tools_agree_on_records_and_offsets() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("lines", 1)?;
     let property = [
         "--topic",
@@ -184,7 +190,7 @@ fn console_clients_and_group_tools_agree_on_records_and_offsets() -> Result<()> 
 #[test]
 fn kafka_admin_tools_work_against_a_running_node() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 10, "size": 10}}))?;
     let out = setup.tool_stdout("kafka-broker-api-versions", &[])?;
@@ -220,7 +226,7 @@ fn kafka_admin_tools_work_against_a_running_node() -> Result<()> {
     )?;
     ensure!(!out.contains("Error"), "{out}");
     let cluster = ["cluster-id", "--bootstrap-server", setup.node.bootstrap()];
-    let result = setup.tool("kafka-cluster", &cluster, "")?;
+    let result = setup.run_kafka_tool("kafka-cluster", &cluster, "")?;
     ensure!(result.stdout.contains("b3R0bGEtdGVzdC1jbHVzdA"), "{}{}", result.stdout, result.stderr);
     Ok(())
 }
@@ -228,7 +234,7 @@ fn kafka_admin_tools_work_against_a_running_node() -> Result<()> {
 #[test]
 fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 500, "size": 200}, "config": {"batch.size": "2000"}}))?;
     setup.call(json!({"do": "alterConsumerGroupOffsets", "group": "g", "offsets": [{"topic": "t", "partition": 0, "offset": 5}]}))?;
@@ -237,7 +243,7 @@ fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
     let dump = |files: &[PathBuf], extra_args: &[&str]| -> Result<String> {
         let files: Vec<String> = files.iter().map(|f| f.display().to_string()).collect();
         let list = files.join(",");
-        let result = setup.tool(
+        let result = setup.run_kafka_tool(
             "kafka-dump-log",
             &[&["--files", list.as_str()], extra_args].concat(),
             "",
@@ -290,9 +296,9 @@ fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
 fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     ensure_java!();
     // Take a snapshot after every 100 bytes of metadata records.
-    let options =
-        NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "100");
-    let mut setup = Setup::start_with(options)?;
+    let options = NodeOptions::default()
+        .with_property("metadata.log.max.record.bytes.between.snapshots", "100");
+    let mut setup = NodeFixture::start_with(options)?;
     setup.create_topic("in-the-image", 2)?;
     let dir = setup.node.data_dir().join("__cluster_metadata-0");
     let snapshots = || -> Vec<PathBuf> {
@@ -316,15 +322,18 @@ fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     let copy = setup.node.dir().join(newest.file_name().context("name")?);
     std::fs::copy(&newest, &copy)?;
     let newest = copy.display().to_string();
-    let result = setup.tool(
+    let result = setup.run_kafka_tool(
         "kafka-metadata-shell",
         &["--snapshot", &newest, "cat", "/image/topics/byName/in-the-image/name"],
         "",
     )?;
     ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
     ensure!(result.stdout.contains("in-the-image"), "{}", result.stdout);
-    let result =
-        setup.tool("kafka-metadata-shell", &["--snapshot", &newest, "ls", "/image"], "")?;
+    let result = setup.run_kafka_tool(
+        "kafka-metadata-shell",
+        &["--snapshot", &newest, "ls", "/image"],
+        "",
+    )?;
     for node in ["cluster", "features", "topics", "configs"] {
         ensure!(result.stdout.contains(node), "{}", result.stdout);
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_codec::{RecordData, Str};
-use ottla_conformance::{Driver, RawClient, Setup, ensure_java, load, run_tool};
+use ottla_conformance::{Driver, NodeFixture, RawClient, ensure_java, produce_requests, run_tool};
 use ottla_protocol::{ApiKey, ProduceResponse};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_at, ottla_binary, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, wait_until};
 use ottla_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the values that a consumer reads from partition 0.
 fn consume_values(
-    setup: &mut Setup,
+    setup: &mut NodeFixture,
     topic: &str,
     isolation: &str,
     count: usize,
@@ -29,7 +29,12 @@ fn consume_values(
     Ok(seen.iter().map(|record| record["value"].as_str().unwrap_or_default().to_owned()).collect())
 }
 
-fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Result<Value> {
+fn run_transactions(
+    setup: &mut NodeFixture,
+    topic: &str,
+    id: &str,
+    transactions: Value,
+) -> Result<Value> {
     // Use a long timeout: on a busy machine, running Kafka's tools can outlast the default transaction timeout.
     let config = json!({"transactional.id": id, "transaction.timeout.ms": "600000"});
     setup.call(
@@ -38,14 +43,14 @@ fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Re
 }
 
 /// Returns the end offset of partition 0 for an isolation level.
-fn end_offset(setup: &mut Setup, topic: &str, isolation: &str) -> Result<u64> {
+fn end_offset(setup: &mut NodeFixture, topic: &str, isolation: &str) -> Result<u64> {
     let found = setup.call(json!({"do": "listOffsets", "topic": topic, "partition": 0, "spec": "latest", "isolation": isolation}))?;
     found["offset"].as_u64().with_context(|| found.to_string())
 }
 
 /// Executes one step of a long-lived producer. Returns the exception name if it fails.
-fn producer_step(
-    setup: &mut Setup,
+fn run_producer_step(
+    setup: &mut NodeFixture,
     name: &str,
     step: &str,
     extra: Value,
@@ -59,7 +64,7 @@ fn producer_step(
 #[test]
 fn read_committed_skips_aborted_records() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("money", 1)?;
     let transactions = json!([
         ["commit", "a", "b"],
@@ -68,7 +73,7 @@ fn read_committed_skips_aborted_records() -> Result<()> {
         ["abort", "e", "f"],
         ["commit", "g"],
     ]);
-    transact(&mut setup, "money", "teller", transactions)?;
+    run_transactions(&mut setup, "money", "teller", transactions)?;
     assert_eq!(consume_values(&mut setup, "money", "read_committed", 4)?, ["a", "b", "d", "g"]);
     let all = consume_values(&mut setup, "money", "read_uncommitted", 7)?;
     assert_eq!(all, ["a", "b", "c", "d", "e", "f", "g"]);
@@ -78,17 +83,17 @@ fn read_committed_skips_aborted_records() -> Result<()> {
 #[test]
 fn open_transaction_blocks_consumers_until_its_id_is_reused() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("held", 1)?;
-    transact(&mut setup, "held", "a", json!([["commit", "1"], ["leave open", "2"]]))?;
-    transact(&mut setup, "held", "b", json!([["commit", "3"]]))?;
+    run_transactions(&mut setup, "held", "a", json!([["commit", "1"], ["leave open", "2"]]))?;
+    run_transactions(&mut setup, "held", "b", json!([["commit", "3"]]))?;
     // A `read_committed` consumer gets offset 0 and its marker, but no later record, even a committed one.
     wait_until("the first marker", TIMEOUT, || {
         end_offset(&mut setup, "held", "read_committed").is_ok_and(|end| end == 2)
     })?;
     ensure!(4 <= end_offset(&mut setup, "held", "read_uncommitted")?);
     // The next producer with the same transactional id aborts its predecessor's open transaction.
-    transact(&mut setup, "held", "a", json!([["commit", "4"]]))?;
+    run_transactions(&mut setup, "held", "a", json!([["commit", "4"]]))?;
     assert_eq!(consume_values(&mut setup, "held", "read_committed", 3)?, ["1", "3", "4"]);
     Ok(())
 }
@@ -96,7 +101,7 @@ fn open_transaction_blocks_consumers_until_its_id_is_reused() -> Result<()> {
 #[test]
 fn fenced_producer_cannot_commit() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("fenced", 1)?;
     let config = json!({"config": {"transactional.id": "t"}});
     let send = |value: &str| json!({"topic": "fenced", "value": value});
@@ -104,23 +109,27 @@ fn fenced_producer_cannot_commit() -> Result<()> {
         for (action, extra) in
             [("init", config.clone()), ("begin", json!({})), ("send", send(value))]
         {
-            assert_eq!(producer_step(&mut setup, name, action, extra)?, None, "{name} {action}");
+            assert_eq!(
+                run_producer_step(&mut setup, name, action, extra)?,
+                None,
+                "{name} {action}"
+            );
         }
     }
-    let rejected = producer_step(&mut setup, "old", "commit", json!({}))?
+    let rejected = run_producer_step(&mut setup, "old", "commit", json!({}))?
         .context("the replaced producer committed")?;
     ensure!(
         ["ProducerFencedException", "InvalidProducerEpochException"].contains(&&*rejected),
         "{rejected}"
     );
-    assert_eq!(producer_step(&mut setup, "new", "commit", json!({}))?, None);
+    assert_eq!(run_producer_step(&mut setup, "new", "commit", json!({}))?, None);
     assert_eq!(consume_values(&mut setup, "fenced", "read_committed", 1)?, ["kept"]);
     // An operator can fence a producer too.
-    producer_step(&mut setup, "new", "begin", json!({}))?;
-    assert_eq!(producer_step(&mut setup, "new", "send", send("late"))?, None);
+    run_producer_step(&mut setup, "new", "begin", json!({}))?;
+    assert_eq!(run_producer_step(&mut setup, "new", "send", send("late"))?, None);
     setup.call(json!({"do": "fenceProducers", "ids": ["t"]}))?;
     ensure!(
-        producer_step(&mut setup, "new", "commit", json!({}))?.is_some(),
+        run_producer_step(&mut setup, "new", "commit", json!({}))?.is_some(),
         "the fenced producer committed"
     );
     Ok(())
@@ -130,9 +139,9 @@ fn fenced_producer_cannot_commit() -> Result<()> {
 #[test]
 fn kafka_transactions_tool_lists_and_aborts_open_transactions() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("stuck", 1)?;
-    transact(&mut setup, "stuck", "lost", json!([["commit", "1"], ["leave open", "2"]]))?;
+    run_transactions(&mut setup, "stuck", "lost", json!([["commit", "1"], ["leave open", "2"]]))?;
     let tool = |arguments: &[&str]| setup.tool_stdout("kafka-transactions", arguments);
     let listed = tool(&["list"])?;
     let row =
@@ -162,12 +171,12 @@ fn kafka_transactions_tool_lists_and_aborts_open_transactions() -> Result<()> {
 }
 
 /// Begins a hanging transaction: one that no coordinator knows. Kafka before 3.6 did not verify this on produce.
-fn begin_hanging_transaction(setup: &Setup, topic: &str) -> Result<()> {
+fn begin_hanging_transaction(setup: &NodeFixture, topic: &str) -> Result<()> {
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(ProducerId(777), ProducerEpoch(0), Sequence::ZERO)
         .transactional();
     batch.push_pair(Timestamp(1_700_000_000_000), None, Some(b"unseen"));
-    let mut request = load::produce((topic, 0), -1, b"", 1)?;
+    let mut request = produce_requests::build_produce_request((topic, 0), -1, b"", 1)?;
     request.transactional_id = Some(Str::from_static("nobody"));
     request.topic_data[0].partition_data[0].records = Some(RecordData::Bytes(batch.build()?));
     let mut client = RawClient::connect(setup.node.bootstrap())?;
@@ -181,25 +190,25 @@ fn begin_hanging_transaction(setup: &Setup, topic: &str) -> Result<()> {
 #[test]
 fn ottla_consumer_waits_for_pending_transactional_offsets() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("in", 1)?;
-    ottla_at(setup.node.bootstrap(), &["produce", "in"], "copied\nnot yet\n")?;
+    run_ottla_at(setup.node.bootstrap(), &["produce", "in"], "copied\nnot yet\n")?;
     let offsets = json!({"topic": "in", "group": "g", "offset": 1});
     let config = json!({"config": {"transactional.id": "t"}});
     for (action, extra) in [("init", config), ("begin", json!({})), ("offsets", offsets)] {
-        assert_eq!(producer_step(&mut setup, "copier", action, extra)?, None, "{action}");
+        assert_eq!(run_producer_step(&mut setup, "copier", action, extra)?, None, "{action}");
     }
     let bootstrap = setup.node.bootstrap().to_owned();
     let read = std::thread::spawn(move || {
         let consume = ["consume", "in", "--group", "g", "--from-beginning", "--exit-at-end"];
-        ottla_at(&bootstrap, &consume, "")
+        run_ottla_at(&bootstrap, &consume, "")
     });
     let describe = ["group", "describe", "g", "--output", "json"];
     wait_until("the member to be assigned its partition", TIMEOUT, || {
-        let text = ottla_at(setup.node.bootstrap(), &describe, "").unwrap_or_default();
+        let text = run_ottla_at(setup.node.bootstrap(), &describe, "").unwrap_or_default();
         read.is_finished() || text.contains("\"Stable\"")
     })?;
-    assert_eq!(producer_step(&mut setup, "copier", "commit", json!({}))?, None);
+    assert_eq!(run_producer_step(&mut setup, "copier", "commit", json!({}))?, None);
     let seen = read.join().map_err(|_| anyhow::anyhow!("the consumer thread panicked"))??;
     assert_eq!(seen, "not yet\n");
     Ok(())
@@ -209,11 +218,12 @@ fn ottla_consumer_waits_for_pending_transactional_offsets() -> Result<()> {
 #[test]
 fn ottla_txn_lists_and_aborts_open_and_hanging_transactions() -> Result<()> {
     ensure_java!();
-    let options = NodeOptions::default().with("transaction.partition.verification.enable", "false");
-    let mut setup = Setup::start_with(options)?;
+    let options =
+        NodeOptions::default().with_property("transaction.partition.verification.enable", "false");
+    let mut setup = NodeFixture::start_with(options)?;
     setup.create_topic("open", 1)?;
     setup.create_topic("hangs", 1)?;
-    transact(&mut setup, "open", "busy", json!([["leave open", "1"]]))?;
+    run_transactions(&mut setup, "open", "busy", json!([["leave open", "1"]]))?;
     begin_hanging_transaction(&setup, "hangs")?;
     let ottla = |arguments: &[&str]| -> Result<(Option<i32>, Value)> {
         let out = Command::new(ottla_binary()?)
@@ -248,19 +258,19 @@ fn ottla_txn_lists_and_aborts_open_and_hanging_transactions() -> Result<()> {
 fn timed_out_transaction_is_aborted() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
-        .with("transaction.abort.timed.out.transaction.cleanup.interval.ms", "200");
-    let mut setup = Setup::start_with(options)?;
+        .with_property("transaction.abort.timed.out.transaction.cleanup.interval.ms", "200");
+    let mut setup = NodeFixture::start_with(options)?;
     setup.create_topic("slow", 1)?;
     let config = json!({"config": {"transactional.id": "s", "transaction.timeout.ms": "1000"}});
     let send = json!({"topic": "slow", "value": "x"});
     for (action, extra) in [("init", config), ("begin", json!({})), ("send", send)] {
-        assert_eq!(producer_step(&mut setup, "s", action, extra)?, None, "{action}");
+        assert_eq!(run_producer_step(&mut setup, "s", action, extra)?, None, "{action}");
     }
     wait_until("the abort", TIMEOUT, || {
         end_offset(&mut setup, "slow", "read_committed").is_ok_and(|end| end == 2)
     })?;
     ensure!(
-        producer_step(&mut setup, "s", "commit", json!({}))?.is_some(),
+        run_producer_step(&mut setup, "s", "commit", json!({}))?.is_some(),
         "the timed-out transaction committed"
     );
     Ok(())
@@ -327,7 +337,7 @@ fn transaction_log_records_match_kafka() -> Result<()> {
 #[test]
 fn topic_to_topic_copy_is_exactly_once() -> Result<()> {
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("in", 3)?;
     setup.create_topic("out", 2)?;
     let generate = json!({"count": 2000, "size": 20, "partitions": 3});

@@ -35,7 +35,7 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     fn execute_effect(shard: &Arc<Shard<Self>>, effect: <Self::Machine as Machine>::Effect);
 
     /// Called when a shard is removed, so that the broker-wide totals can keep its counters.
-    fn retire(&self, _machine: &Self::Machine) {}
+    fn on_shard_removed(&self, _machine: &Self::Machine) {}
 }
 
 pub(crate) type Request<K> = <<K as CoordinatorKind>::Machine as Machine>::Request;

@@ -11,7 +11,7 @@ use ottla_coordinator::{Machine, replay};
 use ottla_log::{ReadError, Shortage};
 use ottla_partitions::Partition;
 use ottla_record::BatchError;
-use ottla_types::{Blame, ErrorCode, MonoTime, Offset};
+use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, Offset};
 use tokio::task::JoinError;
 
 use super::{CoordinatorKind, Shard};
@@ -32,17 +32,17 @@ enum LoadError {
 
 impl LoadError {
     /// Who is at fault. Losing the partition during the load is normal, so it maps to `Client`, which logs no error.
-    fn blame(&self) -> Blame {
+    fn blame(&self) -> ErrorOrigin {
         match self {
-            Self::PartitionRemoved | Self::Unavailable(_) => Blame::Client,
+            Self::PartitionRemoved | Self::Unavailable(_) => ErrorOrigin::Client,
             Self::Read(error) => error.blame(),
-            Self::MissingBatch(_) | Self::Batch(_) => Blame::Disk,
+            Self::MissingBatch(_) | Self::Batch(_) => ErrorOrigin::Disk,
         }
     }
 }
 
 /// Replays the partition, waits until it is committed, and activates the shard. On failure, closes the shard.
-pub(super) async fn run<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
+pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let env = shard.env();
     let started = env.clock.now();
     let outcome = match replay_with_retry(&shard).await {
@@ -67,7 +67,7 @@ pub(super) async fn run<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let (partition, subject) = (shard.partition().topic_partition(), K::SUBJECT);
     let source = outcome.as_ref().and_then(std::error::Error::source);
     match &outcome {
-        Some(error) if error.blame() == Blame::Client => {
+        Some(error) if error.blame() == ErrorOrigin::Client => {
             tracing::info!(%partition, %error, "stopped loading {subject}");
         }
         Some(error) => tracing::error!(%partition, %error, source, "failed to load {subject}"),
@@ -84,7 +84,8 @@ async fn replay_with_retry<K: CoordinatorKind>(
         let (mut machine, chunk_size) =
             (shard.context().new_machine(), shard.context().load_buffer_size());
         let partition = shard.partition().clone();
-        let reading = move || read(&partition, chunk_size, &mut machine).map(|end| (machine, end));
+        let reading =
+            move || replay_log(&partition, chunk_size, &mut machine).map(|end| (machine, end));
         match tokio::task::spawn_blocking(reading).await? {
             Err(error) if Shortage::of(&error).is_some() && !shard.is_closed() => {}
             outcome => return Ok(outcome),
@@ -107,7 +108,7 @@ async fn wait_until_committed(partition: &Partition, end: Offset) -> Result<(), 
 }
 
 /// Replays the entire log; returns its end offset.
-fn read(
+fn replay_log(
     partition: &Partition,
     chunk_size: usize,
     machine: &mut impl Machine,

@@ -69,7 +69,7 @@ impl<K: CoordinatorKind> Shard<K> {
         self.env.runtime.spawn(task);
     }
 
-    pub(crate) fn read<T>(&self, reader: impl FnOnce(&K::Machine) -> T) -> T {
+    pub(crate) fn read_machine<T>(&self, reader: impl FnOnce(&K::Machine) -> T) -> T {
         reader(self.state.lock().driver.machine())
     }
 
@@ -86,7 +86,9 @@ impl<K: CoordinatorKind> Shard<K> {
         admission: Admission,
     ) -> CoordinatorResponse<Response<K>> {
         let (sender, mut receiver) = oneshot::channel();
-        self.apply(admission, |state, now| state.driver.handle(now, request, sender));
+        self.apply_event_and_poll(admission, |state, now| {
+            state.driver.handle(now, request, sender)
+        });
         match receiver.try_recv() {
             Ok(response) => CoordinatorResponse::Ready(response),
             Err(_) => CoordinatorResponse::Pending(receiver),
@@ -94,27 +96,29 @@ impl<K: CoordinatorKind> Shard<K> {
     }
 
     pub(super) fn handle_timeout(self: &Arc<Self>) {
-        self.apply(Admission::default(), |state, now| {
+        self.apply_event_and_poll(Admission::default(), |state, now| {
             state.deadline.take_if(|at| *at <= now.mono);
             state.driver.handle_timeout(now);
         });
     }
 
     /// Delivers a non-request event to the state machine, unless the shard is closed.
-    pub(crate) fn update(self: &Arc<Self>, event: impl FnOnce(&mut K::Machine, Now)) {
-        self.apply(Admission::default(), |state, now| {
+    pub(crate) fn deliver_event(self: &Arc<Self>, event: impl FnOnce(&mut K::Machine, Now)) {
+        self.apply_event_and_poll(Admission::default(), |state, now| {
             state.driver.deliver_event(|machine| event(machine, now));
         });
     }
 
     /// Activates `machine`, which has replayed the partition up to `end`.
     pub(super) fn finish_loading(self: &Arc<Self>, machine: K::Machine, end: Offset) {
-        self.apply(Admission::default(), |state, _| state.driver.replayed(machine, end));
+        self.apply_event_and_poll(Admission::default(), |state, _| {
+            state.driver.on_replayed(machine, end)
+        });
     }
 
     /// Permanently closes the shard; pending requests are rejected.
     pub(super) fn close(self: &Arc<Self>) {
-        self.apply(Admission::default(), |state, now| state.driver.close(now));
+        self.apply_event_and_poll(Admission::default(), |state, now| state.driver.close(now));
     }
 
     /// Advances to a later leader epoch of this broker. Returns false if another broker may have been the leader in
@@ -127,7 +131,11 @@ impl<K: CoordinatorKind> Shard<K> {
         self.state.lock().driver.phase() == Phase::Closed
     }
 
-    fn apply(self: &Arc<Self>, admission: Admission, event: impl FnOnce(&mut State<K>, Now)) {
+    fn apply_event_and_poll(
+        self: &Arc<Self>,
+        admission: Admission,
+        event: impl FnOnce(&mut State<K>, Now),
+    ) {
         let mut state = self.state.lock();
         let now = self.env.now();
         event(&mut state, now);
@@ -141,7 +149,7 @@ impl<K: CoordinatorKind> Shard<K> {
                 Output::Effect(effect) => K::execute_effect(self, effect),
             }
         }
-        self.ensure_watcher(&mut state);
+        self.ensure_high_watermark_watcher(&mut state);
         let next = state.driver.poll_timeout();
         if next != state.deadline {
             self.env.timers.rearm(self.index(), state.deadline, next);
@@ -150,7 +158,7 @@ impl<K: CoordinatorKind> Shard<K> {
     }
 
     /// Keeps one task waiting for the high watermark while any append is uncommitted.
-    fn ensure_watcher(self: &Arc<Self>, state: &mut State<K>) {
+    fn ensure_high_watermark_watcher(self: &Arc<Self>, state: &mut State<K>) {
         if !state.has_watcher && state.driver.next_uncommitted().is_some() {
             state.has_watcher = true;
             self.env.runtime.spawn(watch_high_watermark(self.clone()));
@@ -158,7 +166,7 @@ impl<K: CoordinatorKind> Shard<K> {
     }
 
     /// The next offset to wait for. If there is none, marks the watcher task as stopped, and that task must exit.
-    fn next_uncommitted(&self) -> Option<Offset> {
+    fn next_uncommitted_or_stop_watching(&self) -> Option<Offset> {
         let mut state = self.state.lock();
         let next = state.driver.next_uncommitted();
         state.has_watcher = next.is_some();
@@ -217,11 +225,11 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
 }
 
 async fn watch_high_watermark<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
-    while let Some(end) = shard.next_uncommitted() {
+    while let Some(end) = shard.next_uncommitted_or_stop_watching() {
         match shard.partition.wait_until_offset_committed(end).await {
             // `RequestTimedOut` only means that a change to the partition ended the wait early.
             Ok(()) | Err(ErrorCode::RequestTimedOut) => {
-                shard.apply(Admission::default(), |_, _| {});
+                shard.apply_event_and_poll(Admission::default(), |_, _| {});
             }
             Err(code) => {
                 // Pending requests complete after the commit timeout, or when the metadata shows a new leader.

@@ -37,7 +37,7 @@ impl Timers {
         }
     }
 
-    fn next(&self) -> Option<MonoTime> {
+    fn next_deadline(&self) -> Option<MonoTime> {
         self.queue.lock().first().map(|(at, _)| *at)
     }
 
@@ -72,11 +72,11 @@ pub(super) async fn run<K: CoordinatorKind>(inner: Weak<Inner<K>>, env: Arc<Shar
 /// Waits for the earliest deadline.
 async fn wait_for_deadline<K: CoordinatorKind>(env: &ShardEnv<K>) {
     let earlier_deadline = env.timers.earlier_deadline.notified();
-    match env.timers.next() {
+    match env.timers.next_deadline() {
         None => earlier_deadline.await,
         Some(at) => tokio::select! {
             () = earlier_deadline => {}
-            () = tokio::time::sleep(env.clock.until(at)) => {}
+            () = tokio::time::sleep(env.clock.time_until(at)) => {}
         },
     }
 }
@@ -93,10 +93,10 @@ mod tests {
         timers.rearm(a, None, at(10));
         timers.rearm(b, None, at(20));
         timers.rearm(a, at(10), at(30));
-        assert_eq!(timers.next(), at(20));
+        assert_eq!(timers.next_deadline(), at(20));
         assert_eq!(timers.pop_due(MonoTime::from_millis(25)), [b]);
         timers.rearm(a, at(30), None);
-        assert_eq!(timers.next(), None);
+        assert_eq!(timers.next_deadline(), None);
         assert_eq!(timers.pop_due(MonoTime::from_millis(99)), []);
     }
 }

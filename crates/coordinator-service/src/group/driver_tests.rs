@@ -47,7 +47,8 @@ async fn submit(groups: &GroupHandle, request: Request) -> Response {
             CoordinatorResponse::Ready(response) => response,
             CoordinatorResponse::Pending(receiver) => receiver.await.unwrap(),
         };
-        let loading = request.clone().refuse(GroupError::CoordinatorLoadInProgress);
+        let loading =
+            request.clone().into_rejection_response(GroupError::CoordinatorLoadInProgress);
         if response != loading {
             return response;
         }
@@ -55,7 +56,7 @@ async fn submit(groups: &GroupHandle, request: Request) -> Response {
     }
 }
 
-fn commit(offset: i64) -> Request {
+fn commit_request(offset: i64) -> Request {
     let partition = OffsetCommitPartition {
         partition: PartitionIndex(0),
         offset: CommittedOffset(offset),
@@ -78,7 +79,7 @@ fn commit(offset: i64) -> Request {
     })
 }
 
-fn join() -> Request {
+fn join_request() -> Request {
     Request::JoinGroup(JoinGroup {
         group: "g".into(),
         member: "".into(),
@@ -132,7 +133,7 @@ fn new_coordinator_loads_committed_offsets() {
         groups.shards.on_election(partition.clone(), LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
         for offset in 0..20 {
-            assert!(is_ok(&submit(&groups, commit(offset)).await));
+            assert!(is_ok(&submit(&groups, commit_request(offset)).await));
             let durable = partition.with_log(|log| log.flushed_to() == log.end_offset());
             assert_eq!(durable, Some(true), "responded before the commit was durable");
         }
@@ -144,7 +145,7 @@ fn new_coordinator_loads_committed_offsets() {
         other.shards.on_election(partition.clone(), LeaderEpoch(2));
         assert_eq!(committed_offset(&other).await, Some(19));
         // The first coordinator misses this commit, so it must reload when it is re-elected.
-        assert!(is_ok(&submit(&other, commit(30)).await));
+        assert!(is_ok(&submit(&other, commit_request(30)).await));
         groups.shards.on_election(partition, LeaderEpoch(3));
         assert_eq!(committed_offset(&groups).await, Some(30));
     });
@@ -155,7 +156,8 @@ fn os_durability_responds_without_waiting_for_fsync() {
     with_partition(Durability::Os, async |groups, partition| {
         groups.shards.on_election(partition, LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
-        let CoordinatorResponse::Ready(response) = groups.submit_to_partition(INDEX, commit(5))
+        let CoordinatorResponse::Ready(response) =
+            groups.submit_to_partition(INDEX, commit_request(5))
         else {
             panic!("the response should be immediate");
         };
@@ -168,7 +170,7 @@ fn losing_leadership_rejects_pending_requests() {
     with_partition(Durability::Fsync, async |groups, partition| {
         groups.shards.on_election(partition.clone(), LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
-        let submitted = groups.submit_to_partition(INDEX, join());
+        let submitted = groups.submit_to_partition(INDEX, join_request());
         let CoordinatorResponse::Pending(waiting) = submitted else {
             panic!("the first rebalance is delayed")
         };
@@ -179,11 +181,11 @@ fn losing_leadership_rejects_pending_requests() {
             }
             other => panic!("{other:?}"),
         }
-        assert!(!is_ok(&submit(&groups, commit(1)).await));
+        assert!(!is_ok(&submit(&groups, commit_request(1)).await));
         // Once this broker leads again, the partition is loaded again.
         groups.shards.on_election(partition, LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
-        assert!(is_ok(&submit(&groups, commit(1)).await));
+        assert!(is_ok(&submit(&groups, commit_request(1)).await));
     });
 }
 
@@ -194,16 +196,17 @@ fn rejected_append_returns_error_and_timers_fire() {
         set_in_sync(&partition, false);
         groups.shards.on_election(partition.clone(), LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
-        let rejected = submit(&groups, commit(1)).await;
-        let unavailable = commit(1).refuse(GroupError::CoordinatorNotAvailable);
+        let rejected = submit(&groups, commit_request(1)).await;
+        let unavailable =
+            commit_request(1).into_rejection_response(GroupError::CoordinatorNotAvailable);
         assert_eq!(rejected, unavailable);
         set_in_sync(&partition, true);
         let mut core = GroupConfig::default();
         core.initial_rebalance_delay = Duration::from_millis(20);
         for shard in groups.shards.shards() {
-            shard.update(|groups, _| groups.set_config(core.clone()));
+            shard.deliver_event(|groups, _| groups.set_config(core.clone()));
         }
-        match submit(&groups, join()).await {
+        match submit(&groups, join_request()).await {
             Response::JoinGroup(joined) => {
                 assert_eq!((joined.error, joined.members.len()), (None, 1))
             }

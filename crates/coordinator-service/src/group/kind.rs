@@ -59,14 +59,14 @@ impl CoordinatorKind for GroupContext {
     }
 
     fn not_coordinator_response(request: Request) -> Response {
-        request.refuse(GroupError::NotCoordinator)
+        request.into_rejection_response(GroupError::NotCoordinator)
     }
 
     fn execute_effect(_: &Arc<Shard<Self>>, effect: Infallible) {
         match effect {}
     }
 
-    fn retire(&self, machine: &GroupShard) {
+    fn on_shard_removed(&self, machine: &GroupShard) {
         self.retired.lock().add_counters(&machine.stats());
     }
 }

@@ -46,12 +46,12 @@ pub struct GroupMetrics {
 
 impl GroupMetrics {
     /// Classic groups in any state.
-    pub fn classic(&self) -> usize {
+    pub fn classic_group_count(&self) -> usize {
         self.empty + self.preparing_rebalance + self.completing_rebalance + self.stable
     }
 
     /// Consumer groups in any state.
-    pub fn consumer(&self) -> usize {
+    pub fn consumer_group_count(&self) -> usize {
         self.consumer_empty
             + self.consumer_assigning
             + self.consumer_reconciling

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use ottla_config::{Bounded, ConsumerGroups, ShareGroupConfig, StreamsConfig};
+use ottla_config::{BoundedDuration, ConsumerGroups, ShareGroupConfig, StreamsConfig};
 use ottla_group::{ConsumerTimes, GroupId, StreamsSettings, Topic, TopicInfo, Topics};
 use ottla_metadata::{ClusterImage, ConfigKind, ImageDelta};
 use ottla_node_context::SharedImage;
@@ -64,7 +64,7 @@ pub(super) fn consumer_time_overrides(
 ) -> BTreeMap<GroupId, ConsumerTimes> {
     let times = configured_groups(image).map(|(group, group_config)| {
         let group_config =
-            |key: &str, bounded: &Bounded| bounded.effective_value(group_config(key));
+            |key: &str, bounded: &BoundedDuration| bounded.effective_value(group_config(key));
         let times = ConsumerTimes {
             session_timeout: group_config("consumer.session.timeout.ms", &broker.session_timeout),
             heartbeat_interval: group_config(

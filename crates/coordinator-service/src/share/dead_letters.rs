@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_codec::{Few, RecordData, Str};
+use ottla_codec::{InlineVec, RecordData, Str};
 use ottla_config::DEAD_LETTER_TOPIC;
 use ottla_metadata::{ClusterImage, ConfigKind, ConfigResource};
 use ottla_metrics::{label, table};
@@ -58,7 +58,7 @@ pub(super) async fn write(
         let now = manager.replicas.node.clock.wall().timestamp();
         // Building the batch may block on disk reads and decompression.
         let batch =
-            tokio::task::spawn_blocking(move || batch(&source, &target, &letters, now)).await;
+            tokio::task::spawn_blocking(move || build_batch(&source, &target, &letters, now)).await;
         let (bytes, batch_end) = batch.map_err(|_| WriteFailure::Retriable)??;
         end = batch_end;
         send(manager, destination, bytes).await
@@ -168,7 +168,7 @@ async fn create_topic(manager: &SharePartitionManager, name: &str) -> WriteFailu
 
 /// Builds a batch of as many dead letters as fit; returns it with the offset after the last one. If a source record is
 /// too large or deleted, its dead letter has no key or value.
-fn batch(
+fn build_batch(
     handle: &SharePartitionHandle,
     target: &Destination,
     pending: &[DeadLetters],
@@ -195,7 +195,7 @@ fn batch(
             ("__dlq.errors.message", cause),
         ]
         .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-        let original = if target.copy_records { source.record(handle, offset)? } else { None };
+        let original = if target.copy_records { source.read_record(handle, offset)? } else { None };
         let (key, value) =
             original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
         let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
@@ -221,7 +221,7 @@ struct SourceReader {
 
 impl SourceReader {
     /// The source record at `offset`, if it still exists. Offsets must be requested in ascending order.
-    fn record(
+    fn read_record(
         &mut self,
         handle: &SharePartitionHandle,
         offset: Offset,
@@ -260,7 +260,7 @@ async fn send(
     target: Destination,
     batch: Bytes,
 ) -> Result<(), WriteFailure> {
-    let partition_data = Few::from_buf([PartitionProduceData {
+    let partition_data = InlineVec::from_buf([PartitionProduceData {
         index: target.partition.to_wire(),
         records: Some(RecordData::Bytes(batch)),
     }]);
@@ -269,7 +269,7 @@ async fn send(
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 10_000,
-        topic_data: Few::from_buf([topic]),
+        topic_data: InlineVec::from_buf([topic]),
         ..Default::default()
     };
     let response = manager

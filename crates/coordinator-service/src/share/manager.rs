@@ -92,7 +92,7 @@ impl SharePartitionManager {
         if delta.partitions.is_empty() && delta.topics_deleted.is_empty() {
             return;
         }
-        for handle in self.list() {
+        for handle in self.all_handles() {
             let topic = image.topic_by_id(handle.key.topic);
             let state = topic.and_then(|topic| topic.partitions.get(&handle.key.partition));
             // If the epoch advanced by two or more, another broker may have been the leader in between.
@@ -107,7 +107,7 @@ impl SharePartitionManager {
 
     pub(super) fn close(&self) {
         *self.sessions.lock() = ShareSessions::default();
-        self.list()
+        self.all_handles()
             .iter()
             .for_each(|handle| self.unload(handle, ErrorCode::NotLeaderOrFollower.into()));
     }
@@ -116,7 +116,8 @@ impl SharePartitionManager {
     pub fn metrics(&self) -> Vec<SharePartitionMetrics> {
         let to_metrics = |handle: Arc<SharePartitionHandle>| {
             let end = handle.partition.high_watermark();
-            let (in_flight, lag) = handle.with_core(|core| (core.in_flight(), core.lag(end)))?;
+            let (in_flight, lag) =
+                handle.with_active_partition(|core| (core.in_flight(), core.lag(end)))?;
             Some(SharePartitionMetrics {
                 group: Arc::from(&*handle.key.group),
                 topic: Arc::from(handle.partition.topic().as_str()),
@@ -125,10 +126,10 @@ impl SharePartitionManager {
                 lag,
             })
         };
-        self.list().into_iter().filter_map(to_metrics).collect()
+        self.all_handles().into_iter().filter_map(to_metrics).collect()
     }
 
-    fn list(&self) -> Vec<Arc<SharePartitionHandle>> {
+    fn all_handles(&self) -> Vec<Arc<SharePartitionHandle>> {
         self.by_group.lock().values().flat_map(HashMap::values).cloned().collect()
     }
 
@@ -137,7 +138,7 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// Fails if this broker does not lead the partition, or the share-partition is not loaded.
-    pub fn find(
+    pub fn find_or_load(
         self: &Arc<Self>,
         group: &Group,
         partition_id: TopicIdPartition,

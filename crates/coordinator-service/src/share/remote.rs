@@ -10,7 +10,7 @@ use ottla_protocol::{
     read_share_group_state_request as read, read_share_group_state_summary_request as summary,
     write_share_group_state_request as write,
 };
-use ottla_share::{ShareKey, StateBatch, StateEpoch, StateRequest, Stored, Update};
+use ottla_share::{PersistedState, ShareKey, StateBatch, StateEpoch, StateRequest, Update};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 pub(super) async fn call(
@@ -18,7 +18,7 @@ pub(super) async fn call(
     to: NodeId,
     key: &ShareKey,
     operation: StateRequest,
-) -> Result<Stored, Rejection> {
+) -> Result<PersistedState, Rejection> {
     /// Sends one RPC and evaluates to the partition's result; returns early on an error.
     macro_rules! exchange {
         ($request:ident, $module:ident :: $topic:ident, $partition:expr) => {{
@@ -35,7 +35,7 @@ pub(super) async fn call(
             result
         }};
     }
-    let (partition, mut stored) = (key.partition.to_wire(), Stored::default());
+    let (partition, mut stored) = (key.partition.to_wire(), PersistedState::default());
     let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
     match operation {
         StateRequest::Initialize(state_epoch, start) => {
@@ -61,7 +61,7 @@ pub(super) async fn call(
             let data = summary::PartitionData { partition, leader_epoch: -1 };
             let result =
                 exchange!(ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, data);
-            stored = Stored {
+            stored = PersistedState {
                 state_epoch: StateEpoch(result.state_epoch),
                 leader_epoch: LeaderEpoch::from_wire(result.leader_epoch).unwrap_or_default(),
                 records: Update::from_wire(

@@ -55,7 +55,7 @@ impl ShareSessions {
     ///
     /// # Errors
     /// Fails if there is no session or the epoch is not the expected one.
-    pub fn advance(&mut self, id: &(Group, Member), epoch: i32) -> Result<(), ErrorCode> {
+    pub fn advance_epoch(&mut self, id: &(Group, Member), epoch: i32) -> Result<(), ErrorCode> {
         if epoch == Self::INITIAL_EPOCH {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
@@ -91,7 +91,7 @@ impl ShareSessions {
     }
 
     /// The number of sessions and their total number of partitions.
-    pub fn sizes(&self) -> (usize, usize) {
+    pub fn session_and_partition_counts(&self) -> (usize, usize) {
         (
             self.by_member.len(),
             self.by_member.values().map(|session| session.partitions.len()).sum(),

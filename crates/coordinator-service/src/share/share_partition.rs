@@ -8,7 +8,7 @@ use ottla_config::ShareGroupConfig;
 use ottla_log::ReadBuffers;
 use ottla_partitions::{FetchIsolation, Partition, Rejection, RequestWaiter};
 use ottla_share::{
-    Ack, Acquired, Member, Mode, Revision, ShareError, ShareKey, SharePartition,
+    Ack, AcquireMode, AcquiredRange, Member, Revision, ShareError, ShareKey, SharePartition,
     SharePartitionConfig,
 };
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
@@ -53,7 +53,7 @@ pub struct AcquireRequest<'a> {
     /// The configuration of the member's group.
     pub config: &'a ShareGroupConfig,
     /// Whether the member may receive more records than it requested.
-    pub mode: Mode,
+    pub mode: AcquireMode,
     /// Number of records requested.
     pub max_records: u32,
     /// Nothing is delivered until the requested record count or this many bytes are available.
@@ -68,11 +68,11 @@ pub struct Delivery {
     /// Whole record batches, which may include records that the member has not acquired.
     pub records: RecordData,
     /// The ranges in those batches that the member has acquired.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRange>,
 }
 
 impl State {
-    pub(super) fn active(&mut self) -> Result<Option<&mut SharePartition>, Rejection> {
+    pub(super) fn active_partition(&mut self) -> Result<Option<&mut SharePartition>, Rejection> {
         match &mut self.phase {
             Phase::Loading => Ok(None),
             Phase::Active(core) => Ok(Some(core)),
@@ -116,14 +116,15 @@ impl SharePartitionHandle {
             state.waiters.retain(|wait| 0 < wait.strong_count());
         }
         state.waiters.push(Arc::downgrade(wait));
-        self.partition.wake_at_change(wait);
+        self.partition.wake_on_next_change(wait);
     }
 
     /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.record_fetch();
-        let next =
-            self.with_core(|core| core.range_to_read(&share_partition_config(config), 1))??;
+        let next = self.with_active_partition(|core| {
+            core.range_to_read(&share_partition_config(config), 1)
+        })??;
         // Limit the read-ahead: a member typically acquires only a few hundred records, even if `max_bytes` is large.
         self.partition.uncached_range(next.start, max_bytes.min(MAX_READ_AHEAD))
     }
@@ -139,7 +140,7 @@ impl SharePartitionHandle {
         buffers: &Arc<ReadBuffers>,
     ) -> Result<Delivery, Rejection> {
         let mut state = self.state.lock();
-        let Some(core) = state.active()? else { return Ok(Delivery::default()) };
+        let Some(core) = state.active_partition()? else { return Ok(Delivery::default()) };
         let (rules, before) =
             (share_partition_config(request.config), (core.poll_timeout(), core.has_unsaved()));
         let read = |range| {
@@ -201,7 +202,7 @@ impl SharePartitionHandle {
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, Rejection> {
         let (mut state, rules) = (self.state.lock(), share_partition_config(config));
-        let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotHeld))?;
+        let core = state.active_partition()?.ok_or_else(|| share_rejection(ShareError::NotHeld))?;
         let was_full = !core.has_room(&rules);
         let result = core.acknowledge(now, &rules, member, acks);
         self.meters.record_acknowledge(if result.is_ok() { acks } else { &[] });
@@ -224,11 +225,11 @@ impl SharePartitionHandle {
     ///
     /// # Errors
     /// Fails if the share-partition is closed.
-    pub fn pending(&self) -> Result<(Vec<Acquired>, Option<Member>), Rejection> {
+    pub fn pending_records(&self) -> Result<(Vec<AcquiredRange>, Option<Member>), Rejection> {
         let mut state = self.state.lock();
-        let Some(core) = state.active()? else { return Ok(Default::default()) };
-        let holder = core.pending().next().and_then(|(_, holder)| holder.cloned());
-        Ok((core.pending().map(|(records, _)| records).collect(), holder))
+        let Some(core) = state.active_partition()? else { return Ok(Default::default()) };
+        let holder = core.unacknowledged_ranges().next().and_then(|(_, holder)| holder.cloned());
+        Ok((core.unacknowledged_ranges().map(|(records, _)| records).collect(), holder))
     }
 
     /// Releases or rejects records on behalf of an administrator; takes effect once the returned revision is
@@ -243,7 +244,8 @@ impl SharePartitionHandle {
         reject: bool,
     ) -> Result<Revision, Rejection> {
         let mut state = self.state.lock();
-        let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotInFlight))?;
+        let core =
+            state.active_partition()?.ok_or_else(|| share_rejection(ShareError::NotInFlight))?;
         self.wakeup.notify_one();
         core.admin_acknowledge(&share_partition_config(config), offsets, reject)
             .map_err(share_rejection)
@@ -269,19 +271,20 @@ impl SharePartitionHandle {
         config: &ShareGroupConfig,
         member: &Member,
     ) -> Option<Revision> {
-        let revision =
-            self.with_core(|core| core.release_all(&share_partition_config(config), member));
+        let revision = self.with_active_partition(|core| {
+            core.release_all(&share_partition_config(config), member)
+        });
         self.wakeup.notify_one();
         revision
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.with_core(|core| core.is_idle()).unwrap_or(true)
+        self.with_active_partition(|core| core.is_idle()).unwrap_or(true)
     }
 
     pub(super) fn close(&self, reason: Rejection) {
         let mut state = self.state.lock();
-        if state.active().is_ok() {
+        if state.active_partition().is_ok() {
             state.phase = Phase::Closed(reason.clone());
             state.wake_waiters();
             self.persisted.send_modify(|persisted| persisted.1 = Some(reason));
@@ -289,8 +292,11 @@ impl SharePartitionHandle {
         }
     }
 
-    pub(super) fn with_core<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
-        self.state.lock().active().ok().flatten().map(change)
+    pub(super) fn with_active_partition<T>(
+        &self,
+        change: impl FnOnce(&mut SharePartition) -> T,
+    ) -> Option<T> {
+        self.state.lock().active_partition().ok().flatten().map(change)
     }
 }
 

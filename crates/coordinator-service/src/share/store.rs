@@ -11,7 +11,7 @@ use ottla_node_context::BrokerLinks;
 use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
 use ottla_share::{
-    PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored,
+    PersistedState, PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest,
 };
 use ottla_types::{ErrorCode, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
@@ -54,7 +54,7 @@ impl CoordinatorKind for ShareContext {
         Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
     }
 
-    fn not_coordinator_response(_: (ShareKey, StateRequest)) -> Result<Stored, ShareError> {
+    fn not_coordinator_response(_: (ShareKey, StateRequest)) -> Result<PersistedState, ShareError> {
         Err(ShareError::NotCoordinator)
     }
 
@@ -77,7 +77,8 @@ impl ShareStore {
 
     /// The numbers of loading, active and failed shards on this broker.
     pub fn shard_counts(&self) -> [usize; 3] {
-        let all = Vec::from_iter(self.shards.shards().iter().map(|it| it.read(Machine::phase)));
+        let all =
+            Vec::from_iter(self.shards.shards().iter().map(|it| it.read_machine(Machine::phase)));
         [Phase::Loading, Phase::Active, Phase::Closed]
             .map(|phase| all.iter().filter(|it| **it == phase).count())
     }
@@ -87,7 +88,7 @@ impl ShareStore {
         let deleted: Vec<_> = delta.topics_deleted.iter().map(|topic| topic.id).collect();
         if !deleted.is_empty() {
             for shard in self.shards.shards() {
-                shard.update(|shares, _| shares.topics_deleted(&deleted));
+                shard.deliver_event(|shares, _| shares.topics_deleted(&deleted));
             }
         }
     }
@@ -121,7 +122,7 @@ impl ShareStore {
         &self,
         key: ShareKey,
         operation: StateRequest,
-    ) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
+    ) -> impl Future<Output = Result<PersistedState, Rejection>> + use<> {
         let image = self.replicas.node.image.load();
         let exists = image
             .topic_by_id(key.topic)
@@ -139,7 +140,7 @@ impl ShareStore {
         &self,
         key: &ShareKey,
         operation: StateRequest,
-    ) -> Result<Stored, Rejection> {
+    ) -> Result<PersistedState, Rejection> {
         let leader =
             self.replicas.node.image.load().topic(SHARE_TOPIC).and_then(|topic| {
                 topic.partitions.get(&self.partition_for(&key.to_string()))?.leader
@@ -157,12 +158,12 @@ impl ShareStore {
     }
 
     /// Sends a request for each of a group's partitions, retrying retriable errors for a limited time.
-    pub async fn call_all(
+    pub async fn call_for_each_partition(
         self: &Arc<Self>,
         group: &str,
         partitions: &PartitionSet,
         make_operation: impl Fn(TopicId, PartitionIndex) -> StateRequest,
-    ) -> Vec<(ShareKey, Result<Stored, Rejection>)> {
+    ) -> Vec<(ShareKey, Result<PersistedState, Rejection>)> {
         // Stop retrying before the group coordinator's retry interval ends and it requests the same work again.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
         let (mut calls, mut results) = (JoinSet::new(), Vec::new());
@@ -189,7 +190,7 @@ impl ShareStore {
         key: &ShareKey,
         operation: &StateRequest,
         deadline: Instant,
-    ) -> Result<Stored, Rejection> {
+    ) -> Result<PersistedState, Rejection> {
         let (mut backoff, mut last_error) =
             (MIN_BACKOFF, ErrorCode::CoordinatorNotAvailable.into());
         while Instant::now() < deadline {
@@ -220,5 +221,5 @@ pub(super) fn is_retriable(rejection: &Rejection) -> bool {
 
 pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(10);
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// Maximum number of requests that one `call_all` has in flight.
+/// Maximum number of requests that one `call_for_each_partition` has in flight.
 const MAX_CONCURRENT_CALLS: usize = 64;

@@ -7,11 +7,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use ottla_config::ShareStart;
+use ottla_config::ShareAutoOffsetReset;
 use ottla_metrics::{label, table};
 use ottla_partitions::{OffsetSpec, PendingCommits, Rejection};
 use ottla_share::{
-    DeliveryState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest, Stored, Update,
+    DeliveryState, PersistedState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest,
+    Update,
 };
 use ottla_types::{ErrorCode, Offset};
 use tokio::sync::Notify;
@@ -50,8 +51,12 @@ impl SharePartitionTask {
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let (expired, unsaved, expiry) = {
                 let mut state = handle.state.lock();
-                let core = state.active()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
-                (core.handle_timeout(clock.now(), &rules), core.unsaved(), core.poll_timeout())
+                let core = state.active_partition()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
+                (
+                    core.handle_timeout(clock.now(), &rules),
+                    core.unsaved_update(),
+                    core.poll_timeout(),
+                )
             };
             if 0 < expired {
                 let (group, topic, partition) = (
@@ -70,8 +75,9 @@ impl SharePartitionTask {
             if let Some((revision, update)) = unsaved {
                 let has_dead_letters =
                     update.batches.iter().any(|it| it.state == DeliveryState::Archiving);
-                self.call(StateRequest::Write(Some(epoch), Some(handle.epoch), update)).await?;
-                handle.with_core(|core| core.saved(revision));
+                self.call_coordinator(StateRequest::Write(Some(epoch), Some(handle.epoch), update))
+                    .await?;
+                handle.with_active_partition(|core| core.mark_saved(revision));
                 if has_dead_letters {
                     self.dead_letters_ready.notify_one();
                 }
@@ -80,7 +86,7 @@ impl SharePartitionTask {
             } else if self.manager.unload_if_unused(handle) {
                 return Err(ErrorCode::NotLeaderOrFollower.into());
             } else if let Some(expiry) = expiry {
-                let _ = timeout(clock.until(expiry), handle.wakeup.notified()).await;
+                let _ = timeout(clock.time_until(expiry), handle.wakeup.notified()).await;
             } else {
                 handle.wakeup.notified().await;
             }
@@ -91,7 +97,8 @@ impl SharePartitionTask {
         let (handle, mut backoff) = (&self.handle, MIN_BACKOFF);
         loop {
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
-            let pending = handle.with_core(|core| core.dead_letters(&rules)).unwrap_or_default();
+            let pending =
+                handle.with_active_partition(|core| core.dead_letters(&rules)).unwrap_or_default();
             if pending.is_empty() {
                 self.dead_letters_ready.notified().await;
             } else if let Some(end) =
@@ -99,8 +106,9 @@ impl SharePartitionTask {
             {
                 let done =
                     pending.into_iter().map(|it| it.records.offsets).filter(|it| it.start < end);
-                handle
-                    .with_core(|core| done.for_each(|it| core.archive(it.start..it.end.min(end))));
+                handle.with_active_partition(|core| {
+                    done.for_each(|it| core.archive(it.start..it.end.min(end)))
+                });
                 handle.wakeup.notify_one();
                 backoff = MIN_BACKOFF;
             } else {
@@ -112,7 +120,8 @@ impl SharePartitionTask {
 
     fn wake_if_deliverable(&self, rules: &SharePartitionConfig) {
         let mut state = self.handle.state.lock();
-        let next = state.active().ok().flatten().and_then(|core| core.range_to_read(rules, 1));
+        let next =
+            state.active_partition().ok().flatten().and_then(|core| core.range_to_read(rules, 1));
         if next.is_some_and(|next| next.start < self.handle.partition.high_watermark()) {
             state.wake_waiters();
         }
@@ -120,8 +129,8 @@ impl SharePartitionTask {
 
     async fn load(&self) -> Result<StateEpoch, Rejection> {
         let (handle, started) = (&self.handle, Instant::now());
-        let Stored { state_epoch, records, .. } =
-            self.call(StateRequest::Read(Some(handle.epoch))).await?;
+        let PersistedState { state_epoch, records, .. } =
+            self.call_coordinator(StateRequest::Read(Some(handle.epoch))).await?;
         let start = match records.start {
             Some(start) => start,
             None => {
@@ -129,13 +138,17 @@ impl SharePartitionTask {
                 // again, and skip the records in between.
                 let start = self.initial_start_offset().await?;
                 let update = Update { start: Some(start), complete: Some(0), batches: Vec::new() };
-                self.call(StateRequest::Write(Some(state_epoch), Some(handle.epoch), update))
-                    .await?;
+                self.call_coordinator(StateRequest::Write(
+                    Some(state_epoch),
+                    Some(handle.epoch),
+                    update,
+                ))
+                .await?;
                 start
             }
         };
         let mut state = handle.state.lock();
-        state.active()?;
+        state.active_partition()?;
         state.phase = Phase::Active(SharePartition::new(start, &records.batches));
         state.wake_waiters();
         handle.persisted.send_modify(|_| {});
@@ -149,9 +162,9 @@ impl SharePartitionTask {
     async fn initial_start_offset(&self) -> Result<Offset, Rejection> {
         let config = self.manager.config(&self.handle.key.group);
         let seek = match config.start {
-            ShareStart::Earliest => OffsetSpec::Earliest,
-            ShareStart::Latest => OffsetSpec::Latest,
-            ShareStart::Ago(age) => {
+            ShareAutoOffsetReset::Earliest => OffsetSpec::Earliest,
+            ShareAutoOffsetReset::Latest => OffsetSpec::Latest,
+            ShareAutoOffsetReset::Ago(age) => {
                 let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
                 OffsetSpec::Timestamp(
                     self.manager.replicas.node.clock.wall().as_millis().saturating_sub(age).max(0),
@@ -181,7 +194,7 @@ impl SharePartitionTask {
     }
 
     /// Calls the share coordinator, retrying until it succeeds or returns a non-retriable error.
-    async fn call(&self, operation: StateRequest) -> Result<Stored, Rejection> {
+    async fn call_coordinator(&self, operation: StateRequest) -> Result<PersistedState, Rejection> {
         let (key, mut backoff) = (&self.handle.key, MIN_BACKOFF);
         loop {
             match self.manager.store.call(key, operation.clone()).await {
@@ -199,6 +212,6 @@ impl SharePartitionTask {
     async fn back_off(&self, delay: std::time::Duration) -> Result<(), Rejection> {
         sleep(delay).await;
         self.manager.unload_if_unused(&self.handle);
-        self.handle.state.lock().active().map(drop)
+        self.handle.state.lock().active_partition().map(drop)
     }
 }

@@ -72,9 +72,9 @@ impl CoordinatorKind for TransactionContext {
                 let task_shard = shard.clone();
                 shard.spawn(async move {
                     let id = task_shard.context().producer_ids.take_or_fetch().await.ok();
-                    task_shard.update(|transactions, now| match id {
+                    task_shard.deliver_event(|transactions, now| match id {
                         Some(id) => transactions.provide_producer_id(now, id),
-                        None => transactions.no_producer_id(),
+                        None => transactions.on_producer_id_unavailable(),
                     });
                 });
             }

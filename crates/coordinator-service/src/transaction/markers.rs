@@ -36,7 +36,7 @@ impl PendingMarkers {
     fn report_done(&self, partitions: &BTreeSet<TopicPartition>) {
         if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
             let Markers { id, producer, .. } = &self.markers;
-            shard.update(|transactions, now| {
+            shard.deliver_event(|transactions, now| {
                 transactions.on_markers_written(now, id, *producer, partitions);
             });
         }
@@ -50,7 +50,7 @@ impl PendingMarkers {
 }
 
 /// The destination broker; `None` while the partitions have no leader.
-type Target = Option<NodeId>;
+type TargetBroker = Option<NodeId>;
 
 /// Sends markers to local and remote partition leaders.
 pub(super) struct MarkerSender {
@@ -65,9 +65,9 @@ pub(super) async fn run(
     mut inbox: mpsc::UnboundedReceiver<PendingMarkers>,
     without_leader: Arc<AtomicUsize>,
 ) {
-    let mut queued: BTreeMap<Target, Vec<PendingMarkers>> = BTreeMap::new();
-    let mut in_flight: BTreeSet<Target> = BTreeSet::new();
-    let mut deliveries: JoinSet<(Target, Vec<PendingMarkers>)> = JoinSet::new();
+    let mut queued: BTreeMap<TargetBroker, Vec<PendingMarkers>> = BTreeMap::new();
+    let mut in_flight: BTreeSet<TargetBroker> = BTreeSet::new();
+    let mut deliveries: JoinSet<(TargetBroker, Vec<PendingMarkers>)> = JoinSet::new();
     loop {
         let incoming = tokio::select! {
             pending = inbox.recv() => match pending {
@@ -106,10 +106,10 @@ pub(super) async fn run(
 fn group_by_leader(
     node: &NodeContext,
     pending: &PendingMarkers,
-    queued: &mut BTreeMap<Target, Vec<PendingMarkers>>,
+    queued: &mut BTreeMap<TargetBroker, Vec<PendingMarkers>>,
 ) {
     let image = node.image.load();
-    let mut by_leader: BTreeMap<Target, BTreeSet<TopicPartition>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<TargetBroker, BTreeSet<TopicPartition>> = BTreeMap::new();
     let mut deleted = BTreeSet::new();
     for partition in &pending.markers.partitions {
         let topic = image.topic(&partition.topic);
@@ -137,7 +137,7 @@ impl MarkerSender {
     /// Sends markers to a broker; returns those that must be retried.
     async fn deliver(
         &self,
-        target: Target,
+        target: TargetBroker,
         mut pending: Vec<PendingMarkers>,
     ) -> Vec<PendingMarkers> {
         let mut markers = Vec::new();

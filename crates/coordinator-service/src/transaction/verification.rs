@@ -16,14 +16,14 @@ use ottla_protocol::add_partitions_to_txn_request::{
 };
 use ottla_protocol::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
 use ottla_txn::{
-    Partitions, ProducerIdAndEpoch, Request, Response, TransactionVersion, TransactionalId,
+    AddPartitionsToTxn, ProducerIdAndEpoch, Request, Response, TransactionVersion, TransactionalId,
 };
 use ottla_types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{TRANSACTION_TOPIC, partition_for};
-use crate::error_code::txn_error;
+use crate::error_code::txn_error_code;
 use crate::transaction::TransactionHandle;
 
 /// Partitions that a transaction is about to write to for the first time.
@@ -49,7 +49,7 @@ impl PartitionVerification {
         let node = verifier.node();
         let (registry, started) = (&node.metrics, node.clock.now());
         let mut outcomes = self.call_coordinator(verifier).await;
-        if node.is_isolated() {
+        if node.may_be_fenced() {
             // This broker cannot reach the controller, so its metadata may be stale and the real leader may accept the
             // write. NOT_LEADER_OR_FOLLOWER makes clients refresh their metadata; the errors that Kafka returns here
             // would make them keep retrying on this broker.
@@ -117,7 +117,7 @@ impl PartitionVerification {
     }
 
     fn local_request(&self) -> Request {
-        let partitions = Partitions {
+        let partitions = AddPartitionsToTxn {
             id: self.id.clone(),
             producer: self.producer,
             partitions: self.partitions.clone(),
@@ -191,7 +191,7 @@ pub fn partition_errors(
             outcomes
         }
         Response::AddPartitions(Err(error)) | Response::VerifyPartitions(Err(error)) => {
-            all(txn_error(error))
+            all(txn_error_code(error))
         }
         _ => unreachable!("unexpected response to an add or verify partitions request"),
     }
@@ -229,13 +229,13 @@ pub struct ProducerQueues(Mutex<QueueState>);
 #[derive(Debug, Default)]
 struct QueueState {
     last_number: u64,
-    /// Each producer's most recent [`ProducerTurn`]: its sequence number, and a receiver that completes when it is
-    /// dropped.
+    /// Each producer's most recent [`ProducerQueueTicket`]: its sequence number, and a receiver that completes when it
+    /// is dropped.
     last: HashMap<ProducerId, (u64, oneshot::Receiver<()>)>,
 }
 
 /// A request's position in its producer's queue. Dropping it lets the next request proceed.
-pub struct ProducerTurn {
+pub struct ProducerQueueTicket {
     queues: Arc<ProducerQueues>,
     producer: ProducerId,
     number: u64,
@@ -250,7 +250,7 @@ impl ProducerQueues {
     }
 
     /// Queues a request after the producer's earlier requests.
-    pub fn enqueue(self: &Arc<Self>, producer: ProducerId) -> ProducerTurn {
+    pub fn enqueue(self: &Arc<Self>, producer: ProducerId) -> ProducerQueueTicket {
         let (done, finished) = oneshot::channel();
         let mut queues = self.0.lock();
         queues.last_number += 1;
@@ -258,11 +258,11 @@ impl ProducerQueues {
         let previous =
             queues.last.insert(producer, (number, finished)).map(|(_, previous)| previous);
         drop(queues);
-        ProducerTurn { queues: self.clone(), producer, number, previous, _done: done }
+        ProducerQueueTicket { queues: self.clone(), producer, number, previous, _done: done }
     }
 }
 
-impl ProducerTurn {
+impl ProducerQueueTicket {
     /// Waits until all earlier requests have finished.
     pub async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
@@ -272,7 +272,7 @@ impl ProducerTurn {
     }
 }
 
-impl Drop for ProducerTurn {
+impl Drop for ProducerQueueTicket {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
         if queues.last.get(&self.producer).is_some_and(|(number, _)| *number == self.number) {

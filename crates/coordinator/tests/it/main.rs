@@ -111,11 +111,11 @@ impl Machine for NumberStore {
     }
 
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.journal.appended(id, end, now.mono, COMMIT_TIMEOUT);
+        self.journal.mark_appended(id, end, now.mono, COMMIT_TIMEOUT);
     }
 
     fn append_failed(&mut self, _: Now, id: AppendId, failure: AppendFailure) {
-        let failed = self.journal.failed_with_later(id);
+        let failed = self.journal.remove_failed_and_later(id);
         for (key, before) in failed.changes.into_iter().rev() {
             self.set(key, before);
         }
@@ -193,13 +193,16 @@ impl Log for MemoryLog {
     }
 }
 
-fn at(second: u64) -> Now {
+fn at_second(second: u64) -> Now {
     Now { mono: MonoTime::from_millis(second * 1000), wall: WallTime::from_millis(0) }
 }
 
 /// Drains the driver; returns the responses with their request numbers.
-fn run(driver: &mut Driver<NumberStore, u32>, log: &mut MemoryLog) -> Vec<(u32, SetResult)> {
-    let outputs = std::iter::from_fn(|| driver.poll(at(0), log));
+fn drain_responses(
+    driver: &mut Driver<NumberStore, u32>,
+    log: &mut MemoryLog,
+) -> Vec<(u32, SetResult)> {
+    let outputs = std::iter::from_fn(|| driver.poll(at_second(0), log));
     let responses = outputs.map(|output| match output {
         Output::Reply { caller, response } => (caller, response),
         Output::Effect(effect) => match effect {},
@@ -210,8 +213,8 @@ fn run(driver: &mut Driver<NumberStore, u32>, log: &mut MemoryLog) -> Vec<(u32, 
 fn active_driver(log: &mut MemoryLog) -> Driver<NumberStore, u32> {
     let mut driver = Driver::new(NumberStore::new(), LeaderEpoch(1));
     log.commit();
-    driver.replayed(log.replay(), log.end());
-    assert_eq!(run(&mut driver, log), []);
+    driver.on_replayed(log.replay(), log.end());
+    assert_eq!(drain_responses(&mut driver, log), []);
     assert_eq!(driver.phase(), Phase::Active);
     driver
 }
@@ -221,23 +224,27 @@ fn requests_are_rejected_until_loaded_log_is_committed() {
     let mut log = MemoryLog::default();
     let mut first = active_driver(&mut log);
     for (number, value) in [(1, 10), (2, 20)] {
-        first.handle(at(0), ("a", value), number);
-        assert_eq!(run(&mut first, &mut log), []);
+        first.handle(at_second(0), ("a", value), number);
+        assert_eq!(drain_responses(&mut first, &mut log), []);
     }
     let mut next = Driver::new(NumberStore::new(), LeaderEpoch(2));
-    next.handle(at(0), ("a", 30), 1);
-    next.replayed(log.replay(), log.end());
+    next.handle(at_second(0), ("a", 30), 1);
+    next.on_replayed(log.replay(), log.end());
     log.committed = 1;
-    next.handle(at(0), ("a", 30), 2);
+    next.handle(at_second(0), ("a", 30), 2);
     let loading = Err(Rejection::Loading);
-    assert_eq!(run(&mut next, &mut log), [(1, loading), (2, loading)]);
+    assert_eq!(drain_responses(&mut next, &mut log), [(1, loading), (2, loading)]);
     assert_eq!(next.next_uncommitted(), Some(Offset(2)));
     log.commit();
-    assert_eq!(run(&mut next, &mut log), []);
-    next.handle(at(0), ("a", 30), 3);
-    assert_eq!(run(&mut next, &mut log), [], "the request's record is not committed yet");
+    assert_eq!(drain_responses(&mut next, &mut log), []);
+    next.handle(at_second(0), ("a", 30), 3);
+    assert_eq!(
+        drain_responses(&mut next, &mut log),
+        [],
+        "the request's record is not committed yet"
+    );
     log.commit();
-    assert_eq!(run(&mut next, &mut log), [(3, Ok(Some(20)))]);
+    assert_eq!(drain_responses(&mut next, &mut log), [(3, Ok(Some(20)))]);
     assert_eq!(next.next_uncommitted(), None);
 }
 
@@ -245,57 +252,57 @@ fn requests_are_rejected_until_loaded_log_is_committed() {
 fn immediate_commit_yields_immediate_response() {
     let mut log = MemoryLog { auto_commit: true, ..MemoryLog::default() };
     let mut driver = active_driver(&mut log);
-    driver.handle(at(0), ("a", 1), 1);
-    driver.handle(at(0), ("a", 2), 2);
-    assert_eq!(run(&mut driver, &mut log), [(1, Ok(None)), (2, Ok(Some(1)))]);
+    driver.handle(at_second(0), ("a", 1), 1);
+    driver.handle(at_second(0), ("a", 2), 2);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(1, Ok(None)), (2, Ok(Some(1)))]);
 }
 
 #[test]
 fn failed_append_rolls_back_itself_and_later_appends() {
     let mut log = MemoryLog { auto_commit: true, ..MemoryLog::default() };
     let mut driver = active_driver(&mut log);
-    driver.handle(at(0), ("a", 1), 1);
-    assert_eq!(run(&mut driver, &mut log), [(1, Ok(None))]);
+    driver.handle(at_second(0), ("a", 1), 1);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(1, Ok(None))]);
     log.append_failure = Some(AppendFailure::Unavailable);
-    driver.handle(at(0), ("a", 2), 2);
-    driver.handle(at(0), ("a", 3), 3);
+    driver.handle(at_second(0), ("a", 2), 2);
+    driver.handle(at_second(0), ("a", 3), 3);
     let rejected = Err(Rejection::Log(AppendFailure::Unavailable));
-    assert_eq!(run(&mut driver, &mut log), [(2, rejected), (3, rejected)]);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(2, rejected), (3, rejected)]);
     log.append_failure = None;
-    driver.handle(at(0), ("a", 4), 4);
-    assert_eq!(run(&mut driver, &mut log), [(4, Ok(Some(1)))]);
+    driver.handle(at_second(0), ("a", 4), 4);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(4, Ok(Some(1)))]);
 }
 
 #[test]
 fn timed_out_request_is_rejected_but_its_change_remains() {
     let mut log = MemoryLog::default();
     let mut driver = active_driver(&mut log);
-    driver.handle(at(0), ("a", 1), 1);
-    assert_eq!(run(&mut driver, &mut log), []);
-    assert_eq!(driver.poll_timeout(), Some(at(5).mono));
+    driver.handle(at_second(0), ("a", 1), 1);
+    assert_eq!(drain_responses(&mut driver, &mut log), []);
+    assert_eq!(driver.poll_timeout(), Some(at_second(5).mono));
     driver.give_up_commits();
     assert_eq!(driver.next_uncommitted(), None);
-    driver.handle_timeout(at(5));
-    assert_eq!(run(&mut driver, &mut log), [(1, Err(Rejection::TimedOut))]);
+    driver.handle_timeout(at_second(5));
+    assert_eq!(drain_responses(&mut driver, &mut log), [(1, Err(Rejection::TimedOut))]);
     log.auto_commit = true;
-    driver.handle(at(5), ("a", 2), 2);
-    assert_eq!(run(&mut driver, &mut log), [(2, Ok(Some(1)))]);
+    driver.handle(at_second(5), ("a", 2), 2);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(2, Ok(Some(1)))]);
 }
 
 #[test]
 fn close_rejects_pending_requests() {
     let mut log = MemoryLog::default();
     let mut driver = active_driver(&mut log);
-    driver.handle(at(0), ("a", 1), 1);
-    assert_eq!(run(&mut driver, &mut log), []);
-    driver.close(at(0));
-    driver.handle(at(0), ("a", 2), 2);
+    driver.handle(at_second(0), ("a", 1), 1);
+    assert_eq!(drain_responses(&mut driver, &mut log), []);
+    driver.close(at_second(0));
+    driver.handle(at_second(0), ("a", 2), 2);
     let closed = Err(Rejection::Closed);
-    assert_eq!(run(&mut driver, &mut log), [(1, closed), (2, closed)]);
+    assert_eq!(drain_responses(&mut driver, &mut log), [(1, closed), (2, closed)]);
     log.commit();
-    driver.replayed(log.replay(), log.end());
+    driver.on_replayed(log.replay(), log.end());
     driver.deliver_event(|_| panic!("a closed state machine receives no events"));
-    assert_eq!(run(&mut driver, &mut log), []);
+    assert_eq!(drain_responses(&mut driver, &mut log), []);
     assert_eq!(driver.phase(), Phase::Closed);
 }
 

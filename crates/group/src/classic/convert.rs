@@ -8,8 +8,8 @@ use ottla_types::Generation;
 
 use super::{ClassicGroup, Member};
 use crate::consumer::ConsumerGroup;
+use crate::consumer_protocol;
 use crate::effects::Effects;
-use crate::embedded;
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::topics::Topics;
@@ -53,15 +53,15 @@ impl ClassicGroup {
         let protocol = classic.protocol_name.clone();
         for member in classic.members.values_mut() {
             let metadata = member.metadata(protocol.as_ref());
-            let target = group.classic_target(&member.id, topics);
-            member.assignment = embedded::write_assignment(&target, &metadata);
+            let target = group.classic_target_assignment(&member.id, topics);
+            member.assignment = consumer_protocol::write_assignment(&target, &metadata);
         }
         Some(classic)
     }
 
     /// Resumes a classic group after its upgrade to a consumer group failed to be written to the log. The members'
     /// requests were rejected in the meantime, so the members must rejoin.
-    pub(crate) fn resume(&mut self, fx: &mut Effects, now: Now) {
+    pub(crate) fn resume_after_failed_upgrade(&mut self, fx: &mut Effects, now: Now) {
         self.start_all_sessions(fx, now);
         match self.state {
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(fx, now),

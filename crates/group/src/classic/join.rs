@@ -23,7 +23,7 @@ impl ClassicGroup {
         mut request: JoinGroup,
         token: Token,
     ) -> Result<(), (MemberId, GroupError)> {
-        detach_protocols(&mut request.protocols);
+        copy_and_dedup_protocols(&mut request.protocols);
         if matches!(self.state, State::Dead) {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
@@ -67,7 +67,7 @@ impl ClassicGroup {
         let id = new_member_id(request.instance.as_ref(), &request.client_id, request.random);
         if let Some(instance) = &request.instance {
             if let Some(old) = self.static_members.get(instance).cloned() {
-                self.replace_static(fx, now, request, &old, id, token);
+                self.replace_static_member(fx, now, request, &old, id, token);
             } else {
                 self.add_member_and_rebalance(fx, now, request, id, token);
             }
@@ -207,7 +207,7 @@ impl ClassicGroup {
 
 /// Copies the metadata out of the request buffer, so that the member does not keep the buffer alive, and drops
 /// duplicate protocol names.
-pub(crate) fn detach_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
+pub(crate) fn copy_and_dedup_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
     let mut owned: Vec<(ProtocolName, Bytes)> = Vec::with_capacity(protocols.len());
     for (name, metadata) in protocols.drain(..) {
         if owned.iter().all(|(seen, _)| *seen != name) {

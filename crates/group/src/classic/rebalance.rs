@@ -183,7 +183,7 @@ impl ClassicGroup {
 
     pub(super) fn evict(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
         if self.members.contains_key(id) {
-            self.reject_parked(fx, id, error);
+            self.reject_parked_requests(fx, id, error);
         }
         fx.end_session(&self.id, id);
         self.remove_member(id);

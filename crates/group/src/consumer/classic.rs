@@ -17,9 +17,9 @@ use super::{Change, ConsumerGroup};
 use crate::api::{GroupError, JoinGroup, SyncGroup};
 use crate::classic::ClassicGroup;
 use crate::config::GroupConfig;
+use crate::consumer_protocol::{self, ConsumerSubscription, TopicPartitions};
 use crate::editor::{EditableGroup, GroupEditor};
 use crate::effects::Effects;
-use crate::embedded::{self, ConsumerSubscription, TopicPartitions};
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::timers::{Timer, TimerKey};
@@ -70,8 +70,8 @@ impl ConsumerGroup {
         let (_, metadata) =
             request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
         // Kafka 4.3 returns this error for malformed metadata; later versions return `INCONSISTENT_GROUP_PROTOCOL`.
-        let consumer_subscription =
-            embedded::subscription(metadata).ok_or(GroupError::UnknownServerError)?;
+        let consumer_subscription = consumer_protocol::parse_subscription(metadata)
+            .ok_or(GroupError::UnknownServerError)?;
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
         let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
         let downgrades = holder.is_some_and(|(holder, member)| {
@@ -129,7 +129,7 @@ impl ConsumerGroup {
     }
 
     /// Finds the classic member that sent a request, and validates its instance id and generation.
-    fn classic_member(
+    fn find_and_check_classic_member(
         &self,
         id: &MemberId,
         instance: Option<&InstanceId>,
@@ -151,7 +151,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// Fails if the sender is not a classic member of the group, or must rejoin.
-    pub(crate) fn classic_heartbeat(
+    pub(crate) fn handle_classic_heartbeat(
         &self,
         fx: &mut Effects,
         now: Now,
@@ -159,7 +159,7 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         let id = &request.member;
         let (member, classic_metadata) =
-            self.classic_member(id, request.instance.as_ref(), request.generation)?;
+            self.find_and_check_classic_member(id, request.instance.as_ref(), request.generation)?;
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let current = &member.current;
         // Unlike in Kafka, a group of only classic members also rejoins when the member epoch is behind the group
@@ -182,7 +182,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// Fails if the sender is not a classic member of the group, or must rejoin.
-    pub(crate) fn classic_sync(
+    pub(crate) fn handle_classic_sync(
         &self,
         fx: &mut Effects,
         topics: &dyn Topics,
@@ -191,7 +191,7 @@ impl ConsumerGroup {
     ) -> Result<bytes::Bytes, GroupError> {
         let id = &request.member;
         let (member, classic_metadata) =
-            self.classic_member(id, request.instance.as_ref(), request.generation)?;
+            self.find_and_check_classic_member(id, request.instance.as_ref(), request.generation)?;
         let chosen = classic_metadata.protocols.first();
         let type_mismatch =
             request.protocol_type.as_ref().is_some_and(|requested| &**requested != CONSUMER);
@@ -211,7 +211,7 @@ impl ConsumerGroup {
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let metadata = chosen.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
         let assigned = current.assigned.iter().map(|(topic, held)| (*topic, held.keys()));
-        Ok(embedded::write_assignment(&to_topic_names(assigned, topics), &metadata))
+        Ok(consumer_protocol::write_assignment(&to_topic_names(assigned, topics), &metadata))
     }
 
     fn has_unreleased_partitions(&self, id: &MemberId, current: &CurrentAssignment) -> bool {
@@ -232,7 +232,7 @@ impl ConsumerGroup {
     }
 
     /// A member's target assignment, in the classic protocol's format.
-    pub(crate) fn classic_target(
+    pub(crate) fn classic_target_assignment(
         &self,
         id: &MemberId,
         topics: &dyn Topics,
@@ -250,7 +250,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         if let Some(instance) =
             join.subscription.instance.clone().filter(|_| join.replaces_static_member)
         {
-            self.replace_static(&instance, id);
+            self.replace_static_member(&instance, id);
         }
         let rebalance_timeout = from_millis(join.subscription.rebalance_timeout_ms);
         let target_update =
@@ -267,7 +267,7 @@ impl GroupEditor<'_, ConsumerGroup> {
     pub(crate) fn import_classic_members(&mut self, classic: &ConvertedGroup) {
         let ConvertedGroup { epoch, members, .. } = classic;
         for member in members {
-            self.apply(member.subscription());
+            self.apply(member.subscription_change());
         }
         let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         self.apply(Change::Epoch(*epoch, hash));
@@ -276,7 +276,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         }
         self.apply(Change::TargetEpoch(Some((*epoch, 0))));
         for member in members {
-            self.apply(member.current(*epoch));
+            self.apply(member.current_assignment_change(*epoch));
             let imported = self.group.member(&member.id);
             let timeout =
                 imported.map(|member| member_session_timeout(self.fx, self.group, member));
@@ -313,8 +313,8 @@ impl ConvertedGroup {
     pub(crate) fn preview(&self, id: &GroupId) -> ConsumerGroup {
         let mut group = ConsumerGroup::new(id.clone());
         for member in &self.members {
-            group.apply(member.subscription());
-            group.apply(member.current(self.epoch));
+            group.apply(member.subscription_change());
+            group.apply(member.current_assignment_change(self.epoch));
         }
         group
     }
@@ -328,11 +328,11 @@ struct ConvertedMember {
 }
 
 impl ConvertedMember {
-    fn subscription(&self) -> Change {
+    fn subscription_change(&self) -> Change {
         Change::Subscription(self.id.clone(), Some(self.subscription.clone()))
     }
 
-    fn current(&self, epoch: Epoch) -> Change {
+    fn current_assignment_change(&self, epoch: Epoch) -> Change {
         let mut assigned = AssignedPartitions::new();
         for (topic, partitions) in &self.assignment {
             assigned.insert(*topic, partitions.iter().map(|index| (index, epoch)).collect());
@@ -374,8 +374,10 @@ pub(crate) fn convert_classic_group(
     for member in classic.members() {
         // A member that has never synced has no assignment.
         let consumer_assignment = match member.assignment.is_empty() {
-            true => embedded::ConsumerAssignment::default(),
-            false => embedded::assignment(&member.assignment).ok_or_else(malformed)?,
+            true => consumer_protocol::ConsumerAssignment::default(),
+            false => {
+                consumer_protocol::parse_assignment(&member.assignment).ok_or_else(malformed)?
+            }
         };
         if consumer_assignment.has_user_data {
             let reason = "an unsupported custom assignor is in use. Please refer to the documentation \
@@ -387,7 +389,8 @@ pub(crate) fn convert_classic_group(
             // The group is still in its first rebalance, so no protocol has been selected yet.
             None => member.protocols.first().map(|(_, m)| m.clone()).unwrap_or_default(),
         };
-        let consumer_subscription = embedded::subscription(&metadata).ok_or_else(malformed)?;
+        let consumer_subscription =
+            consumer_protocol::parse_subscription(&metadata).ok_or_else(malformed)?;
         let mut assignment = Partitions::new();
         for (topic, partitions) in to_topic_ids(&consumer_assignment.partitions, topics) {
             assignment.entry(topic).or_default().extend(partitions);

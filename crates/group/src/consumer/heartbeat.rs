@@ -227,16 +227,18 @@ impl GroupEditor<'_, ConsumerGroup> {
             HeartbeatKind::Leave => leave_response(Epoch::LEFT),
             HeartbeatKind::LeaveForNow => {
                 if let Some(member) = self.group.member(&heartbeat.member) {
-                    let away = member.current.temporarily_left();
+                    let away = member.current.after_temporary_leave();
                     self.apply(Change::Current(heartbeat.member.clone(), Some(away)));
                 }
                 leave_response(Epoch::AWAY)
             }
-            HeartbeatKind::Join | HeartbeatKind::Stay(_) => self.join_or_stay(heartbeat, view),
+            HeartbeatKind::Join | HeartbeatKind::Stay(_) => {
+                self.handle_join_or_regular_heartbeat(heartbeat, view)
+            }
         }
     }
 
-    fn join_or_stay(
+    fn handle_join_or_regular_heartbeat(
         &mut self,
         heartbeat: &ConsumerGroupHeartbeat,
         view: &TopicView,
@@ -244,7 +246,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         let id = &heartbeat.member;
         let joining = heartbeat.beat == HeartbeatKind::Join;
         if joining && let Some(instance) = &heartbeat.instance {
-            self.replace_static(instance, id);
+            self.replace_static_member(instance, id);
         }
         let before = self.group.member(id).cloned().unwrap_or_default();
         let subscription = updated_subscription(&before.subscription, heartbeat);
@@ -321,7 +323,7 @@ impl GroupEditor<'_, ConsumerGroup> {
     }
 
     /// Replaces a static member's id; the member keeps its assignment.
-    pub(super) fn replace_static(&mut self, instance: &InstanceId, id: &MemberId) {
+    pub(super) fn replace_static_member(&mut self, instance: &InstanceId, id: &MemberId) {
         let Some((holder, member)) = self.group.static_member(instance) else { return };
         let (holder, member) = (holder.clone(), member.clone());
         let target = self.group.targets.get(&holder).cloned().unwrap_or_default();
@@ -344,7 +346,7 @@ impl GroupEditor<'_, ConsumerGroup> {
     }
 
     /// Removes members, releasing their target partitions to the remaining members.
-    pub(crate) fn fence(&mut self, ids: &BTreeSet<MemberId>) {
+    pub(crate) fn fence_members(&mut self, ids: &BTreeSet<MemberId>) {
         let mut regexes = BTreeSet::new();
         for id in ids {
             let Some(member) = self.group.member(id) else { continue };
@@ -398,7 +400,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             target_epoch: group.target_epoch,
             target: group.targets.get(id).unwrap_or(&empty_target),
             subscription_changed: changed,
-            subscribed: group.subscribed_ids(&member.subscription, self.topics),
+            subscribed: group.subscribed_topic_ids(&member.subscription, self.topics),
             partition_epochs: &group.partition_epochs,
             owned,
         };

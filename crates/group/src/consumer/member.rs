@@ -138,7 +138,7 @@ impl CurrentAssignment {
     }
 
     /// The state of a static member that has left temporarily.
-    pub(crate) fn temporarily_left(&self) -> Self {
+    pub(crate) fn after_temporary_leave(&self) -> Self {
         let mut away =
             Self { epoch: Epoch::AWAY, revoking: AssignedPartitions::new(), ..self.clone() };
         away.assigned.values_mut().for_each(|held| held.fill(Epoch(0)));

@@ -31,16 +31,18 @@ impl Reconciliation<'_> {
         let current = self.current;
         match current.state {
             MemberState::Stable if current.epoch != self.target_epoch => {
-                self.advance(current.epoch)
+                self.step_towards_target(current.epoch)
             }
             MemberState::Stable if self.subscription_changed => self.revoke_unsubscribed(),
             MemberState::Stable => current.clone(),
             MemberState::Unrevoked if self.owns_any(&current.revoking) => {
                 if self.subscription_changed { self.revoke_unsubscribed() } else { current.clone() }
             }
-            MemberState::Unrevoked | MemberState::Unreleased => self.advance(current.epoch),
+            MemberState::Unrevoked | MemberState::Unreleased => {
+                self.step_towards_target(current.epoch)
+            }
             // In this state, `check_heartbeat` accepts only a member that reports owning no partitions.
-            MemberState::Unknown => self.advance(self.target_epoch),
+            MemberState::Unknown => self.step_towards_target(self.target_epoch),
         }
     }
 
@@ -74,7 +76,7 @@ impl Reconciliation<'_> {
         next
     }
 
-    fn advance(&self, epoch: Epoch) -> CurrentAssignment {
+    fn step_towards_target(&self, epoch: Epoch) -> CurrentAssignment {
         let current = self.current;
         let (mut retained, mut revoked, mut newly_assigned) =
             (AssignedPartitions::new(), AssignedPartitions::new(), AssignedPartitions::new());

@@ -26,7 +26,7 @@ use crate::generated::{
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue,
 };
-use crate::records::{encode_versioned, read_versioned, text};
+use crate::records::{encode_versioned, read_versioned, to_wire_str};
 use crate::types::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
 const METADATA: i16 = 3;
@@ -42,7 +42,7 @@ pub(crate) fn is_consumer_record(id: i16) -> bool {
 }
 
 pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
-    let group_id = text(group);
+    let group_id = to_wire_str(group);
     let (key, value) = match change {
         Change::Epoch(epoch, hash) => {
             let value = ConsumerGroupMetadataValue { epoch: epoch.0, metadata_hash: *hash };
@@ -59,7 +59,7 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             None,
         ),
         Change::Subscription(member, subscription) => {
-            let key = ConsumerGroupMemberMetadataKey { group_id, member_id: text(member) };
+            let key = ConsumerGroupMemberMetadataKey { group_id, member_id: to_wire_str(member) };
             let value =
                 subscription.as_ref().map(|value| encode_versioned(0, &write_member(value)));
             (encode_versioned(MEMBER, &key), value)
@@ -74,22 +74,27 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             (encode_versioned(TARGET_EPOCH, &key), value.map(|value| encode_versioned(0, &value)))
         }
         Change::Target(member, target) => {
-            let key = ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: text(member) };
+            let key =
+                ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: to_wire_str(member) };
             let value = target.as_ref().map(|target| ConsumerGroupTargetAssignmentMemberValue {
                 topic_partitions: target.iter().map(write_target).collect(),
             });
             (encode_versioned(TARGET, &key), value.map(|value| encode_versioned(0, &value)))
         }
         Change::Current(member, current) => {
-            let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id: text(member) };
-            let value = current.as_ref().map(|value| encode_versioned(0, &write_current(value)));
+            let key = ConsumerGroupCurrentMemberAssignmentKey {
+                group_id,
+                member_id: to_wire_str(member),
+            };
+            let value =
+                current.as_ref().map(|value| encode_versioned(0, &write_current_assignment(value)));
             (encode_versioned(CURRENT, &key), value)
         }
         Change::Regex(regex, resolved) => {
             let regular_expression = Str::from(&**regex);
             let key = ConsumerGroupRegularExpressionKey { group_id, regular_expression };
             let value = resolved.as_ref().map(|resolved| ConsumerGroupRegularExpressionValue {
-                topics: resolved.topics.iter().map(|topic| text(topic)).collect(),
+                topics: resolved.topics.iter().map(|topic| to_wire_str(topic)).collect(),
                 version: resolved.version,
                 timestamp: resolved.timestamp,
             });
@@ -108,20 +113,20 @@ fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue
             .protocols
             .iter()
             .map(|(name, metadata)| ClassicProtocol {
-                name: text(name),
+                name: to_wire_str(name),
                 metadata: metadata.clone(),
             })
             .collect(),
     });
     ConsumerGroupMemberMetadataValue {
-        instance_id: instance.as_deref().map(text),
-        rack_id: rack.as_deref().map(text),
-        client_id: text(client_id),
-        client_host: text(client_host),
-        subscribed_topic_names: topics.iter().map(|topic| text(topic)).collect(),
-        subscribed_topic_regex: regex.as_deref().map(text),
+        instance_id: instance.as_deref().map(to_wire_str),
+        rack_id: rack.as_deref().map(to_wire_str),
+        client_id: to_wire_str(client_id),
+        client_host: to_wire_str(client_host),
+        subscribed_topic_names: topics.iter().map(|topic| to_wire_str(topic)).collect(),
+        subscribed_topic_regex: regex.as_deref().map(to_wire_str),
         rebalance_timeout_ms: subscription.rebalance_timeout_ms,
-        server_assignor: assignor.as_deref().map(text),
+        server_assignor: assignor.as_deref().map(to_wire_str),
         classic_member_metadata: classic,
     }
 }
@@ -131,7 +136,9 @@ fn write_target((topic, partitions): (&TopicId, &PartitionSet)) -> TopicPartitio
     TopicPartition { topic_id: topic.0, partitions }
 }
 
-fn write_current(current: &CurrentAssignment) -> ConsumerGroupCurrentMemberAssignmentValue {
+fn write_current_assignment(
+    current: &CurrentAssignment,
+) -> ConsumerGroupCurrentMemberAssignmentValue {
     let held = |held: &AssignedPartitions| {
         let topic = |(topic, partitions): (&TopicId, &PartitionMap<Epoch>)| TopicPartitions {
             topic_id: topic.0,
@@ -162,14 +169,14 @@ pub(crate) fn read(
         PARTITION_METADATA => {
             let key = ConsumerGroupPartitionMetadataKey::decode(reader, 0)?;
             value.map(read_versioned::<ConsumerGroupPartitionMetadataValue>).transpose()?;
-            (group(&key.group_id), Change::LegacyMetadata(value.is_some()))
+            (to_group_id(&key.group_id), Change::LegacyMetadata(value.is_some()))
         }
         MEMBER => {
             let key = ConsumerGroupMemberMetadataKey::decode(reader, 0)?;
             let value =
                 value.map(read_versioned::<ConsumerGroupMemberMetadataValue>).transpose()?;
-            let change = Change::Subscription(member(&key.member_id), value.map(read_member));
-            (group(&key.group_id), change)
+            let change = Change::Subscription(to_member_id(&key.member_id), value.map(read_member));
+            (to_group_id(&key.group_id), change)
         }
         TARGET_EPOCH => {
             let key = ConsumerGroupTargetAssignmentMetadataKey::decode(reader, 0)?;
@@ -178,23 +185,24 @@ pub(crate) fn read(
                 .transpose()?;
             let epoch_and_timestamp =
                 value.map(|value| (Epoch(value.assignment_epoch), value.assignment_timestamp));
-            (group(&key.group_id), Change::TargetEpoch(epoch_and_timestamp))
+            (to_group_id(&key.group_id), Change::TargetEpoch(epoch_and_timestamp))
         }
         TARGET => {
             let key = ConsumerGroupTargetAssignmentMemberKey::decode(reader, 0)?;
             let value = value
                 .map(read_versioned::<ConsumerGroupTargetAssignmentMemberValue>)
                 .transpose()?;
-            let change = Change::Target(member(&key.member_id), value.map(read_target));
-            (group(&key.group_id), change)
+            let change = Change::Target(to_member_id(&key.member_id), value.map(read_target));
+            (to_group_id(&key.group_id), change)
         }
         CURRENT => {
             let key = ConsumerGroupCurrentMemberAssignmentKey::decode(reader, 0)?;
             let value = value
                 .map(read_versioned::<ConsumerGroupCurrentMemberAssignmentValue>)
                 .transpose()?;
-            let change = Change::Current(member(&key.member_id), value.map(read_current));
-            (group(&key.group_id), change)
+            let change =
+                Change::Current(to_member_id(&key.member_id), value.map(read_current_assignment));
+            (to_group_id(&key.group_id), change)
         }
         REGEX => {
             let key = ConsumerGroupRegularExpressionKey::decode(reader, 0)?;
@@ -205,7 +213,10 @@ pub(crate) fn read(
                 version: value.version,
                 timestamp: value.timestamp,
             });
-            (group(&key.group_id), Change::Regex(Arc::from(&*key.regular_expression), resolved))
+            (
+                to_group_id(&key.group_id),
+                Change::Regex(Arc::from(&*key.regular_expression), resolved),
+            )
         }
         _ => {
             let key = ConsumerGroupMetadataKey::decode(reader, 0)?;
@@ -213,16 +224,16 @@ pub(crate) fn read(
             let change = value.map_or(Change::GroupTombstone, |value| {
                 Change::Epoch(Epoch(value.epoch), value.metadata_hash)
             });
-            (group(&key.group_id), change)
+            (to_group_id(&key.group_id), change)
         }
     })
 }
 
-fn group(name: &str) -> GroupId {
+fn to_group_id(name: &str) -> GroupId {
     GroupId::from(name)
 }
 
-fn member(name: &str) -> MemberId {
+fn to_member_id(name: &str) -> MemberId {
     MemberId::from(name)
 }
 
@@ -261,7 +272,7 @@ fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
     target
 }
 
-fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
+fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
     // Records written before Kafka 4.2 do not contain per-partition assignment epochs.
     let default = Epoch(value.member_epoch.max(0));
     let held = |topics: Vec<TopicPartitions>| {

@@ -14,7 +14,7 @@ use crate::types::MemberId;
 
 impl ConsumerGroup {
     /// The ids of the subscribed topics that exist.
-    pub(super) fn subscribed_ids(
+    pub(super) fn subscribed_topic_ids(
         &self,
         subscription: &Subscription,
         topics: &TopicMetadata,
@@ -86,7 +86,7 @@ impl ConsumerGroup {
                     before.insert(*topic, previous);
                 }
             }
-            let topics = self.subscribed_ids(&member.subscription, topics);
+            let topics = self.subscribed_topic_ids(&member.subscription, topics);
             let instance = member.subscription.instance.clone();
             members.insert(id.clone(), MemberSpec { instance, topics, previous_target: before });
         }

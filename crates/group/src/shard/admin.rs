@@ -7,7 +7,7 @@ use crate::api::{
     DescribedGroup, DescribedMember, GroupError, GroupKind, ListGroups, ListedGroup, Response,
 };
 use crate::classic::{ClassicGroup, Member};
-use crate::journal::{Completion, Op};
+use crate::journal::{Completion, JournalOp};
 use crate::registry::Group;
 use crate::state::State;
 use crate::types::{GroupId, ProtocolName, ProtocolType, Token};
@@ -19,7 +19,7 @@ impl GroupShard {
     }
 
     pub(super) fn describe(&self, id: GroupId) -> DescribedGroup {
-        match self.groups.visible(&id) {
+        match self.groups.get_visible(&id) {
             Some(Group::Classic(group)) => describe_classic(id, group),
             Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => {
                 let message = format!("Group {id} is not a classic group.");
@@ -87,13 +87,13 @@ impl GroupShard {
         &mut self,
         group: &GroupId,
         records: &mut Vec<crate::api::Record>,
-        ops: &mut Vec<Op>,
+        ops: &mut Vec<JournalOp>,
     ) {
         let stored = self.offsets.newest_group_offsets(group).into_iter().flatten();
         let mut all: Vec<_> = stored
             .flat_map(|(topic, partitions)| partitions.keys().map(|index| (topic.clone(), *index)))
             .collect();
-        all.extend(self.offsets.pending_only(group));
+        all.extend(self.offsets.pending_only_partitions(group));
         for (topic, partition) in all {
             self.remove_offset(group, &topic, partition, records, ops);
         }

@@ -9,19 +9,19 @@ use crate::api::{
     GroupError, JoinGroup, JoinGroupResponse, LeavingMember, LeftMember, Record, Response,
     SyncGroup, SyncGroupResponse,
 };
-use crate::classic::{ClassicGroup, detach_protocols};
+use crate::classic::{ClassicGroup, copy_and_dedup_protocols};
 use crate::config::MigrationPolicy;
 use crate::consumer::ConsumerGroup;
 use crate::editor::GroupEditor;
 use crate::history::GroupChange;
-use crate::journal::{Completion, Op};
+use crate::journal::{Completion, JournalOp};
 use crate::records;
 use crate::registry::Group;
 use crate::types::{GroupId, MemberId, Now, Token};
 
 impl GroupShard {
     /// Handles a classic member's JoinGroup request to a non-empty consumer group.
-    pub(super) fn classic_join_consumer_group(
+    pub(super) fn handle_classic_join_in_consumer_group(
         &mut self,
         now: Now,
         mut request: JoinGroup,
@@ -33,7 +33,7 @@ impl GroupShard {
         if fx.config.consumer_migration == MigrationPolicy::Disabled {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        detach_protocols(&mut request.protocols);
+        copy_and_dedup_protocols(&mut request.protocols);
         let member = match request.member.is_empty() {
             true => MemberId::from(request.random.to_string()),
             false => request.member.clone(),
@@ -80,7 +80,7 @@ impl GroupShard {
     }
 
     /// Responds to a classic member's SyncGroup request with its assignment.
-    pub(super) fn classic_sync_consumer_group(
+    pub(super) fn handle_classic_sync_in_consumer_group(
         &mut self,
         now: Now,
         request: &SyncGroup,
@@ -88,7 +88,7 @@ impl GroupShard {
     ) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.get_as::<ConsumerGroup>(&request.group) else { return };
-        match group.classic_sync(fx, &*topics.image, now, request) {
+        match group.handle_classic_sync(fx, &*topics.image, now, request) {
             Err(error) => fx.reject_sync(token, error),
             Ok(assignment) => {
                 let response = Response::SyncGroup(SyncGroupResponse {
@@ -103,7 +103,7 @@ impl GroupShard {
     }
 
     /// Handles a LeaveGroup request to a consumer group. All members in it are removed with one group epoch bump.
-    pub(super) fn classic_leave_consumer_group(
+    pub(super) fn handle_classic_leave_in_consumer_group(
         &mut self,
         now: Now,
         id: &GroupId,
@@ -146,7 +146,7 @@ impl GroupShard {
             return;
         }
         let epoch = edit.group.epoch;
-        edit.fence(removed);
+        edit.fence_members(removed);
         edit.finish(reply);
         self.record_rebalance_progress(now, id, epoch);
     }
@@ -156,14 +156,14 @@ impl GroupShard {
         &mut self,
         now: Now,
         classic: ClassicGroup,
-        (mut records, mut ops): (Vec<Record>, Vec<Op>),
+        (mut records, mut ops): (Vec<Record>, Vec<JournalOp>),
         reply: Option<(Token, Response)>,
         rebalance: bool,
     ) {
         let id = classic.id.clone();
         self.remove_group(&id, &mut records, &mut ops);
         records.push(records::group_metadata(&classic, &classic.assignments()));
-        ops.push(Op::GroupCreated(id.clone()));
+        ops.push(JournalOp::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(classic)));
         let done = reply.map(|(token, response)| Completion::Reply { token, response });
         self.fx.append(records, ops, Vec::from_iter(done));
@@ -180,7 +180,7 @@ impl GroupShard {
     pub(super) fn resume_restored_group(&mut self, now: Now, id: &GroupId) {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {
-            Some(Group::Classic(group)) => group.resume(fx, now),
+            Some(Group::Classic(group)) => group.resume_after_failed_upgrade(fx, now),
             Some(Group::Consumer(group)) => group.restart_all_timers(fx, now),
             Some(Group::Share(_) | Group::Streams(_)) | None => {}
         }

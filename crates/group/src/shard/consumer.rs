@@ -129,7 +129,7 @@ impl GroupShard {
     /// true if any of them is new.
     pub fn topics_changed(&mut self, topics: Arc<dyn Topics>, changed: &[Topic], created: bool) {
         self.topics.replace(topics, changed, created);
-        for group in self.groups.all_of::<ConsumerGroup>() {
+        for group in self.groups.all_of_type_mut::<ConsumerGroup>() {
             if changed.iter().any(|topic| group.is_subscribed_to(topic)) {
                 group.request_metadata_refresh();
             }
@@ -154,7 +154,7 @@ impl GroupShard {
     pub(super) fn resolve_consumer_regexes(&mut self, now: Now, group: &GroupId) {
         let Some(mut edit) = self.edit::<ConsumerGroup>(now, group) else { return };
         let epoch = edit.group.epoch;
-        edit.resolve();
+        edit.resolve_regexes();
         edit.finish(None);
         self.record_rebalance_progress(now, group, epoch);
     }

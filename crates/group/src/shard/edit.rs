@@ -3,7 +3,7 @@
 use super::GroupShard;
 use crate::api::GroupKind;
 use crate::editor::{EditableGroup, GroupEditor};
-use crate::journal::Op;
+use crate::journal::JournalOp;
 use crate::registry::Group;
 use crate::types::{GroupId, Now};
 
@@ -30,7 +30,7 @@ impl GroupShard {
         if self.groups.get_as::<G>(id).is_none() {
             self.remove_group(id, &mut records, &mut ops);
             self.groups.create(id.clone(), G::new(id.clone()).into_group());
-            ops.push(Op::GroupCreated(id.clone()));
+            ops.push(JournalOp::GroupCreated(id.clone()));
         }
         GroupEditor { records, ops, ..self.edit(now, id).expect("the group must exist") }
     }
@@ -78,7 +78,7 @@ impl GroupShard {
     }
 
     pub(super) fn finish_loading<G: EditableGroup>(&mut self, now: Now) {
-        for group in self.groups.all_of::<G>() {
+        for group in self.groups.all_of_type_mut::<G>() {
             group.finish_loading(&mut self.fx, now);
         }
     }

@@ -45,7 +45,7 @@ impl GroupShard {
     fn group_exists_in(&self, view: ReadIsolation, id: &GroupId) -> bool {
         let group = match view {
             ReadIsolation::Newest => self.groups.get(id),
-            ReadIsolation::Committed => self.groups.committed(id),
+            ReadIsolation::Committed => self.groups.get_committed(id),
         };
         match group {
             None => false,

@@ -100,12 +100,12 @@ impl GroupShard {
     ///
     /// # Panics
     /// Panics if the shard is not loading.
-    pub fn loaded(&mut self, now: Now, end: Offset) {
+    pub fn on_loaded(&mut self, now: Now, end: Offset) {
         assert!(self.phase == Phase::Loading, "a shard can only be loaded once");
         self.phase = Phase::Active;
         self.high_watermark = end;
         let Self { groups, fx, .. } = self;
-        for group in groups.all_of::<ClassicGroup>() {
+        for group in groups.all_of_type_mut::<ClassicGroup>() {
             group.start_all_sessions(fx, now);
             // If `group.max.size` was lowered below the group's size, rebalance so that the excess members are
             // rejected.
@@ -116,8 +116,14 @@ impl GroupShard {
         self.finish_loading::<ConsumerGroup>(now);
         self.finish_loading::<ShareGroup>(now);
         self.finish_loading::<StreamsGroup>(now);
-        self.schedule_retention(now);
+        self.schedule_retention_check(now);
         let deleted = std::mem::take(&mut self.deleted_topics);
         self.topics_deleted(&deleted);
+    }
+
+    /// Deprecated alias of [`Self::on_loaded`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_loaded`")]
+    pub fn loaded(&mut self, now: Now, end: Offset) {
+        self.on_loaded(now, end)
     }
 }

@@ -40,7 +40,7 @@ impl Machine for GroupShard {
         self.fx.config = before.fx.config;
         self.topics = before.topics;
         self.deleted_topics = before.deleted_topics;
-        self.loaded(now, end);
+        self.on_loaded(now, end);
     }
 
     fn handle(&mut self, now: Now, request: Request, token: Token) {
@@ -63,7 +63,7 @@ impl Machine for GroupShard {
     }
 
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.appended(now, id, end);
+        self.on_appended(now, id, end);
     }
 
     fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
@@ -71,7 +71,7 @@ impl Machine for GroupShard {
     }
 
     fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        self.high_watermark(now, high_watermark);
+        self.on_high_watermark(now, high_watermark);
     }
 
     fn close(&mut self, now: Now) {

@@ -7,7 +7,7 @@ use crate::api::{
 };
 use crate::classic::ClassicGroup;
 use crate::consumer::ConsumerGroup;
-use crate::journal::{Completion, Op};
+use crate::journal::{Completion, JournalOp};
 use crate::records;
 use crate::registry::Group;
 use crate::timers::TimerKey;
@@ -40,7 +40,7 @@ impl GroupShard {
         match self.groups.get_mut(&id) {
             Some(Group::Classic(group)) => return group.join(&mut self.fx, now, request, token),
             Some(Group::Consumer(group)) if !group.is_empty() => {
-                let joined = self.classic_join_consumer_group(now, request, token);
+                let joined = self.handle_classic_join_in_consumer_group(now, request, token);
                 return joined.map_err(|error| (MemberId::default(), error));
             }
             Some(Group::Share(_)) => {
@@ -73,7 +73,7 @@ impl GroupShard {
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);
         records.push(records::empty_group_metadata(&group));
-        ops.push(Op::GroupCreated(id.clone()));
+        ops.push(JournalOp::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(group)));
         self.fx.append(records, ops, vec![Completion::GroupCreated { group: id, token }]);
         joined
@@ -89,7 +89,7 @@ impl GroupShard {
         &mut self,
         id: &GroupId,
         records: &mut Vec<crate::api::Record>,
-        ops: &mut Vec<Op>,
+        ops: &mut Vec<JournalOp>,
     ) {
         let member_ids = match self.groups.get_mut(id) {
             None => return,
@@ -115,7 +115,7 @@ impl GroupShard {
         };
         self.cancel_group_timers(id, member_ids);
         self.groups.remove(id);
-        ops.push(Op::GroupRemoved(id.clone()));
+        ops.push(JournalOp::GroupRemoved(id.clone()));
     }
 
     pub(super) fn cancel_group_timers(&mut self, id: &GroupId, members: Vec<MemberId>) {
@@ -138,7 +138,9 @@ impl GroupShard {
         }
         match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.sync(&mut self.fx, request, token),
-            Some(Group::Consumer(_)) => self.classic_sync_consumer_group(now, &request, token),
+            Some(Group::Consumer(_)) => {
+                self.handle_classic_sync_in_consumer_group(now, &request, token)
+            }
             Some(Group::Share(_) | Group::Streams(_)) | None => {
                 self.fx.reject_sync(token, GroupError::UnknownMemberId)
             }
@@ -147,7 +149,7 @@ impl GroupShard {
 
     pub(super) fn heartbeat(&mut self, now: Now, request: &Heartbeat, token: Token) {
         if let Some(group) = self.groups.get_as::<ConsumerGroup>(&request.group) {
-            let result = group.classic_heartbeat(&mut self.fx, now, request);
+            let result = group.handle_classic_heartbeat(&mut self.fx, now, request);
             self.fx.reply_when_committed(token, Response::Heartbeat(result));
             return;
         }
@@ -164,14 +166,14 @@ impl GroupShard {
 
     pub(super) fn leave_group(&mut self, now: Now, request: LeaveGroup, token: Token) {
         let mut response = LeaveGroupResponse::default();
-        let pushed = self.fx.journal.pushed();
+        let pushed = self.fx.journal.push_count();
         if request.group.is_empty() {
             response.error = Some(GroupError::InvalidGroupId);
         } else if let Some(group) = self.groups.classic_mut(&request.group) {
             response.members = group.leave(&mut self.fx, now, request.members);
         } else if self.groups.get_as::<ConsumerGroup>(&request.group).is_some() {
             response.members =
-                self.classic_leave_consumer_group(now, &request.group, request.members);
+                self.handle_classic_leave_in_consumer_group(now, &request.group, request.members);
         } else {
             let unknown = request.members.into_iter().map(|leaving| LeftMember {
                 member: leaving.member,
@@ -181,7 +183,7 @@ impl GroupShard {
             response.members = unknown.collect();
         }
         let response = Response::LeaveGroup(response);
-        if pushed == self.fx.journal.pushed() {
+        if pushed == self.fx.journal.push_count() {
             self.fx.reply(token, response);
         } else {
             self.fx.reply_when_committed(token, response);

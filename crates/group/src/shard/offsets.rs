@@ -12,7 +12,7 @@ use crate::api::{
     Writer,
 };
 use crate::classic::ClassicGroup;
-use crate::journal::{Completion, Op};
+use crate::journal::{Completion, JournalOp};
 use crate::offsets::{OffsetKey, ReadIsolation};
 use crate::records;
 use crate::registry::Group;
@@ -49,7 +49,7 @@ impl GroupShard {
         if create {
             let group = ClassicGroup::new(request.group.clone(), now.wall);
             self.groups.create(request.group.clone(), Group::Classic(Box::new(group)));
-            ops.push(Op::GroupCreated(request.group.clone()));
+            ops.push(JournalOp::GroupCreated(request.group.clone()));
         }
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
@@ -90,16 +90,16 @@ impl GroupShard {
         producer: Option<TransactionProducer>,
         key: OffsetKey,
         value: OffsetValue,
-    ) -> Op {
+    ) -> JournalOp {
         match producer {
             Some(TransactionProducer { id, .. }) => {
                 let before = self.offsets.write_pending(id, key.clone(), value);
-                Op::PendingOffset { producer: id, key, before }
+                JournalOp::PendingOffset { producer: id, key, before }
             }
             None => {
                 let (group, topic, partition) = key;
                 self.offsets.write(&group, &topic, partition, Some(value));
-                Op::Offset { group, topic, partition }
+                JournalOp::Offset { group, topic, partition }
             }
         }
     }
@@ -107,8 +107,11 @@ impl GroupShard {
     /// Writes a transaction marker. Once the marker is committed, the transaction's offsets are applied or discarded.
     pub(super) fn end_transaction(&mut self, end: EndTransaction, token: Token) {
         let marked_at = self.offsets.next_marker_position();
-        let ended =
-            Op::TransactionEnded { producer: end.producer.id, committed: end.committed, marked_at };
+        let ended = JournalOp::TransactionEnded {
+            producer: end.producer.id,
+            committed: end.committed,
+            marked_at,
+        };
         let done = Completion::Reply { token, response: Response::EndTransaction(Ok(())) };
         self.fx.append_as(Writer::Marker(end), Vec::new(), vec![ended], vec![done]);
     }
@@ -226,13 +229,13 @@ impl GroupShard {
         topic: &Topic,
         partition: ottla_types::PartitionIndex,
         records: &mut Vec<Record>,
-        ops: &mut Vec<Op>,
+        ops: &mut Vec<JournalOp>,
     ) {
         let stored = self.offsets.get(ReadIsolation::Newest, group, topic, partition).is_some();
         if stored || self.offsets.is_pending(group, topic, partition) {
             records.push(records::offset_tombstone(group, topic, partition));
             self.offsets.write(group, topic, partition, None);
-            ops.push(Op::Offset { group: group.clone(), topic: topic.clone(), partition });
+            ops.push(JournalOp::Offset { group: group.clone(), topic: topic.clone(), partition });
         }
     }
 

@@ -20,7 +20,7 @@ enum RetentionStart {
 }
 
 impl GroupShard {
-    pub(super) fn schedule_retention(&mut self, now: Now) {
+    pub(super) fn schedule_retention_check(&mut self, now: Now) {
         let at = now.mono.after(self.fx.config.offsets_retention_check_interval);
         self.fx.timers.schedule(at, Timer::Retention);
     }
@@ -31,7 +31,7 @@ impl GroupShard {
         for id in ids {
             self.expire_group_offsets(&id, now);
         }
-        self.schedule_retention(now);
+        self.schedule_retention_check(now);
     }
 
     fn expire_group_offsets(&mut self, id: &GroupId, now: Now) {

@@ -49,9 +49,11 @@ impl GroupShard {
             }
             ShareRequest::Partitions => ShareResponse::Work(ShareStatePartitions {
                 epoch: edit.group.epoch(),
-                partitions: edit.group.initialized(),
+                partitions: edit.group.initialized_partitions(),
             }),
-            ShareRequest::Reset(partitions) => ShareResponse::Work(edit.reset(partitions)),
+            ShareRequest::Reset(partitions) => {
+                ShareResponse::Work(edit.reinitialize_partitions(partitions))
+            }
             ShareRequest::Initialized { asked: requested, done } => {
                 edit.mark_initialized(&requested, &done);
                 ShareResponse::Work(ShareStatePartitions::default())
@@ -109,7 +111,7 @@ impl GroupShard {
         if let Some(mut edit) = self.edit::<ShareGroup>(now, id)
             && edit.group.members.contains_key(member)
         {
-            edit.remove(member);
+            edit.remove_member(member);
             edit.finish(None);
         }
     }

@@ -7,7 +7,7 @@ use crate::api::{
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
 use crate::registry::Group;
-use crate::streams::{Rejection, StreamsGroup, check_heartbeat};
+use crate::streams::{HeartbeatRejection, StreamsGroup, check_heartbeat};
 use crate::types::{Epoch, GroupId, MemberId, Now, Token};
 
 impl GroupShard {
@@ -30,7 +30,7 @@ impl GroupShard {
                 Some(Group::Streams(group)) => {
                     Ok(StreamsResponse::Described(Box::new(group.describe(&*self.topics.image))))
                 }
-                other => Err(not_found(id, other)),
+                other => Err(group_not_found_error(id, other)),
             },
         };
         self.fx.reply_when_committed(token, Response::Streams(response));
@@ -42,7 +42,7 @@ impl GroupShard {
         id: &GroupId,
         heartbeat: &StreamsHeartbeat,
         token: Token,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), HeartbeatRejection> {
         let (new, is_join) = (StreamsGroup::new(id.clone()), heartbeat.epoch == Epoch(0));
         let existing = match self.groups.get(id) {
             Some(Group::Streams(group)) => Some(&**group),
@@ -50,7 +50,7 @@ impl GroupShard {
             Some(Group::Classic(group)) if is_join && group.is_replaceable() => None,
             None if is_join && self.is_within_group_limit(id) => None,
             None if is_join => return Err(Err(GroupError::CoordinatorNotAvailable.into())),
-            other => return Err(Err(not_found(id, other))),
+            other => return Err(Err(group_not_found_error(id, other))),
         };
         let layout = check_heartbeat(
             existing.unwrap_or(&new),
@@ -96,13 +96,13 @@ impl GroupShard {
             None => {}
         }
         let before = edit.group.epoch();
-        edit.remove(member);
+        edit.remove_member(member);
         edit.finish(None);
         self.record_rebalance_progress(now, id, before);
     }
 }
 
-fn not_found(id: &GroupId, other: Option<&Group>) -> RequestRejection {
+fn group_not_found_error(id: &GroupId, other: Option<&Group>) -> RequestRejection {
     let text = match other {
         Some(_) => format!("Group {id} is not a streams group."),
         None => format!("Group {id} not found."),

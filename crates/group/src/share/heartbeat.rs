@@ -20,7 +20,7 @@ use crate::generated::{
     share_group_current_member_assignment_value as current,
     share_group_target_assignment_member_value as target,
 };
-use crate::records::text;
+use crate::records::to_wire_str;
 use crate::topics::TopicMetadata;
 use crate::types::{Epoch, MemberId, Topic};
 
@@ -66,7 +66,7 @@ impl GroupEditor<'_, ShareGroup> {
         let (member, times) =
             (heartbeat.member.clone(), *self.fx.config.share_timeouts(&self.group.id));
         if heartbeat.epoch == Epoch::LEFT {
-            self.remove(&member);
+            self.remove_member(&member);
             let response = ConsumerGroupHeartbeatResponse {
                 member,
                 epoch: Epoch::LEFT,
@@ -90,8 +90,8 @@ impl GroupEditor<'_, ShareGroup> {
                 self.fx.share_rebalances += 1;
                 self.bump_epoch(hash);
             }
-            self.assign(&names, times.assignment_interval);
-            let missing = self.group.uninitialized(&*self.topics.image, &names);
+            self.update_target_assignment(&names, times.assignment_interval);
+            let missing = self.group.uninitialized_partitions(&*self.topics.image, &names);
             is_up_to_date =
                 missing.is_empty() && self.group.epoch() <= self.group.assignment_epoch();
             if !missing.is_empty()
@@ -122,7 +122,7 @@ impl GroupEditor<'_, ShareGroup> {
     }
 
     /// Removes a member that has left or whose session has expired.
-    pub(crate) fn remove(&mut self, member: &MemberId) {
+    pub(crate) fn remove_member(&mut self, member: &MemberId) {
         self.apply(Change::Current(member.clone(), None));
         self.apply(Change::Target(member.clone(), None));
         self.apply(Change::Member(member.clone(), None));
@@ -142,12 +142,12 @@ impl GroupEditor<'_, ShareGroup> {
         let old = self.group.members.get(&heartbeat.member);
         let old_names = old.map(|old| &old.subscribed_topic_names);
         let names = heartbeat.topics.as_ref().map(|names| {
-            Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(|name| text(name)))
+            Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(|name| to_wire_str(name)))
         });
         let new = Member {
-            rack_id: heartbeat.rack.as_deref().map(text).or_else(|| old?.rack_id.clone()),
-            client_id: text(&heartbeat.client_id),
-            client_host: text(&heartbeat.client_host),
+            rack_id: heartbeat.rack.as_deref().map(to_wire_str).or_else(|| old?.rack_id.clone()),
+            client_id: to_wire_str(&heartbeat.client_id),
+            client_host: to_wire_str(&heartbeat.client_host),
             subscribed_topic_names: names.or_else(|| old_names.cloned()).unwrap_or_default(),
         };
         let has_changed = old_names != Some(&new.subscribed_topic_names);
@@ -158,7 +158,7 @@ impl GroupEditor<'_, ShareGroup> {
     }
 
     /// Recomputes the target assignment if it is stale and the assignment interval has passed.
-    fn assign(&mut self, names: &BTreeSet<Topic>, min_interval: Duration) {
+    fn update_target_assignment(&mut self, names: &BTreeSet<Topic>, min_interval: Duration) {
         let group = &*self.group;
         let last = WallTime::from_millis(
             group.target_epoch.as_ref().map_or(0, |it| it.assignment_timestamp),
@@ -168,7 +168,7 @@ impl GroupEditor<'_, ShareGroup> {
         {
             return;
         }
-        let initialized = group.initialized();
+        let initialized = group.initialized_partitions();
         let shared = names.iter().filter_map(|name| {
             let id = self.topics.image.find(name)?.id;
             let is_subscriber = |it: &Member| {
@@ -179,7 +179,7 @@ impl GroupEditor<'_, ShareGroup> {
             Some((partitions.collect(), members.map(|(member_index, _)| member_index).collect()))
         });
         let ids = Vec::from_iter(group.members.keys().cloned());
-        let before = Vec::from_iter(ids.iter().map(|id| group.target_of(id)));
+        let before = Vec::from_iter(ids.iter().map(|id| group.target_assignment_of(id)));
         let after = assignor::assign(shared, &before);
         for ((id, before), after) in ids.into_iter().zip(before).zip(after) {
             if before != after || !self.group.targets.contains_key(&id) {
@@ -202,7 +202,7 @@ impl GroupEditor<'_, ShareGroup> {
         let names = group.members.get(member).into_iter().flat_map(|it| &it.subscribed_topic_names);
         let ids: BTreeSet<_> =
             names.filter_map(|name: &Str| Some(self.topics.image.find(name)?.id)).collect();
-        let mut assigned = group.target_of(member);
+        let mut assigned = group.target_assignment_of(member);
         assigned.retain(|id, _| ids.contains(id));
         let old = group
             .current_assignments
@@ -231,11 +231,11 @@ impl ShareGroup {
             return false;
         }
         let mut assigned = PartitionSet::new();
-        for (id, all) in self.targets.keys().flat_map(|member| self.target_of(member)) {
+        for (id, all) in self.targets.keys().flat_map(|member| self.target_assignment_of(member)) {
             assigned.entry(id).or_default().extend(all);
         }
         let (initialized, mut ids) =
-            (self.initialized(), names.iter().filter_map(|it| topics.image.find(it)));
+            (self.initialized_partitions(), names.iter().filter_map(|it| topics.image.find(it)));
         ids.any(|topic| {
             initialized.get(&topic.id).filter(|all| !all.is_empty()) != assigned.get(&topic.id)
         })

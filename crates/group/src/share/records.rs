@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, Reader};
 
 use super::Change;
 use crate::api::Record;
-use crate::records::{encode_key, encode_value, read_owned};
+use crate::records::{decode_copied_value, encode_key, encode_value};
 use crate::types::{GroupId, MemberId};
 
 pub(crate) const MEMBER: i16 = 10;
@@ -36,12 +36,12 @@ pub(crate) fn read(
     let group = GroupId::from(&*key.string("group")?);
     let mut member = || key.string("member").map(|member| MemberId::from(&*member));
     let change = match id {
-        METADATA => Change::Metadata(read_owned(value)?),
-        TARGET_EPOCH => Change::TargetEpoch(read_owned(value)?),
-        MEMBER => Change::Member(member()?, read_owned(value)?),
-        TARGET => Change::Target(member()?, read_owned(value)?),
-        CURRENT => Change::Current(member()?, read_owned(value)?),
-        _ => Change::Partitions(read_owned(value)?),
+        METADATA => Change::Metadata(decode_copied_value(value)?),
+        TARGET_EPOCH => Change::TargetEpoch(decode_copied_value(value)?),
+        MEMBER => Change::Member(member()?, decode_copied_value(value)?),
+        TARGET => Change::Target(member()?, decode_copied_value(value)?),
+        CURRENT => Change::Current(member()?, decode_copied_value(value)?),
+        _ => Change::Partitions(decode_copied_value(value)?),
     };
     Ok((group, change))
 }

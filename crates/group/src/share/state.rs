@@ -17,7 +17,7 @@ use crate::editor::GroupEditor;
 use crate::generated::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
 };
-use crate::records::text;
+use crate::records::to_wire_str;
 use crate::topics::Topics;
 use crate::types::{Epoch, Topic};
 
@@ -40,7 +40,7 @@ impl ShareGroup {
         })
     }
 
-    pub(crate) fn initialized(&self) -> PartitionSet {
+    pub(crate) fn initialized_partitions(&self) -> PartitionSet {
         self.state_partitions().initialized
     }
 
@@ -60,13 +60,13 @@ impl ShareGroup {
         superseded
     }
 
-    pub(super) fn uninitialized(
+    pub(super) fn uninitialized_partitions(
         &self,
         topics: &dyn Topics,
         names: &BTreeSet<Topic>,
     ) -> PartitionSet {
         let mut missing = names.iter().filter_map(|name| all_partitions(topics, name)).collect();
-        subtract(&mut missing, &self.initialized());
+        subtract(&mut missing, &self.initialized_partitions());
         missing
     }
 }
@@ -80,7 +80,7 @@ impl GroupEditor<'_, ShareGroup> {
             return;
         }
         // Deleted topics have no name and are left out of the record; the share coordinators delete their state.
-        let name = |id| self.topics.image.name_of(TopicId(id)).map(|name| text(&name));
+        let name = |id| self.topics.image.name_of(TopicId(id)).map(|name| to_wire_str(&name));
         let with_names = |all: &PartitionSet| {
             Vec::from_iter(to_wire(all).filter_map(|(topic_id, partitions)| {
                 Some(TopicPartitionsInfo { topic_id, topic_name: name(topic_id)?, partitions })
@@ -97,7 +97,7 @@ impl GroupEditor<'_, ShareGroup> {
         })));
     }
 
-    fn issue_state_work(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
+    fn begin_state_operation(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
         if !partitions.is_empty() {
             self.group.work_retry_deadline =
                 Some(self.now.mono.after(self.fx.config.share_initialize_retry_interval));
@@ -113,11 +113,14 @@ impl GroupEditor<'_, ShareGroup> {
         let (epoch, pending) = (self.group.epoch(), &mut self.group.pending_state_epochs);
         pending.retain(|(id, _), _| self.topics.image.name_of(*id).is_some());
         pending.extend(flatten(&partitions).map(|key| (key, epoch)));
-        self.issue_state_work(partitions)
+        self.begin_state_operation(partitions)
     }
 
     /// Reinitializes `partitions` in a new group epoch, which fences partition leaders that still have the old state.
-    pub(crate) fn reset(&mut self, partitions: PartitionSet) -> ShareStatePartitions {
+    pub(crate) fn reinitialize_partitions(
+        &mut self,
+        partitions: PartitionSet,
+    ) -> ShareStatePartitions {
         self.bump_epoch(self.group.metadata_hash());
         self.begin_initializing(partitions)
     }
@@ -168,7 +171,7 @@ impl GroupEditor<'_, ShareGroup> {
             }
             state.deleting.extend(partitions.keys());
         });
-        self.issue_state_work(partitions)
+        self.begin_state_operation(partitions)
     }
 
     pub(crate) fn mark_deleted(&mut self, topic_ids: &[TopicId]) {

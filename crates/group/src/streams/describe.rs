@@ -43,7 +43,7 @@ impl StreamsGroup {
             tasks: self
                 .current_assignments
                 .get(id)
-                .map(CurrentAssignment::tasks)
+                .map(CurrentAssignment::assigned_tasks)
                 .unwrap_or_default(),
             target: self.targets.get(id).cloned().unwrap_or_default(),
         });

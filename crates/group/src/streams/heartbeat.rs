@@ -19,7 +19,7 @@ use crate::config::{GroupConfig, StreamsSettings};
 use crate::editor::GroupEditor;
 use crate::effects::Effects;
 use crate::generated::streams_group_metadata_value::LastAssignmentConfig;
-use crate::records::text;
+use crate::records::to_wire_str;
 use crate::timers::{Timer, TimerKey};
 use crate::topics::TopicMetadata;
 use crate::types::{Epoch, MemberId, Now};
@@ -28,7 +28,7 @@ use crate::types::{Epoch, MemberId, Now};
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A rejected heartbeat: `Ok` holds an `InvalidRequest` or `InvalidTopology` response, and `Err` a [`GroupError`].
-pub(crate) type Rejection = Result<StreamsResponse, RequestRejection>;
+pub(crate) type HeartbeatRejection = Result<StreamsResponse, RequestRejection>;
 
 /// Validates a heartbeat and returns the resolved topology that the group will use; empty if the member is leaving.
 pub(crate) fn check_heartbeat(
@@ -36,7 +36,7 @@ pub(crate) fn check_heartbeat(
     config: &GroupConfig,
     topics: &mut TopicMetadata,
     heartbeat: &StreamsHeartbeat,
-) -> Result<Arc<ResolvedTopology>, Rejection> {
+) -> Result<Arc<ResolvedTopology>, HeartbeatRejection> {
     check_member(group, config, heartbeat).map_err(Err)?;
     if heartbeat.epoch == Epoch::LEFT {
         return Ok(Arc::default());
@@ -148,7 +148,7 @@ impl StreamsGroup {
             .is_some_and(|it| (it.state, it.epoch) == (MemberState::Unrevoked, epoch))
     }
 
-    fn status(
+    fn member_statuses(
         &self,
         id: &MemberId,
         resolved: &ResolvedTopology,
@@ -200,7 +200,7 @@ impl GroupEditor<'_, StreamsGroup> {
             self.group.shutdown_requested_by.get_or_insert_with(|| id.clone());
         }
         if heartbeat.epoch == Epoch::LEFT {
-            self.remove(id);
+            self.remove_member(id);
             return StreamsAssignment { epoch: Epoch::LEFT, ..Default::default() };
         }
         heartbeat
@@ -220,7 +220,7 @@ impl GroupEditor<'_, StreamsGroup> {
             self.group.endpoints = None;
         }
         self.update_epoch(has_changed, &resolved, &settings);
-        let delay = self.assign(&resolved, &settings);
+        let delay = self.update_target_assignment(&resolved, &settings);
         let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
         let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
             let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
@@ -254,8 +254,8 @@ impl GroupEditor<'_, StreamsGroup> {
             }),
             recovery_lag: settings.recovery_lag,
             offsets_interval: settings.offsets_interval,
-            tasks: (!is_up_to_date).then(|| current.tasks()),
-            status: self.group.status(id, &resolved, delay),
+            tasks: (!is_up_to_date).then(|| current.assigned_tasks()),
+            status: self.group.member_statuses(id, &resolved, delay),
             endpoints_epoch,
             endpoints: (endpoints_epoch != heartbeat.endpoints_epoch).then_some(endpoints),
             missing_topics: resolved.missing_internal_topics.clone(),
@@ -263,7 +263,7 @@ impl GroupEditor<'_, StreamsGroup> {
     }
 
     /// Removes a member that has left, or whose session timeout or rebalance timeout has expired.
-    pub(crate) fn remove(&mut self, id: &MemberId) {
+    pub(crate) fn remove_member(&mut self, id: &MemberId) {
         self.apply(Change::Current(id.clone(), None));
         self.apply(Change::Target(id.clone(), None));
         self.apply(Change::Member(id.clone(), None));
@@ -288,8 +288,8 @@ impl GroupEditor<'_, StreamsGroup> {
         let new = Member {
             instance_id: old.instance_id,
             rack_id: heartbeat.rack.clone().or(old.rack_id),
-            client_id: text(&heartbeat.client_id),
-            client_host: text(&heartbeat.client_host),
+            client_id: to_wire_str(&heartbeat.client_id),
+            client_host: to_wire_str(&heartbeat.client_host),
             rebalance_timeout_ms: heartbeat
                 .rebalance_timeout_ms
                 .unwrap_or(old.rebalance_timeout_ms),
@@ -314,8 +314,8 @@ impl GroupEditor<'_, StreamsGroup> {
     ) {
         let ready = self.group.topology.as_ref().filter(|_| resolved.not_ready_status.is_none());
         let standbys = LastAssignmentConfig {
-            key: text("num.standby.replicas"),
-            value: text(&settings.standbys.to_string()),
+            key: to_wire_str("num.standby.replicas"),
+            value: to_wire_str(&settings.standbys.to_string()),
         };
         let new = Metadata {
             metadata_hash: resolved.hash,
@@ -329,7 +329,7 @@ impl GroupEditor<'_, StreamsGroup> {
     }
 
     /// Recomputes a stale target assignment. If a configured delay postpones this, returns the name of that delay.
-    fn assign(
+    fn update_target_assignment(
         &mut self,
         resolved: &ResolvedTopology,
         settings: &StreamsSettings,

@@ -40,7 +40,7 @@ impl CurrentAssignment {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
-    pub(super) fn tasks(&self) -> Tasks {
+    pub(super) fn assigned_tasks(&self) -> Tasks {
         self.assigned.keys().cloned().collect()
     }
 
@@ -87,7 +87,7 @@ impl StreamsGroup {
             });
         }
         for task in target {
-            if !assigned.contains_key(task) && self.is_free_for(id, task) {
+            if !assigned.contains_key(task) && self.can_acquire_task(id, task) {
                 assigned.insert(task.clone(), target_epoch);
             }
         }
@@ -111,7 +111,7 @@ impl StreamsGroup {
         self.members.get(id).map(|it| &it.process_id)
     }
 
-    fn is_free_for(&self, id: &MemberId, (role, task): &(TaskRole, Task)) -> bool {
+    fn can_acquire_task(&self, id: &MemberId, (role, task): &(TaskRole, Task)) -> bool {
         let process = |id| self.process_of(id);
         let mut others = self.task_owners.get(task).into_iter().flatten().filter(|it| it.1 != *id);
         !others.any(|(other_role, other)| {

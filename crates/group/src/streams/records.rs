@@ -12,7 +12,7 @@ use crate::generated::{
     streams_group_current_member_assignment_value as current,
     streams_group_target_assignment_member_value as target,
 };
-use crate::records::{encode_key, encode_value, read_owned};
+use crate::records::{decode_copied_value, encode_key, encode_value};
 use crate::types::{Epoch, GroupId, MemberId};
 
 pub(crate) const METADATA: i16 = 17;
@@ -29,7 +29,9 @@ pub(super) fn write(group: &GroupId, change: &Change) -> Record {
         Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(encode_value)),
         Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(encode_value)),
         Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(write_target)),
-        Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(write_current)),
+        Change::Current(member, new) => {
+            (CURRENT, Some(member), new.as_ref().map(write_current_assignment))
+        }
     };
     Record { key: encode_key(id, group, member), value }
 }
@@ -41,7 +43,7 @@ fn write_target(tasks: &Tasks) -> Bytes {
     encode_value(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
 }
 
-fn write_current(current: &CurrentAssignment) -> Bytes {
+fn write_current_assignment(current: &CurrentAssignment) -> Bytes {
     let [active_tasks, standby_tasks, warmup_tasks] = encode_tasks(&current.assigned);
     let [active, standby, warmup] = encode_tasks(&current.revoking);
     encode_value(&CurrentValue {
@@ -61,7 +63,8 @@ fn encode_tasks(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
     TaskRole::ALL.map(|role| {
         let all = role.partitions_by_subtopology(held.keys()).into_iter().map(
             |(subtopology_id, partitions)| {
-                let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);
+                let epochs =
+                    role.expand_to_tasks(&subtopology_id, &partitions).map(|task| held[&task].0);
                 let assignment_epochs = Some(epochs.collect()).filter(|_| role == TaskRole::Active);
                 current::TaskIds { subtopology_id, partitions, assignment_epochs }
             },
@@ -80,12 +83,14 @@ pub(crate) fn read(
     let group = GroupId::from(&*key.string("group")?);
     let mut member = || key.string("member").map(|member| MemberId::from(&*member));
     let change = match id {
-        METADATA => Change::Metadata(read_owned(value)?),
-        MEMBER => Change::Member(member()?, read_owned(value)?),
-        TARGET_EPOCH => Change::TargetEpoch(read_owned(value)?),
-        TARGET => Change::Target(member()?, read_owned(value)?.map(read_target)),
-        CURRENT => Change::Current(member()?, read_owned(value)?.map(read_current)),
-        _ => Change::Topology(read_owned(value)?),
+        METADATA => Change::Metadata(decode_copied_value(value)?),
+        MEMBER => Change::Member(member()?, decode_copied_value(value)?),
+        TARGET_EPOCH => Change::TargetEpoch(decode_copied_value(value)?),
+        TARGET => Change::Target(member()?, decode_copied_value(value)?.map(read_target)),
+        CURRENT => {
+            Change::Current(member()?, decode_copied_value(value)?.map(read_current_assignment))
+        }
+        _ => Change::Topology(decode_copied_value(value)?),
     };
     Ok((group, change))
 }
@@ -94,12 +99,14 @@ fn read_target(value: TargetValue) -> Tasks {
     let mut tasks = Tasks::new();
     let lists = [value.active_tasks, value.standby_tasks, value.warmup_tasks];
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
-        tasks.extend(list.iter().flat_map(|ids| role.of(&ids.subtopology_id, &ids.partitions)));
+        tasks.extend(
+            list.iter().flat_map(|ids| role.expand_to_tasks(&ids.subtopology_id, &ids.partitions)),
+        );
     }
     tasks
 }
 
-fn read_current(value: CurrentValue) -> CurrentAssignment {
+fn read_current_assignment(value: CurrentValue) -> CurrentAssignment {
     let epoch = Epoch(value.member_epoch);
     let held = |lists: [Vec<current::TaskIds>; 3]| {
         let mut held = AssignedTasks::new();
@@ -108,7 +115,7 @@ fn read_current(value: CurrentValue) -> CurrentAssignment {
                 // Records written by Kafka 4.1 have no assignment epochs.
                 let mut epochs = ids.assignment_epochs.into_iter().flatten().map(Epoch);
                 let since = |task: (TaskRole, Task)| (task, epochs.next().unwrap_or(epoch));
-                held.extend(role.of(&ids.subtopology_id, &ids.partitions).map(since));
+                held.extend(role.expand_to_tasks(&ids.subtopology_id, &ids.partitions).map(since));
             }
         }
         held

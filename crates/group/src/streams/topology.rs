@@ -104,11 +104,13 @@ fn copartitioned_topics<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
 ) -> Option<(Vec<&'a Str>, Vec<&'a TopicInfo>)> {
-    fn pick<'a, T>(all: &'a [T], indexes: &[i16]) -> Option<Vec<&'a T>> {
+    fn select_by_indexes<'a, T>(all: &'a [T], indexes: &[i16]) -> Option<Vec<&'a T>> {
         indexes.iter().map(|index| all.get(usize::try_from(*index).ok()?)).collect()
     }
-    pick(&subtopology.source_topics, &group.source_topics)
-        .zip(pick(&subtopology.repartition_source_topics, &group.repartition_source_topics))
+    select_by_indexes(&subtopology.source_topics, &group.source_topics).zip(select_by_indexes(
+        &subtopology.repartition_source_topics,
+        &group.repartition_source_topics,
+    ))
 }
 
 impl ResolvedTopology {
@@ -135,9 +137,11 @@ impl ResolvedTopology {
             resolved.not_ready_status = Some((StreamsStatus::MissingSourceTopics, text));
             return Ok(resolved);
         }
-        if let Err(text) =
-            resolved.derive_tasks(subtopologies, topics, repartition_counts(subtopologies, topics)?)
-        {
+        if let Err(text) = resolved.derive_tasks(
+            subtopologies,
+            topics,
+            repartition_topic_partition_counts(subtopologies, topics)?,
+        ) {
             resolved.not_ready_status = Some((StreamsStatus::IncorrectlyPartitionedTopics, text));
         }
         if TASKS_MAX < resolved.tasks.values().map(|it| i64::from(it.0)).sum() {
@@ -205,7 +209,7 @@ impl ResolvedTopology {
 }
 
 /// Computes the partition count of every repartition source topic.
-fn repartition_counts(
+fn repartition_topic_partition_counts(
     subtopologies: &[Subtopology],
     topics: &dyn Topics,
 ) -> Result<PartitionCounts, String> {

@@ -13,14 +13,14 @@ use ottla_group::{
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, WallTime};
 
-use crate::consumer::{Cluster, id};
+use crate::consumer::{ScriptTopics, id};
 
 const TOPICS: u64 = 10;
 const PARTITIONS: u32 = 100;
 const SESSION_MILLIS: u64 = 45_000;
 const HEARTBEAT_MILLIS: u64 = 3_000;
 
-type Owned = BTreeSet<(TopicId, PartitionIndex)>;
+type OwnedPartitions = BTreeSet<(TopicId, PartitionIndex)>;
 
 #[derive(Clone, Debug, Default)]
 struct Client {
@@ -31,15 +31,15 @@ struct Client {
     topics: BTreeSet<u64>,
     subscription_changed: bool,
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
-    owned: Owned,
-    assigned: Owned,
+    owned: OwnedPartitions,
+    assigned: OwnedPartitions,
     last_response_at: u64,
     response_lost: bool,
 }
 
-struct World {
+struct Simulation {
     shard: GroupShard,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ScriptTopics>,
     log: Vec<LoggedRecord>,
     clients: Vec<Client>,
     now: u64,
@@ -49,10 +49,10 @@ struct World {
     fail_next: bool,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64, clients: usize) -> Self {
         let topic = |number: u64| (topic_name(number), id(number), PARTITIONS, None);
-        let cluster = Cluster { version: 1, topics: (1..=TOPICS).map(topic).collect() };
+        let cluster = ScriptTopics { version: 1, topics: (1..=TOPICS).map(topic).collect() };
         let mut world = Self {
             shard: GroupShard::new(GroupConfig::default()),
             cluster: Arc::new(cluster),
@@ -89,7 +89,7 @@ impl World {
         Now { mono: MonoTime::from_millis(self.now), wall }
     }
 
-    fn end(&self) -> Offset {
+    fn log_end_offset(&self) -> Offset {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
@@ -112,11 +112,11 @@ impl World {
             self.shard.replay(record);
         }
         self.shard.topics_changed(self.cluster.clone(), &[], false);
-        let (now, end) = (self.now(), self.end());
-        self.shard.loaded(now, end);
+        let (now, end) = (self.now(), self.log_end_offset());
+        self.shard.on_loaded(now, end);
     }
 
-    fn drive(&mut self) -> Vec<Response> {
+    fn drain_outputs(&mut self) -> Vec<Response> {
         let mut responses = Vec::new();
         while let Some(output) = self.shard.poll_output() {
             let now = self.now();
@@ -128,26 +128,26 @@ impl World {
                 Output::Append { id, records, .. } => {
                     for record in records {
                         let (key, value) = (Some(record.key), record.value);
-                        let offset = self.end();
+                        let offset = self.log_end_offset();
                         self.log.push(LoggedRecord { offset, transaction_of: None, key, value });
                     }
-                    let end = self.end();
-                    self.shard.appended(now, id, end);
-                    self.shard.high_watermark(now, end);
+                    let end = self.log_end_offset();
+                    self.shard.on_appended(now, id, end);
+                    self.shard.on_high_watermark(now, end);
                 }
             }
         }
         responses
     }
 
-    fn wait(&mut self, millis: u64) {
+    fn advance_time(&mut self, millis: u64) {
         let until = self.now + millis;
         while self.now < until {
             let to = until.min(self.now + HEARTBEAT_MILLIS);
             while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
                 self.now = self.now.max(at.as_millis());
                 self.shard.handle_timeout(self.now());
-                self.drive();
+                self.drain_outputs();
             }
             self.now = to;
             // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, number: usize) {
+    fn start_client(&mut self, number: usize) {
         self.members += 1;
         let client = &mut self.clients[number];
         // A restarted process owns nothing, and a dynamic member gets a new id.
@@ -214,7 +214,7 @@ impl World {
         self.tokens += 1;
         let (now, token) = (self.now(), Token(self.tokens));
         self.shard.handle(now, Request::ConsumerGroupHeartbeat(Box::new(heartbeat)), token);
-        match self.drive().pop() {
+        match self.drain_outputs().pop() {
             Some(Response::ConsumerGroupHeartbeat(result)) => {
                 result.map_err(|rejected| rejected.error)
             }
@@ -295,7 +295,7 @@ impl World {
         let number = self.random_client();
         let alive = self.clients[number].alive;
         match self.random_below(12) {
-            0..=3 if !alive => self.start(number),
+            0..=3 if !alive => self.start_client(number),
             4 if alive => self.leave(number),
             5 if alive => {
                 // The process is killed: its member keeps the partitions until the session expires.
@@ -325,7 +325,7 @@ impl World {
             }
             _ => {
                 let millis = self.random_below(12_000);
-                self.wait(millis);
+                self.advance_time(millis);
             }
         }
     }
@@ -338,7 +338,7 @@ impl World {
             .filter(|client| client.alive)
             .flat_map(|client| client.topics.iter().copied())
             .collect();
-        let mut owned = Owned::new();
+        let mut owned = OwnedPartitions::new();
         for client in self.clients.iter().filter(|client| client.alive) {
             assert_eq!(
                 client.owned, client.assigned,
@@ -349,7 +349,7 @@ impl World {
         }
         let all =
             self.cluster.topics.iter().zip(1..).filter(|(_, number)| subscribed.contains(number));
-        let all: Owned = all
+        let all: OwnedPartitions = all
             .flat_map(|(topic, _)| (0..topic.2).map(|index| (topic.1, PartitionIndex(index))))
             .collect();
         assert!(owned == all, "only {} of {} partitions are owned", owned.len(), all.len());
@@ -361,28 +361,28 @@ fn topic_name(number: u64) -> Topic {
     format!("t{number}").as_str().into()
 }
 
-fn churn(seed: u64, clients: usize, steps: usize) {
-    let mut world = World::new(seed, clients);
+fn run_churn(seed: u64, clients: usize, steps: usize) {
+    let mut world = Simulation::new(seed, clients);
     for number in 0..clients {
-        world.start(number);
+        world.start_client(number);
     }
     for _ in 0..steps {
         world.random_action();
     }
     world.fail_next = false;
-    world.wait(200_000);
+    world.advance_time(200_000);
     world.assert_converged();
     assert!(world.cluster.names().len() == 10);
 }
 
 #[test]
 fn large_group_converges_after_churn() {
-    churn(1, 100, 150);
+    run_churn(1, 100, 150);
 }
 
 #[test]
 fn small_groups_converge_after_heavy_churn() {
     for seed in 2..14 {
-        churn(seed, 6, 200);
+        run_churn(seed, 6, 200);
     }
 }

@@ -17,18 +17,18 @@ use ottla_group::{
 };
 use ottla_types::{PartitionIndex, TopicId, Uuid};
 
+use crate::formatting::decode_value;
 use crate::parse::Line;
-use crate::show::value;
 
 /// The topics of a script: the first has id 1, and so on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cluster {
+pub(crate) struct ScriptTopics {
     pub(crate) version: u64,
     /// Each topic's name, id, partition count and the rack of all its replicas.
     pub(crate) topics: Vec<(Topic, TopicId, u32, Option<String>)>,
 }
 
-impl Cluster {
+impl ScriptTopics {
     /// Parses a line like `topics t:3 u:2@rack v=7`.
     pub(crate) fn parse(line: &Line) -> Arc<Self> {
         let mut cluster = Self { version: 1, topics: Vec::new() };
@@ -51,7 +51,7 @@ fn topic_number(id: TopicId) -> u128 {
     u128::from_be_bytes(id.0.0)
 }
 
-impl Topics for Cluster {
+impl Topics for ScriptTopics {
     fn version(&self) -> u64 {
         self.version
     }
@@ -76,8 +76,8 @@ impl Topics for Cluster {
 }
 
 /// Parses a heartbeat request. `sees=t,u` restricts the topics that the member is authorized to see.
-pub(crate) fn request(line: &Line) -> Request {
-    let heartbeat = Box::new(heartbeat(line));
+pub(crate) fn parse_heartbeat_request(line: &Line) -> Request {
+    let heartbeat = Box::new(parse_heartbeat(line));
     let Some(topics) = line.get("sees") else { return Request::ConsumerGroupHeartbeat(heartbeat) };
     let topics: Vec<String> = topics.split(',').map(str::to_owned).collect();
     let view = TopicView::new(move |topic| topics.iter().any(|allowed| allowed == topic));
@@ -85,7 +85,7 @@ pub(crate) fn request(line: &Line) -> Request {
 }
 
 /// Parses a line like `beat g m epoch=0 topics=t,u regex= owned=1-0,1-1 instance= rack= rebalance= assignor=`.
-pub(crate) fn heartbeat(line: &Line) -> ConsumerGroupHeartbeat {
+pub(crate) fn parse_heartbeat(line: &Line) -> ConsumerGroupHeartbeat {
     let heartbeat = match line.number("epoch", 0) {
         0 => HeartbeatKind::Join,
         -1 => HeartbeatKind::Leave,
@@ -192,7 +192,7 @@ pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> Strin
     match id {
         5 => format_member(key, record),
         6 => {
-            let body = value::<ConsumerGroupTargetAssignmentMetadataValue>(record);
+            let body = decode_value::<ConsumerGroupTargetAssignmentMetadataValue>(record);
             let body = body.map(|(_, value)| {
                 format!("{} at={}", value.assignment_epoch, value.assignment_timestamp)
             });
@@ -200,16 +200,17 @@ pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> Strin
         }
         7 => {
             let key = ConsumerGroupTargetAssignmentMemberKey::decode(key, 0).unwrap();
-            let body =
-                value::<ConsumerGroupTargetAssignmentMemberValue>(record).map(|(_, value)| {
+            let body = decode_value::<ConsumerGroupTargetAssignmentMemberValue>(record).map(
+                |(_, value)| {
                     let all = value.topic_partitions.into_iter();
                     topics(&all.map(|topic| (topic.topic_id, topic.partitions)).collect::<Vec<_>>())
-                });
+                },
+            );
             format!("7 target {} {}", &*key.member_id, text(body))
         }
         8 => {
             let key = ConsumerGroupCurrentMemberAssignmentKey::decode(key, 0).unwrap();
-            let body = value::<ConsumerGroupCurrentMemberAssignmentValue>(record).map(|(_, value)| {
+            let body = decode_value::<ConsumerGroupCurrentMemberAssignmentValue>(record).map(|(_, value)| {
                 let format_topics = |all: &[_]| -> String {
                     let topic = |topic: &ottla_group::generated::consumer_group_current_member_assignment_value::TopicPartitions| {
                         let epochs = topic.assignment_epochs.as_ref();
@@ -230,14 +231,15 @@ pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> Strin
         }
         16 => {
             let key = ConsumerGroupRegularExpressionKey::decode(key, 0).unwrap();
-            let body = value::<ConsumerGroupRegularExpressionValue>(record).map(|(_, value)| {
-                let topics: Vec<&str> = value.topics.iter().map(|topic| &**topic).collect();
-                format!("{topics:?} version={} at={}", value.version, value.timestamp)
-            });
+            let body =
+                decode_value::<ConsumerGroupRegularExpressionValue>(record).map(|(_, value)| {
+                    let topics: Vec<&str> = value.topics.iter().map(|topic| &**topic).collect();
+                    format!("{topics:?} version={} at={}", value.version, value.timestamp)
+                });
             format!("16 regex {} {}", &*key.regular_expression, text(body))
         }
         3 => {
-            let body = value::<ConsumerGroupMetadataValue>(record);
+            let body = decode_value::<ConsumerGroupMetadataValue>(record);
             let body =
                 body.map(|(_, value)| format!("{} hash={}", value.epoch, value.metadata_hash));
             format!("3 epoch {}", text(body))
@@ -248,7 +250,7 @@ pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> Strin
 
 fn format_member(key: &mut Reader, record: &Record) -> String {
     let key = ConsumerGroupMemberMetadataKey::decode(key, 0).unwrap();
-    let body = value::<ConsumerGroupMemberMetadataValue>(record).map(|(_, value)| {
+    let body = decode_value::<ConsumerGroupMemberMetadataValue>(record).map(|(_, value)| {
         let topics: Vec<&str> = value.subscribed_topic_names.iter().map(|topic| &**topic).collect();
         format!(
             "{:?} regex={:?} instance={:?} rack={:?} rebalance={} assignor={:?} {} {}",

@@ -23,7 +23,7 @@ delete h
 fn records_match_kafka() {
     let expected_lines =
         include_str!("../golden/records.txt").lines().filter(|line| !line.starts_with('#'));
-    let log = script::log_of(SCRIPT);
+    let log = script::run_and_return_log(SCRIPT);
     assert_eq!(log.len(), expected_lines.clone().count());
     // The record names, in script order.
     let names = [
@@ -50,7 +50,7 @@ fn hex(bytes: &Bytes) -> String {
 
 #[test]
 fn format_doc_example_matches_offset_record() {
-    let log = script::log_of("at 1000\ncommit readers orders-0:5@3:hello id=7");
+    let log = script::run_and_return_log("at 1000\ncommit readers orders-0:5@3:hello id=7");
     let key = [
         ("id", FieldEncoding::Int(2)),
         ("group", FieldEncoding::String),

@@ -53,16 +53,16 @@ impl Harness {
         let now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1) };
         let (shard, topics) =
             (GroupShard::new(config.clone()), TestTopics([("t".to_owned(), 2)].into()));
-        Self { shard, log: Vec::new(), now, fail_appends: false, config, topics }.successor()
+        Self { shard, log: Vec::new(), now, fail_appends: false, config, topics }.reload_from_log()
     }
 
     /// Returns a new coordinator that has replayed this one's log.
-    pub(crate) fn successor(&self) -> Self {
+    pub(crate) fn reload_from_log(&self) -> Self {
         let (config, topics, log) = (self.config.clone(), self.topics.clone(), self.log.clone());
         let mut shard = GroupShard::new(config.clone());
         shard.topics_changed(Arc::new(topics.clone()), &[], false);
         log.iter().for_each(|record| shard.replay(record));
-        shard.loaded(self.now, Offset(log.len() as u64));
+        shard.on_loaded(self.now, Offset(log.len() as u64));
         Self { shard, log, now: self.now, fail_appends: false, config, topics }
     }
 
@@ -75,15 +75,15 @@ impl Harness {
         let time = std::time::Duration::from_millis(millis);
         self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.plus(time) };
         self.shard.handle_timeout(self.now);
-        self.run();
+        self.drain_outputs();
     }
 
     pub(crate) fn handle(&mut self, request: Request) -> Response {
         self.shard.handle(self.now, request, Token(1));
-        self.run().expect("the request should get a response")
+        self.drain_outputs().expect("the request should get a response")
     }
 
-    fn run(&mut self) -> Option<Response> {
+    fn drain_outputs(&mut self) -> Option<Response> {
         let mut last_response = None;
         while let Some(output) = self.shard.poll_output() {
             match output {
@@ -99,8 +99,8 @@ impl Harness {
                         value: it.value,
                     };
                     self.log.extend(records.into_iter().map(logged));
-                    self.shard.appended(self.now, id, Offset(self.log.len() as u64));
-                    self.shard.high_watermark(self.now, Offset(self.log.len() as u64));
+                    self.shard.on_appended(self.now, id, Offset(self.log.len() as u64));
+                    self.shard.on_high_watermark(self.now, Offset(self.log.len() as u64));
                 }
             }
         }

@@ -10,6 +10,7 @@
 
 mod churn;
 mod consumer;
+mod formatting;
 mod golden;
 mod harness;
 mod migration;
@@ -17,7 +18,6 @@ mod model;
 mod parse;
 mod script;
 mod share;
-mod show;
 mod streams;
 mod transactions;
 

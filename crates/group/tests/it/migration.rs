@@ -16,7 +16,7 @@ use ottla_group::{
 };
 use ottla_types::{MonoTime, Offset, WallTime};
 
-use crate::consumer::{Cluster, id};
+use crate::consumer::{ScriptTopics, id};
 
 const TOPIC: &str = "t";
 const SESSION_MILLIS: u64 = 45_000;
@@ -25,7 +25,7 @@ const HEARTBEAT_MILLIS: u64 = 3_000;
 /// join was parked, and ten heartbeats for the other members to notice.
 const SETTLE_MILLIS: u64 = 2 * SESSION_MILLIS + 10 * HEARTBEAT_MILLIS;
 
-type Owned = BTreeSet<u32>;
+type OwnedPartitions = BTreeSet<u32>;
 
 /// The rebalance protocol that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +47,8 @@ struct Client {
     epoch: Option<i32>,
     in_flight: Option<Token>,
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
-    owned: Owned,
-    assigned: Owned,
+    owned: OwnedPartitions,
+    assigned: OwnedPartitions,
     /// The time of the last successful heartbeat response, or of the client's start.
     last_response_at: u64,
     /// The step at which the client last received an assignment.
@@ -58,11 +58,11 @@ struct Client {
     needs_rejoin: bool,
 }
 
-struct World {
+struct Simulation {
     seed: u64,
     shard: GroupShard,
     policy: MigrationPolicy,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ScriptTopics>,
     log: Vec<LoggedRecord>,
     clients: Vec<Client>,
     /// The client that sent each in-flight request.
@@ -90,9 +90,9 @@ struct EventCounts {
     classics_rejected: u32,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64, policy: MigrationPolicy, clients: usize, protocols: &[Protocol]) -> Self {
-        let cluster = Cluster { version: 1, topics: vec![(TOPIC.into(), id(1), 20, None)] };
+        let cluster = ScriptTopics { version: 1, topics: vec![(TOPIC.into(), id(1), 20, None)] };
         let client = |number: usize| Client {
             alive: false,
             protocol: protocols[number % protocols.len()],
@@ -100,8 +100,8 @@ impl World {
             instance: (number.is_multiple_of(3)).then(|| format!("i{number}")),
             epoch: None,
             in_flight: None,
-            owned: Owned::new(),
-            assigned: Owned::new(),
+            owned: OwnedPartitions::new(),
+            assigned: OwnedPartitions::new(),
             last_response_at: 0,
             assigned_at_step: 0,
             response_lost: false,
@@ -142,7 +142,7 @@ impl World {
         Now { mono: MonoTime::from_millis(self.now), wall }
     }
 
-    fn end(&self) -> Offset {
+    fn log_end_offset(&self) -> Offset {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
@@ -161,8 +161,8 @@ impl World {
             self.shard.replay(record);
         }
         self.shard.topics_changed(self.cluster.clone(), &[], false);
-        let (now, end) = (self.now(), self.end());
-        self.shard.loaded(now, end);
+        let (now, end) = (self.now(), self.log_end_offset());
+        self.shard.on_loaded(now, end);
         for token in std::mem::take(&mut self.pending_requests).into_keys() {
             for client in self.clients.iter_mut().filter(|client| client.in_flight == Some(token)) {
                 (client.in_flight, client.epoch) = (None, None);
@@ -178,11 +178,11 @@ impl World {
         self.clients[number].in_flight = Some(token);
         let now = self.now();
         self.shard.handle(now, request, token);
-        self.drive();
+        self.drain_outputs();
     }
 
     /// Handles all shard outputs. Responses are delivered last, because they may trigger the client's next request.
-    fn drive(&mut self) {
+    fn drain_outputs(&mut self) {
         self.steps += 1;
         // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
         for client in &mut self.clients {
@@ -201,12 +201,12 @@ impl World {
                 Output::Append { id, records, .. } => {
                     for record in records {
                         let (key, value) = (Some(record.key), record.value);
-                        let offset = self.end();
+                        let offset = self.log_end_offset();
                         self.log.push(LoggedRecord { offset, transaction_of: None, key, value });
                     }
-                    let end = self.end();
-                    self.shard.appended(now, id, end);
-                    self.shard.high_watermark(now, end);
+                    let end = self.log_end_offset();
+                    self.shard.on_appended(now, id, end);
+                    self.shard.on_high_watermark(now, end);
                 }
             }
         }
@@ -245,7 +245,7 @@ impl World {
         self.kind = kind;
     }
 
-    fn wait(&mut self, millis: u64) {
+    fn advance_time(&mut self, millis: u64) {
         let until = self.now + millis;
         while self.now < until {
             let to = until.min(self.now + HEARTBEAT_MILLIS);
@@ -253,7 +253,7 @@ impl World {
                 self.now = self.now.max(at.as_millis());
                 let now = self.now();
                 self.shard.handle_timeout(now);
-                self.drive();
+                self.drain_outputs();
             }
             self.now = to;
             for number in 0..self.clients.len() {
@@ -312,7 +312,7 @@ impl World {
             }
             _ => {
                 let millis = self.random_below(12_000);
-                self.wait(millis);
+                self.advance_time(millis);
             }
         }
     }
@@ -326,7 +326,7 @@ impl World {
     /// Checks that each partition has exactly one owner, if any client is alive.
     fn assert_converged(&self) {
         let alive: Vec<&Client> = self.clients.iter().filter(|client| client.alive).collect();
-        let owned: Owned = alive.iter().flat_map(|client| client.owned.clone()).collect();
+        let owned: OwnedPartitions = alive.iter().flat_map(|client| client.owned.clone()).collect();
         self.assert_no_double_ownership();
         let all = self.cluster.topics[0].2;
         assert!(
@@ -336,13 +336,13 @@ impl World {
         );
     }
 }
-fn churn(seed: u64, policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
-    let mut world = World::new(seed, policy, 6, protocols);
+fn run_churn(seed: u64, policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
+    let mut world = Simulation::new(seed, policy, 6, protocols);
     for _ in 0..200 {
         world.random_action(protocols);
     }
     (world.fail_next, world.quiet) = (false, true);
-    world.wait(SETTLE_MILLIS);
+    world.advance_time(SETTLE_MILLIS);
     world.assert_converged();
     world.events
 }
@@ -351,7 +351,7 @@ fn churn(seed: u64, policy: MigrationPolicy, protocols: &[Protocol]) -> EventCou
 fn run_seeds(policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
     let mut all = EventCounts::default();
     for seed in 1..60 {
-        let events = churn(seed, policy, protocols);
+        let events = run_churn(seed, policy, protocols);
         all.upgrades += events.upgrades;
         all.downgrades += events.downgrades;
         all.consumers_rejected += events.consumers_rejected;

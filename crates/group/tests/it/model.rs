@@ -73,7 +73,7 @@ struct Client {
     group_members: Vec<MemberId>,
 }
 
-struct World {
+struct Simulation {
     shard: GroupShard,
     now: u64,
     log: Vec<LoggedRecord>,
@@ -98,13 +98,13 @@ fn group_name(group: usize) -> String {
     format!("g{group}")
 }
 
-impl World {
+impl Simulation {
     fn new() -> Self {
         let mut config = GroupConfig::default();
         config.initial_rebalance_delay = Duration::from_millis(1000);
         let mut shard = GroupShard::new(config);
         let start = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(0) };
-        shard.loaded(start, Offset::ZERO);
+        shard.on_loaded(start, Offset::ZERO);
         Self {
             shard,
             now: 0,
@@ -126,7 +126,7 @@ impl World {
         Now { mono: MonoTime::from_millis(self.now), wall }
     }
 
-    fn end(&self) -> Offset {
+    fn log_end_offset(&self) -> Offset {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
@@ -137,7 +137,7 @@ impl World {
         self.shard.handle(self.now(), request, token);
     }
 
-    fn act(&mut self, action: Action) {
+    fn apply_action(&mut self, action: Action) {
         match action {
             Action::Join { client, sticky } => self.join(client, sticky),
             Action::JoinAll(group) => {
@@ -185,12 +185,12 @@ impl World {
             Action::Delete(group) => {
                 self.send(None, Request::DeleteGroups(vec![group_name(group).into()]));
             }
-            Action::Wait(millis) => self.wait(u64::from(millis)),
+            Action::Wait(millis) => self.advance_time(u64::from(millis)),
             Action::Hold => self.hold = true,
             Action::Release => self.release_high_watermark(),
             Action::FailNext => self.fail_next = true,
         }
-        self.drive();
+        self.drain_outputs();
         self.check_timers();
     }
 
@@ -267,22 +267,22 @@ impl World {
         self.send(None, Request::OffsetCommit(request));
     }
 
-    fn wait(&mut self, millis: u64) {
+    fn advance_time(&mut self, millis: u64) {
         let to = self.now + millis;
         while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
             self.now = self.now.max(at.as_millis());
             self.shard.handle_timeout(self.now());
-            self.drive();
+            self.drain_outputs();
         }
         self.now = to;
     }
 
     fn release_high_watermark(&mut self) {
         self.hold = false;
-        self.shard.high_watermark(self.now(), self.end());
+        self.shard.on_high_watermark(self.now(), self.log_end_offset());
     }
 
-    fn drive(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(output) = self.shard.poll_output() {
             self.trace.push(format!("{output:?}"));
             match output {
@@ -306,13 +306,13 @@ impl World {
                             }
                         }
                         self.log.push(LoggedRecord {
-                            offset: self.end(),
+                            offset: self.log_end_offset(),
                             transaction_of: None,
                             key: Some(record.key),
                             value: record.value,
                         });
                     }
-                    self.shard.appended(self.now(), id, self.end());
+                    self.shard.on_appended(self.now(), id, self.log_end_offset());
                     if !self.hold {
                         self.release_high_watermark();
                     }
@@ -397,12 +397,12 @@ impl World {
     }
 
     /// Waits until every request has received a response.
-    fn settle(&mut self) {
+    fn wait_for_all_responses(&mut self) {
         self.fail_next = false;
         self.release_high_watermark();
-        self.drive();
-        self.wait(700_000);
-        self.drive();
+        self.drain_outputs();
+        self.advance_time(700_000);
+        self.drain_outputs();
         let unanswered: Vec<_> = self.pending_requests.keys().collect();
         assert!(unanswered.is_empty(), "requests without a response: {unanswered:?}");
     }
@@ -440,13 +440,13 @@ fn list(shard: &mut GroupShard, now: Now) -> BTreeSet<String> {
 
 /// Checks that replaying the log reproduces the shard's state: all offsets, and all groups except rebalancing ones,
 /// whose state is not in the log.
-fn check_replay(world: &mut World) {
+fn check_replay(world: &mut Simulation) {
     let now = world.now();
     let mut replayed = GroupShard::new(GroupConfig::default());
     for record in &world.log {
         replayed.replay(record);
     }
-    replayed.loaded(now, world.end());
+    replayed.on_loaded(now, world.log_end_offset());
     assert_eq!(replayed.stats().counters.skipped_records, 0);
     let (listed, listed_after_replay) = (list(&mut world.shard, now), list(&mut replayed, now));
     for group in 0..GROUPS {
@@ -477,16 +477,16 @@ fn invariants_hold_under_random_clients() {
     let actions = prop::collection::vec(action(), 1..120);
     runner
         .run(&actions, |actions| {
-            let mut worlds = [World::new(), World::new()];
+            let mut worlds = [Simulation::new(), Simulation::new()];
             for world in &mut worlds {
                 for action in &actions {
-                    world.act(*action);
+                    world.apply_action(*action);
                 }
                 world.fail_next = false;
                 world.release_high_watermark();
-                world.drive();
+                world.drain_outputs();
                 check_replay(world);
-                world.settle();
+                world.wait_for_all_responses();
                 check_replay(world);
             }
             let [one, other] = worlds;
@@ -504,9 +504,9 @@ fn random_clients_complete_rebalances() {
     let mut completed = 0;
     for _ in 0..100 {
         let actions = actions.new_tree(&mut runner).unwrap().current();
-        let mut world = World::new();
+        let mut world = Simulation::new();
         for action in actions {
-            world.act(action);
+            world.apply_action(action);
         }
         completed += world.shard.stats().counters.completed_rebalances;
     }

@@ -13,7 +13,7 @@ pub(crate) struct Line {
 
 impl Line {
     pub(crate) fn new(line: &str) -> Self {
-        let mut all = line.split_whitespace().map(expand);
+        let mut all = line.split_whitespace().map(expand_abbreviations);
         let command = all.next().unwrap_or_default();
         let mut words = Vec::new();
         let mut pairs = BTreeMap::new();
@@ -65,14 +65,14 @@ impl Line {
 }
 
 /// Parses `t-0` into a topic and a partition.
-pub(crate) fn partition(text: &str) -> (&str, PartitionIndex) {
+pub(crate) fn parse_topic_partition(text: &str) -> (&str, PartitionIndex) {
     let (topic, index) = text.rsplit_once('-').expect("topic-partition");
     (topic, PartitionIndex(index.parse().expect("the partition should be a number")))
 }
 
 /// Expands abbreviations: `c~N` is the member id that client `c` gets from the script's Nth `join` command, and `''` is
 /// the empty string.
-pub(crate) fn expand(word: &str) -> String {
+pub(crate) fn expand_abbreviations(word: &str) -> String {
     let word = if word == "''" { "" } else { word };
     let mut out = String::new();
     let mut rest = word;
@@ -85,8 +85,8 @@ pub(crate) fn expand(word: &str) -> String {
     out + rest
 }
 
-/// The inverse of [`expand`].
-pub(crate) fn shorten(text: &str) -> String {
+/// The inverse of [`expand_abbreviations`].
+pub(crate) fn abbreviate(text: &str) -> String {
     const MARK: &str = "-00000000-0000-4000-8000-";
     let mut out = String::new();
     let mut rest = text;

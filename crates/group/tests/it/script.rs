@@ -18,8 +18,8 @@ use ottla_types::{
     LeaderEpoch, MonoTime, Offset, ProducerEpoch, ProducerId, TopicId, Uuid, WallTime,
 };
 
-use crate::parse::{Line, expand, partition, shorten};
-use crate::show;
+use crate::formatting;
+use crate::parse::{Line, abbreviate, expand_abbreviations, parse_topic_partition};
 
 /// Runs the script `testdata/{name}.txt` and compares the output with the file.
 pub(crate) fn check(name: &str) {
@@ -43,26 +43,26 @@ pub(crate) fn run(script: &str) -> String {
 }
 
 /// Runs a script and returns the log that it wrote.
-pub(crate) fn log_of(script: &str) -> Vec<LoggedRecord> {
+pub(crate) fn run_and_return_log(script: &str) -> Vec<LoggedRecord> {
     execute(script).log
 }
 
-fn execute(script: &str) -> World {
-    let mut world = World::new();
+fn execute(script: &str) -> ScriptRunner {
+    let mut world = ScriptRunner::new();
     for line in script.lines() {
         world.out += line;
         world.out.push('\n');
         if line.starts_with("---") {
             let out = std::mem::take(&mut world.out);
-            world = World { out, ..World::new() };
+            world = ScriptRunner { out, ..ScriptRunner::new() };
         } else if !line.is_empty() && !line.starts_with('#') {
-            world.command(&Line::new(line));
+            world.run_command(&Line::new(line));
         }
     }
     world
 }
 
-struct World {
+struct ScriptRunner {
     shard: GroupShard,
     config: GroupConfig,
     loaded: bool,
@@ -73,11 +73,11 @@ struct World {
     hold_high_watermark: bool,
     pause_polling: bool,
     fail_next: Option<AppendFailure>,
-    topics: Option<std::sync::Arc<crate::consumer::Cluster>>,
+    topics: Option<std::sync::Arc<crate::consumer::ScriptTopics>>,
     out: String,
 }
 
-impl World {
+impl ScriptRunner {
     fn new() -> Self {
         let config = GroupConfig::default();
         Self {
@@ -102,11 +102,11 @@ impl World {
         Now { mono: MonoTime::from_millis(self.now), wall }
     }
 
-    fn end(&self) -> Offset {
+    fn log_end_offset(&self) -> Offset {
         Offset(u64::try_from(self.log.len()).expect("the log length should fit in a u64"))
     }
 
-    fn command(&mut self, line: &Line) {
+    fn run_command(&mut self, line: &Line) {
         match line.command.as_str() {
             "config" => return self.configure(line),
             "replay" => return self.replay(line),
@@ -124,23 +124,25 @@ impl World {
         }
         match line.command.as_str() {
             "load" | "loading" => {}
-            "at" => self.advance(line.word(0).parse().expect("the time should be a number")),
+            "at" => {
+                self.advance_time_to(line.word(0).parse().expect("the time should be a number"))
+            }
             "hold" => self.hold_high_watermark = true,
             "wait" => self.pause_polling = true,
             "poll" => self.pause_polling = false,
             "release" => {
                 self.hold_high_watermark = false;
-                let (now, end) = (self.now(), self.end());
-                self.shard.high_watermark(now, end);
+                let (now, end) = (self.now(), self.log_end_offset());
+                self.shard.on_high_watermark(now, end);
             }
-            "fail" => self.fail_next = Some(failure(line.word(0))),
+            "fail" => self.fail_next = Some(parse_append_failure(line.word(0))),
             "close" => {
                 let now = self.now();
                 self.shard.close(now);
             }
             "restart" => self.restart(),
             "topics" => {
-                let topics = crate::consumer::Cluster::parse(line);
+                let topics = crate::consumer::ScriptTopics::parse(line);
                 let changed = topics.names();
                 self.topics = Some(topics.clone());
                 self.shard.topics_changed(topics, &changed, line.get("created").is_some());
@@ -160,14 +162,14 @@ impl World {
                 let lines: Vec<_> = self.shard.history().map(line).collect();
                 lines.iter().for_each(|line| self.print(line));
             }
-            _ => self.request(line),
+            _ => self.send_request(line),
         }
-        self.drive();
+        self.drain_outputs();
     }
 
     fn load(&mut self) {
-        let (now, end) = (self.now(), self.end());
-        self.shard.loaded(now, end);
+        let (now, end) = (self.now(), self.log_end_offset());
+        self.shard.on_loaded(now, end);
         self.loaded = true;
     }
 
@@ -236,25 +238,29 @@ impl World {
                 };
                 (key.freeze(), value.ok().filter(|_| line.get("gone").is_none()))
             }
-            key => (hex(key), (line.word(1) != "-").then(|| hex(line.word(1)))),
+            key => (decode_hex(key), (line.word(1) != "-").then(|| decode_hex(line.word(1)))),
         };
         let producer = line
             .get("producer")
             .map(|text| ProducerId(text.parse().expect("the producer id should be a number")));
-        let record =
-            LoggedRecord { offset: self.end(), transaction_of: producer, key: Some(key), value };
+        let record = LoggedRecord {
+            offset: self.log_end_offset(),
+            transaction_of: producer,
+            key: Some(key),
+            value,
+        };
         self.shard.replay(&record);
         self.log.push(record);
     }
 
-    fn advance(&mut self, to: u64) {
+    fn advance_time_to(&mut self, to: u64) {
         while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
             self.now = self.now.max(at.as_millis());
             let now = self.now();
             writeln!(self.out, "  ({})", self.now).expect("write failed");
             let before = self.out.len();
             self.shard.handle_timeout(now);
-            self.drive();
+            self.drain_outputs();
             if self.out.len() == before {
                 writeln!(self.out, "    nothing to say").expect("write failed");
             }
@@ -262,13 +268,13 @@ impl World {
         self.now = to;
     }
 
-    fn drive(&mut self) {
+    fn drain_outputs(&mut self) {
         while !self.pause_polling
             && let Some(output) = self.shard.poll_output()
         {
             match output {
                 Output::Reply { token, response } => {
-                    self.print(&format!("#{} {}", token.0, show::response(&response)));
+                    self.print(&format!("#{} {}", token.0, formatting::format_response(&response)));
                 }
                 Output::Append { id, writer, records } => {
                     let now = self.now();
@@ -278,10 +284,10 @@ impl World {
                         continue;
                     }
                     self.append(writer, records);
-                    let end = self.end();
-                    self.shard.appended(now, id, end);
+                    let end = self.log_end_offset();
+                    self.shard.on_appended(now, id, end);
                     if !self.hold_high_watermark {
-                        self.shard.high_watermark(now, end);
+                        self.shard.on_high_watermark(now, end);
                     }
                 }
             }
@@ -294,34 +300,34 @@ impl World {
             Writer::Coordinator | Writer::Marker(_) => None,
         };
         for record in records {
-            self.print(&format!("{}: {}", self.log.len(), show::record(&record)));
+            self.print(&format!("{}: {}", self.log.len(), formatting::format_record(&record)));
             let Record { key, value } = record;
-            let offset = self.end();
+            let offset = self.log_end_offset();
             self.log.push(LoggedRecord { offset, transaction_of, key: Some(key), value });
         }
     }
 
     fn print(&mut self, text: &str) {
-        for line in shorten(text).lines() {
+        for line in abbreviate(text).lines() {
             writeln!(self.out, "  {line}").expect("write failed");
         }
     }
 
-    fn request(&mut self, line: &Line) {
+    fn send_request(&mut self, line: &Line) {
         self.tokens += 1;
         let token = Token(self.tokens);
         let request = match line.command.as_str() {
-            "join" => self.join(line),
-            "sync" => sync(line),
+            "join" => self.parse_join(line),
+            "sync" => parse_sync(line),
             "heartbeat" => Request::Heartbeat(Heartbeat {
                 group: line.word(0).into(),
                 generation: line.generation(),
                 member: line.word(1).into(),
                 instance: line.get("instance").map(Into::into),
             }),
-            "leave" => leave(line),
-            "commit" => commit(line),
-            "fetch" => fetch(line),
+            "leave" => parse_leave(line),
+            "commit" => parse_commit(line),
+            "fetch" => parse_fetch(line),
             "offset-delete" => Request::OffsetDelete(OffsetDelete {
                 group: line.word(0).into(),
                 topics: line.words(1).iter().map(|word| single_partition_topic(word)).collect(),
@@ -332,7 +338,7 @@ impl World {
                 kinds: line.list("kinds"),
             }),
             "delete" => Request::DeleteGroups(groups(line)),
-            "beat" => crate::consumer::request(line),
+            "beat" => crate::consumer::parse_heartbeat_request(line),
             "describe-consumer" => Request::ConsumerGroupDescribe(groups(line)),
             other => panic!("unknown command {other}"),
         };
@@ -340,7 +346,7 @@ impl World {
         self.shard.handle(now, request, token);
     }
 
-    fn join(&mut self, line: &Line) -> Request {
+    fn parse_join(&mut self, line: &Line) -> Request {
         self.random += 1;
         let version = line.number("v", 9);
         Request::JoinGroup(JoinGroup {
@@ -355,7 +361,7 @@ impl World {
             protocols: line
                 .get_or("protocols", "range:t")
                 .split_terminator(',')
-                .map(protocol)
+                .map(parse_protocol)
                 .collect(),
             random: Uuid::from_parts(0x4000, (1 << 63) | self.random),
             member_id_required: 4 <= version,
@@ -367,7 +373,7 @@ impl World {
 
 /// Parses a protocol. `range:t1+t2` subscribes to t1 and t2, `range!x` has the raw metadata `x`, and
 /// `range%t1+t2/t1-0+t1-1` is a subscription with owned partitions, as current consumers send it.
-fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
+fn parse_protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
     if let Some((name, metadata)) = text.split_once('!') {
         return (name.into(), Bytes::copy_from_slice(metadata.as_bytes()));
     }
@@ -388,13 +394,13 @@ fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
 
 fn consumer_subscription(text: &str) -> Bytes {
     let (topics, owned) = text.split_once('/').unwrap_or((text, ""));
-    let mut metadata = BytesMut::from(&protocol(&format!("any:{topics}")).1[..]);
+    let mut metadata = BytesMut::from(&parse_protocol(&format!("any:{topics}")).1[..]);
     metadata[1] = 1;
     metadata.put_i32(-1);
     let owned: Vec<&str> = owned.split_terminator('+').collect();
     metadata.put_i32(i32::try_from(owned.len()).expect("too many entries"));
     for word in owned {
-        let (topic, index) = partition(word);
+        let (topic, index) = parse_topic_partition(word);
         metadata.put_i16(i16::try_from(topic.len()).expect("name too long"));
         metadata.put_slice(topic.as_bytes());
         metadata.put_i32(1);
@@ -403,7 +409,7 @@ fn consumer_subscription(text: &str) -> Bytes {
     metadata.freeze()
 }
 
-fn sync(line: &Line) -> Request {
+fn parse_sync(line: &Line) -> Request {
     let assignment = |word: &String| {
         let (member, assignment) = word.split_once(':').expect("member:assignment");
         (member.into(), Bytes::copy_from_slice(assignment.as_bytes()))
@@ -419,7 +425,7 @@ fn sync(line: &Line) -> Request {
     })
 }
 
-fn leave(line: &Line) -> Request {
+fn parse_leave(line: &Line) -> Request {
     let member = |word: &String| {
         let (member, instance) = word.split_once('/').unwrap_or((word, ""));
         LeavingMember {
@@ -433,10 +439,10 @@ fn leave(line: &Line) -> Request {
 }
 
 /// Parses `commit g t-0:5 t-1:6@3:metadata member= gen= v= retention=`; `producer=` makes the commit transactional.
-fn commit(line: &Line) -> Request {
+fn parse_commit(line: &Line) -> Request {
     let topic = |word: &String| {
         let mut parts = word.splitn(3, ':');
-        let (topic, partition) = partition(parts.next().expect("missing partition"));
+        let (topic, partition) = parse_topic_partition(parts.next().expect("missing partition"));
         let offset = parts.next().expect("missing offset");
         let (offset, epoch) = offset.split_once('@').unwrap_or((offset, ""));
         let metadata = parts.next().unwrap_or("");
@@ -454,7 +460,7 @@ fn commit(line: &Line) -> Request {
     let commit = OffsetCommit {
         group: line.word(0).into(),
         generation: line.generation(),
-        member: expand(line.get_or("member", "")).as_str().into(),
+        member: expand_abbreviations(line.get_or("member", "")).as_str().into(),
         instance: line.get("instance").map(Into::into),
         retention: line.get("retention").map(|_| line.millis("retention", 0)),
         knows_group_id_not_found: 9 <= line.number("v", 9),
@@ -471,7 +477,7 @@ fn commit(line: &Line) -> Request {
 }
 
 /// Parses a `fetch` command; `fetch g *` fetches all topics.
-fn fetch(line: &Line) -> Request {
+fn parse_fetch(line: &Line) -> Request {
     let topic = |word: &String| {
         let (topic, partitions) = single_partition_topic(word);
         OffsetFetchTopic { topic, topic_id: topic_id(line), partitions }
@@ -488,7 +494,7 @@ fn fetch(line: &Line) -> Request {
 }
 
 fn single_partition_topic(word: &str) -> (ottla_group::Topic, Vec<ottla_types::PartitionIndex>) {
-    let (topic, partition) = partition(word);
+    let (topic, partition) = parse_topic_partition(word);
     (topic.into(), vec![partition])
 }
 
@@ -504,7 +510,7 @@ fn groups(line: &Line) -> Vec<GroupId> {
     line.words(0).iter().map(|word| GroupId::from(word.as_str())).collect()
 }
 
-fn failure(name: &str) -> AppendFailure {
+fn parse_append_failure(name: &str) -> AppendFailure {
     match name {
         "unavailable" => AppendFailure::Unavailable,
         "not-leader" => AppendFailure::NotLeader,
@@ -513,7 +519,7 @@ fn failure(name: &str) -> AppendFailure {
     }
 }
 
-fn hex(text: &str) -> Bytes {
+fn decode_hex(text: &str) -> Bytes {
     let digits: Vec<u32> =
         text.chars().map(|digit| digit.to_digit(16).expect("invalid hex digit")).collect();
     let byte = |pair: &[u32]| {

@@ -31,7 +31,7 @@ impl Harness {
         epoch: i32,
     ) -> Result<(i32, Vec<u32>), GroupError> {
         let (response, work) = self.heartbeat(member, epoch)?;
-        self.complete(&work)?;
+        self.complete_initialization(&work)?;
         Ok((
             response.epoch.0,
             response.assignment.into_iter().flatten().flat_map(|it| it.1).map(|it| it.0).collect(),
@@ -60,7 +60,10 @@ impl Harness {
         Ok((response, work))
     }
 
-    fn request_work(&mut self, request: ShareRequest) -> Result<ShareStatePartitions, GroupError> {
+    fn send_state_request(
+        &mut self,
+        request: ShareRequest,
+    ) -> Result<ShareStatePartitions, GroupError> {
         let ShareResponse::Work(work) = self.send_share_request(request)? else {
             panic!("expected a work response")
         };
@@ -68,13 +71,18 @@ impl Harness {
     }
 
     /// Reports that `work` succeeded for all its partitions. Returns those that a later initialization supersedes.
-    fn complete(&mut self, work: &ShareStatePartitions) -> Result<PartitionSet, GroupError> {
+    fn complete_initialization(
+        &mut self,
+        work: &ShareStatePartitions,
+    ) -> Result<PartitionSet, GroupError> {
         let (work, done) = (work.clone(), work.partitions.clone());
-        Ok(self.request_work(ShareRequest::CompleteInitialization { work, done })?.partitions)
+        Ok(self.send_state_request(ShareRequest::CompleteInitialization { work, done })?.partitions)
     }
 
-    fn initialized(&mut self) -> PartitionSet {
-        self.request_work(ShareRequest::Partitions).expect("the group should exist").partitions
+    fn initialized_partitions(&mut self) -> PartitionSet {
+        self.send_state_request(ShareRequest::Partitions)
+            .expect("the group should exist")
+            .partitions
     }
 
     pub(crate) fn delete_group(&mut self) -> Option<Result<(), GroupError>> {
@@ -139,7 +147,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
                 GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000,
             )
         },
-        |harness| *harness = harness.successor(),
+        |harness| *harness = harness.reload_from_log(),
         |harness| {
             harness.fail_appends = true;
             harness.heartbeat("b", 0).expect_err("the append should fail");
@@ -153,9 +161,9 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
         let (_, second) = harness.heartbeat("b", 0).unwrap();
         assert!(first.epoch < second.epoch && first.partitions == second.partitions);
 
-        assert_eq!(harness.complete(&first).as_ref(), Ok(&first.partitions));
+        assert_eq!(harness.complete_initialization(&first).as_ref(), Ok(&first.partitions));
         assert_eq!(
-            harness.initialized(),
+            harness.initialized_partitions(),
             PartitionSet::new(),
             "the second initialization may still discard the state"
         );
@@ -164,8 +172,8 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
             ShareStatePartitions::default(),
             "no third initialization should start"
         );
-        assert_eq!(harness.complete(&second), Ok(PartitionSet::new()));
-        assert_eq!(harness.initialized(), second.partitions);
+        assert_eq!(harness.complete_initialization(&second), Ok(PartitionSet::new()));
+        assert_eq!(harness.initialized_partitions(), second.partitions);
     }
 }
 
@@ -175,11 +183,11 @@ fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_supersed
     let (_, first) = harness.heartbeat("a", 0).unwrap();
     harness.advance_time(30_000);
     let (_, second) = harness.heartbeat("b", 0).unwrap();
-    let mut harness = harness.successor();
-    assert_eq!(harness.complete(&first), Ok(first.partitions));
-    assert_eq!(harness.initialized(), PartitionSet::new());
-    assert_eq!(harness.complete(&second), Ok(PartitionSet::new()));
-    assert_eq!(harness.initialized(), second.partitions);
+    let mut harness = harness.reload_from_log();
+    assert_eq!(harness.complete_initialization(&first), Ok(first.partitions));
+    assert_eq!(harness.initialized_partitions(), PartitionSet::new());
+    assert_eq!(harness.complete_initialization(&second), Ok(PartitionSet::new()));
+    assert_eq!(harness.initialized_partitions(), second.partitions);
 }
 
 #[test]
@@ -187,17 +195,17 @@ fn concurrent_resets_of_different_partitions_both_complete() {
     let mut harness = share_harness();
     let resets = [0, 1].map(|index| {
         let partitions = [(topic_id("t"), [PartitionIndex(index)].into())].into();
-        harness.request_work(ShareRequest::Reset(partitions)).unwrap()
+        harness.send_state_request(ShareRequest::Reset(partitions)).unwrap()
     });
-    assert_eq!(harness.complete(&resets[0]), Ok(PartitionSet::new()));
+    assert_eq!(harness.complete_initialization(&resets[0]), Ok(PartitionSet::new()));
     let partitions = &resets[1].partitions;
     harness
-        .request_work(ShareRequest::Initialized {
+        .send_state_request(ShareRequest::Initialized {
             asked: partitions.clone(),
             done: partitions.clone(),
         })
         .unwrap();
-    assert_eq!(harness.initialized()[&topic_id("t")].len(), 2);
+    assert_eq!(harness.initialized_partitions()[&topic_id("t")].len(), 2);
 }
 
 #[test]
@@ -214,11 +222,11 @@ fn group_state_matches_log_until_deletion() {
         harness.fail_appends = false;
         harness.heartbeat_and_complete(member, epoch).expect("the heartbeat should succeed");
         assert_eq!(
-            harness.successor().send_share_request(ShareRequest::Describe),
+            harness.reload_from_log().send_share_request(ShareRequest::Describe),
             harness.send_share_request(ShareRequest::Describe)
         );
     }
-    let mut harness = harness.successor();
+    let mut harness = harness.reload_from_log();
     assert_eq!(
         harness.send_share_request(ShareRequest::Delete(None)),
         Err(GroupError::NonEmptyGroup)
@@ -239,7 +247,7 @@ fn group_state_matches_log_until_deletion() {
         .expect("completing the deletion should succeed");
     assert_eq!(harness.delete_group(), Some(Ok(())));
     assert_eq!(
-        harness.successor().send_share_request(ShareRequest::Describe),
+        harness.reload_from_log().send_share_request(ShareRequest::Describe),
         Err(GroupError::GroupIdNotFound)
     );
 }
@@ -260,7 +268,7 @@ fn ten_thousand_members_join_and_leave() {
         }
         harness.advance_time(20);
     }
-    let stats = harness.successor().shard.stats();
+    let stats = harness.reload_from_log().shard.stats();
     assert_eq!((stats.members, stats.share_groups_empty, harness.shard.stats().timers), (0, 1, 1));
     assert!(harness.log.len() < 10 * 10_000, "the log has too many records: {}", harness.log.len());
 }

@@ -10,7 +10,7 @@ use ottla_group::{
     DescribedStreamsGroup, Epoch, GroupConfig, GroupError, Request, Response, StreamsHeartbeat,
     StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
 };
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 
 use crate::harness::Harness;
 
@@ -67,12 +67,12 @@ impl Member {
     }
 }
 
-struct World {
+struct Simulation {
     harness: Harness,
     members: BTreeMap<u64, Member>,
 }
 
-impl World {
+impl Simulation {
     fn new(partitions: u32, standbys: usize) -> Self {
         let mut config = GroupConfig::default();
         config.streams.standbys = standbys;
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Runs until the group is stable with exactly the current members, and returns the number of active tasks.
-    fn settle(&mut self) -> usize {
+    fn run_until_stable(&mut self) -> usize {
         let is_stable = (0..100).any(|_| {
             self.heartbeat_all();
             self.describe().is_some_and(|it| {
@@ -197,11 +197,11 @@ impl World {
 #[test]
 fn tasks_are_never_active_twice_and_all_become_active() {
     let first = seed(1);
-    for seed in first..first + cases(100) {
+    for seed in first..first + case_count(100) {
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-group --test it streams"
         ));
-        let (mut random, mut world) = (Random::new(seed), World::new(4, 1));
+        let (mut random, mut world) = (Random::new(seed), Simulation::new(4, 1));
         world.members.insert(0, Member::default());
         world.heartbeat(0, false);
         for step in 1..400 {
@@ -219,7 +219,7 @@ fn tasks_are_never_active_twice_and_all_become_active() {
                     _ = world.members.entry(id).and_modify(Member::catch_up);
                 }
                 40..42 => {
-                    world.harness = world.harness.successor();
+                    world.harness = world.harness.reload_from_log();
                     assert_eq!(world.describe(), before, "replaying the log changed the group");
                 }
                 _ => world.heartbeat(id, random.once_in(10)),
@@ -229,7 +229,7 @@ fn tasks_are_never_active_twice_and_all_become_active() {
             }
             world.assert_exclusive_ownership();
         }
-        assert_eq!(world.settle(), 8);
+        assert_eq!(world.run_until_stable(), 8);
         let max_active = 8_usize.div_ceil(world.members.len());
         assert!(
             world.members.values().all(|it| it
@@ -244,27 +244,27 @@ fn tasks_are_never_active_twice_and_all_become_active() {
 
 #[test]
 fn ten_thousand_members_join_and_leave() {
-    let mut world = World::new(6000, 1);
+    let mut world = Simulation::new(6000, 1);
     world
         .members
         .extend((0..10_000).map(|id| (id, Member { process: id / 8, ..Member::default() })));
-    assert_eq!(world.settle(), 12_000);
+    assert_eq!(world.run_until_stable(), 12_000);
     (0..10_000).step_by(2).for_each(|id| world.leave(id));
-    assert_eq!(world.settle(), 12_000);
+    assert_eq!(world.run_until_stable(), 12_000);
     (1..10_000).step_by(2).for_each(|id| world.leave(id));
     assert_eq!(world.harness.shard.stats().timers, 1, "only the retention timer should remain");
     assert_eq!(world.harness.delete_group(), Some(Ok(())));
-    world.harness = world.harness.successor();
+    world.harness = world.harness.reload_from_log();
     assert_eq!(world.describe(), None);
 }
 
 #[test]
 fn stateful_tasks_move_after_new_owner_catches_up() {
-    let mut world = World::new(8, 0);
+    let mut world = Simulation::new(8, 0);
     world.members.insert(0, Member::new(0, true));
-    world.settle();
+    world.run_until_stable();
     world.members.insert(1, Member::new(1, true));
-    let subtopologies_by_role = |world: &World| {
+    let subtopologies_by_role = |world: &Simulation| {
         TaskRole::ALL.map(|role| {
             Vec::from_iter(role.partitions_by_subtopology(&world.members[&1].assigned)).len()
         })
@@ -281,16 +281,16 @@ fn stateful_tasks_move_after_new_owner_catches_up() {
         "only stateless tasks should have moved"
     );
     assert_eq!(
-        (world.settle(), subtopologies_by_role(&world), world.members[&1].owned.len()),
+        (world.run_until_stable(), subtopologies_by_role(&world), world.members[&1].owned.len()),
         (16, [2, 0, 0], 8)
     );
 }
 
 #[test]
 fn member_is_fenced_if_it_does_not_revoke_tasks_in_time() {
-    let mut world = World::new(2, 0);
+    let mut world = Simulation::new(2, 0);
     world.members.insert(0, Member::default());
-    assert_eq!(world.settle(), 4);
+    assert_eq!(world.run_until_stable(), 4);
     world.members.insert(1, Member::default());
     for _ in 0..35 {
         world.harness.advance_time(1000);
@@ -305,9 +305,9 @@ fn member_is_fenced_if_it_does_not_revoke_tasks_in_time() {
 
 #[test]
 fn only_empty_group_accepts_new_topology() {
-    let (mut world, new) = (World::new(2, 0), Member::default());
+    let (mut world, new) = (Simulation::new(2, 0), Member::default());
     world.members.insert(0, Member::default());
-    world.settle();
+    world.run_until_stable();
     let mut other = topology();
     other.subtopologies.truncate(1);
     assert!(matches!(world.send(1, &new, other.clone()), Ok(StreamsResponse::InvalidRequest(_))));
@@ -339,7 +339,7 @@ fn invalid_topology_does_not_create_group() {
         |it| it.subtopologies = vec![Subtopology::default(); 2001],
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        let (mut world, mut invalid) = (World::new(2, 0), topology());
+        let (mut world, mut invalid) = (Simulation::new(2, 0), topology());
         change(&mut invalid);
         let response = world.send(0, &Member::default(), invalid);
         assert!(

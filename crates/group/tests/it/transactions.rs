@@ -25,7 +25,7 @@ struct Harness {
     log: Vec<LogEntry>,
     responses: BTreeMap<Token, Response>,
     fail_next: Option<AppendFailure>,
-    /// Whether the high watermark is held back until [`Harness::commit_to`] is called.
+    /// Whether the high watermark is held back until [`Harness::advance_high_watermark`] is called.
     hold_high_watermark: bool,
     token: u64,
 }
@@ -40,7 +40,7 @@ impl Harness {
             hold_high_watermark: false,
             token: 0,
         };
-        harness.shard.loaded(NOW, Offset(0));
+        harness.shard.on_loaded(NOW, Offset(0));
         harness
     }
 
@@ -54,7 +54,7 @@ impl Harness {
                 }
             }
         }
-        self.shard.loaded(NOW, Offset(self.log.len() as u64));
+        self.shard.on_loaded(NOW, Offset(self.log.len() as u64));
     }
 
     fn call(&mut self, request: Request) -> Response {
@@ -62,8 +62,8 @@ impl Harness {
         self.responses.remove(&token).expect("the response should be immediate")
     }
 
-    fn commit_to(&mut self, end: usize) {
-        self.shard.high_watermark(NOW, Offset(end as u64));
+    fn advance_high_watermark(&mut self, end: usize) {
+        self.shard.on_high_watermark(NOW, Offset(end as u64));
         self.drain();
     }
 
@@ -88,9 +88,9 @@ impl Harness {
                     }
                     self.append(writer, records);
                     let end = Offset(self.log.len() as u64);
-                    self.shard.appended(NOW, id, end);
+                    self.shard.on_appended(NOW, id, end);
                     if !self.hold_high_watermark {
-                        self.shard.high_watermark(NOW, end);
+                        self.shard.on_high_watermark(NOW, end);
                     }
                 }
             }
@@ -124,7 +124,7 @@ impl Harness {
         }
     }
 
-    fn end(&mut self, id: u64, committed: bool) -> Result<(), GroupError> {
+    fn end_transaction(&mut self, id: u64, committed: bool) -> Result<(), GroupError> {
         match self.call(end_txn_request(id, committed)) {
             Response::EndTransaction(result) => result,
             other => panic!("{other:?}"),
@@ -155,7 +155,7 @@ impl Harness {
 }
 
 fn commit_request(producer: Option<u64>, offset: i64) -> Request {
-    let commit = commit(offset);
+    let commit = offset_commit(offset);
     match producer.map(self::producer) {
         None => Request::OffsetCommit(commit),
         Some(producer) => Request::TxnOffsetCommit(TxnOffsetCommit { commit, producer }),
@@ -176,7 +176,7 @@ fn producer(id: u64) -> TransactionProducer {
     TransactionProducer { id: ProducerId(id), epoch: ProducerEpoch(0) }
 }
 
-fn commit(offset: i64) -> OffsetCommit {
+fn offset_commit(offset: i64) -> OffsetCommit {
     let partition = OffsetCommitPartition {
         partition: PartitionIndex(0),
         offset: CommittedOffset(offset),
@@ -216,7 +216,7 @@ fn transactional_offsets_take_effect_on_commit() {
             (harness.fetch_offset(false), harness.fetch_offset(true)),
             (Ok(Some(1)), UNSTABLE)
         );
-        harness.end(7, false).unwrap();
+        harness.end_transaction(7, false).unwrap();
         maybe_failover(&mut harness);
         assert_eq!(
             harness.fetch_offset(true),
@@ -225,7 +225,7 @@ fn transactional_offsets_take_effect_on_commit() {
         );
         harness.commit_offset(Some(7), 6).unwrap();
         harness.commit_offset(Some(7), 8).unwrap();
-        harness.end(7, true).unwrap();
+        harness.end_transaction(7, true).unwrap();
         maybe_failover(&mut harness);
         assert_eq!(harness.fetch_offset(true), Ok(Some(8)));
     }
@@ -242,13 +242,13 @@ fn newest_record_wins_regardless_of_marker_order() {
         if failover {
             harness.failover();
         }
-        harness.end(8, true).unwrap();
+        harness.end_transaction(8, true).unwrap();
         assert_eq!(
             (harness.fetch_offset(false), harness.fetch_offset(true)),
             (Ok(Some(7)), UNSTABLE)
         );
-        harness.end(9, true).unwrap();
-        harness.end(7, true).unwrap();
+        harness.end_transaction(9, true).unwrap();
+        harness.end_transaction(7, true).unwrap();
         assert_eq!(harness.fetch_offset(true), Ok(Some(8)));
     }
 }
@@ -269,16 +269,16 @@ fn failed_append_leaves_no_pending_offset() {
         assert_eq!(harness.commit_offset(Some(8), 6), Err(error));
     }
     harness.fail_next = Some(AppendFailure::CoordinatorFenced);
-    assert_eq!(harness.end(7, true), Err(GroupError::TransactionCoordinatorFenced));
+    assert_eq!(harness.end_transaction(7, true), Err(GroupError::TransactionCoordinatorFenced));
     assert_eq!(harness.fetch_offset(true), UNSTABLE);
-    harness.end(7, true).unwrap();
+    harness.end_transaction(7, true).unwrap();
     assert_eq!(harness.fetch_offset(true), Ok(Some(5)));
 }
 
 #[test]
 fn transactional_commit_with_wrong_generation_is_rejected() {
     let mut harness = Harness::new();
-    let mut request = commit(5);
+    let mut request = offset_commit(5);
     request.generation = Some(Generation(3));
     request.member = "m".into();
     let request = TxnOffsetCommit { commit: request, producer: producer(7) };
@@ -299,14 +299,14 @@ fn duplicate_marker_does_not_end_next_transaction() {
     let first = harness.send(end_txn_request(1, true));
     let first_marker_end = harness.log.len();
     harness.send(end_txn_request(1, true));
-    harness.commit_to(first_marker_end);
+    harness.advance_high_watermark(first_marker_end);
     assert!(
         harness.responses.contains_key(&first),
         "the first marker should be acknowledged, so that the next transaction can begin"
     );
     harness.send(commit_request(Some(1), 9));
     harness.send(end_txn_request(1, false));
-    harness.commit_to(harness.log.len());
+    harness.advance_high_watermark(harness.log.len());
     assert_eq!(
         harness.fetch_offset(true),
         Ok(Some(5)),
@@ -338,7 +338,7 @@ fn topic_deletion_drops_pending_offsets() {
             harness.failover();
         }
         assert_eq!(harness.fetch_offset(true), Ok(None));
-        harness.end(7, true).unwrap();
+        harness.end_transaction(7, true).unwrap();
         assert_eq!(
             harness.fetch_offset(true),
             Ok(None),

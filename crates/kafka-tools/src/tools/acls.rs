@@ -9,84 +9,84 @@ use std::io::BufRead as _;
 use ottla_auth::{Acl, AclFilter, PatternFilter, PatternType};
 use ottla_client::{Admin, BrokerError};
 
-use crate::connect::{Properties, admin_for};
+use crate::connect::{Properties, admin_for_brokers_or_controllers};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 use selection::{
     AclEntries, AclEntry, AclsByResource, ResourcePattern, patterns, principals, requested_acls,
 };
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
-    with_argument(
+    option_with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
+    option_with_argument(
         "bootstrap-controller",
         "controller to connect to",
         "The controllers to connect to.",
     ),
     OptionSpec {
         name: "command-config",
-        argument: Argument::Optional("command-config"),
+        argument: ArgumentKind::Optional("command-config"),
         about: "A properties file with admin client configs.",
     },
     flag("add", "Add ACLs."),
     flag("remove", "Remove ACLs."),
     flag("list", "List the ACLs of the given resources, or of all resources."),
-    with_argument("topic", "topic", "A topic; * means all topics."),
+    option_with_argument("topic", "topic", "A topic; * means all topics."),
     flag("cluster", "The cluster resource."),
-    with_argument("group", "group", "A consumer group; * means all groups."),
-    with_argument(
+    option_with_argument("group", "group", "A consumer group; * means all groups."),
+    option_with_argument(
         "transactional-id",
         "transactional-id",
         "A transactional id; * means all transactional ids.",
     ),
-    with_argument(
+    option_with_argument(
         "delegation-token",
         "delegation-token",
         "A delegation token; * means all tokens.",
     ),
-    with_argument(
+    option_with_argument(
         "user-principal",
         "user-principal",
         "A user on whose behalf others may create or describe delegation tokens.",
     ),
-    with_argument(
+    option_with_argument(
         "resource-pattern-type",
         "ANY|MATCH|LITERAL|PREFIXED",
         "How resource names are matched. An ACL is LITERAL (the default) or PREFIXED. With --list and --remove, \
          ANY selects ACLs of either type with exactly this name, and MATCH selects every ACL that applies to the \
          resource: use it with care when removing.",
     ),
-    with_argument(
+    option_with_argument(
         "operation",
         "String",
         "The operation to allow or deny: All (the default), Read, Write, Create, Delete, Alter, Describe, \
          ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens.",
     ),
-    with_argument(
+    option_with_argument(
         "allow-principal",
         "allow-principal",
         "The principal to allow, such as User:alice; User:* means all users.",
     ),
-    with_argument(
+    option_with_argument(
         "deny-principal",
         "deny-principal",
         "The principal to deny. Deny takes precedence over allow.",
     ),
-    with_argument(
+    option_with_argument(
         "allow-host",
         "allow-host",
         "The host from which access is allowed; all hosts by default.",
     ),
-    with_argument(
+    option_with_argument(
         "deny-host",
         "deny-host",
         "The host from which access is denied; all hosts by default.",
     ),
     OptionSpec {
         name: "principal",
-        argument: Argument::Optional("principal"),
+        argument: ArgumentKind::Optional("principal"),
         about: "List only the ACLs of this principal; may be repeated.",
     },
     flag("producer", "Shorthand for a producer's ACLs: Write, Describe and Create on the topic."),
@@ -102,7 +102,7 @@ const ACTIONS: [&str; 3] = ["add", "remove", "list"];
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    help_or_version(&options, "This tool helps to manage acls on kafka.")?;
+    handle_help_or_version(&options, "This tool helps to manage acls on kafka.")?;
     check_options(&options).map_err(EarlyExit::Usage)?;
     execute(&options).await.map_err(|exit| {
         exit.catch(|message, _| {
@@ -155,7 +155,8 @@ async fn execute(options: &Options) -> ToolResult<()> {
     let controllers = options.has("bootstrap-controller");
     let brokers = options.value("bootstrap-server")?;
     let bootstrap = brokers.or(options.value("bootstrap-controller")?).unwrap_or_default();
-    let admin = admin_for(bootstrap, controllers, &properties, "adminclient-1")?;
+    let admin =
+        admin_for_brokers_or_controllers(bootstrap, controllers, &properties, "adminclient-1")?;
     match options.first_present(&ACTIONS) {
         Some("add") => add(&admin, options).await,
         Some("remove") => remove(&admin, options).await,

@@ -7,29 +7,29 @@ use ottla_protocol::{ApiKey, ApiVersionsResponse};
 
 use crate::connect::{Properties, client};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{OptionSpec, Options, option_with_argument};
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
-    with_argument("command-config", "file", "A properties file with client configs."),
+    option_with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
+    option_with_argument("command-config", "file", "A properties file with client configs."),
 ];
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, "This tool helps to retrieve broker version information.")?;
+    handle_help_or_version(&options, "This tool helps to retrieve broker version information.")?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let client = client(bootstrap, &properties, "admin-1")?;
     let metadata = client.metadata(Some(&[]), false).await;
-    let mut nodes = metadata.map_err(|_| metadata_failed(&client))?.brokers;
+    let mut nodes = metadata.map_err(|_| metadata_failure_exception(&client))?.brokers;
     nodes.sort_by_key(|node| node.id);
     for node in nodes {
         let rack = node.rack.as_deref().unwrap_or("null");
         let id = node.id;
-        let versions = match client.node(id).await {
+        let versions = match client.connect_to_broker(id).await {
             Ok(connection) => format_api_versions(connection.api_versions()),
             Err(error) => format!("ERROR: {error}"),
         };
@@ -41,7 +41,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     Ok(())
 }
 
-fn metadata_failed(client: &Client) -> EarlyExit {
+fn metadata_failure_exception(client: &Client) -> EarlyExit {
     let format_node = |(index, address): (usize, &HostPort)| {
         format!("{address} (id: -{} rack: null isFenced: false)", index + 1)
     };

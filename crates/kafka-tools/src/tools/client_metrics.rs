@@ -4,35 +4,35 @@ use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceTyp
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::java::hash_order;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::sort_in_hash_map_order;
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("command-config", "file", "A properties file with admin client configs."),
+    option_with_argument("command-config", "file", "A properties file with admin client configs."),
     flag("alter", "Create or alter a subscription."),
     flag("delete", "Delete a subscription."),
     flag("describe", "Show the configs of one subscription, or of all subscriptions."),
     flag("list", "List the subscriptions."),
-    with_argument("name", "name", "The name of the subscription."),
+    option_with_argument("name", "name", "The name of the subscription."),
     flag("generate-name", "Give the subscription a random name."),
-    with_argument(
+    option_with_argument(
         "interval",
         "push interval",
         "The push interval in milliseconds; empty resets it to the default.",
     ),
-    with_argument(
+    option_with_argument(
         "match",
         "k1=v1,k2=v2",
         "Selects the clients that push metrics, such as client_id=billing.*",
     ),
-    with_argument("metrics", "m1,m2", "Name prefixes of the metrics to collect."),
+    option_with_argument("metrics", "m1,m2", "Name prefixes of the metrics to collect."),
 ];
 
 /// Each option and the config that it sets.
@@ -41,7 +41,7 @@ const CONFIGS: [(&str, &str); 3] =
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to manipulate and describe client metrics configurations.",
     )?;
@@ -136,7 +136,7 @@ async fn list_or_describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     for resource in resources {
         print_line(&format!("Client metrics configs for {} are:", resource.name));
         let mut configs = admin.describe_configs(&resource, None, false).await?;
-        hash_order(&mut configs, 16, |config| &config.name);
+        sort_in_hash_map_order(&mut configs, 16, |config| &config.name);
         for config in configs {
             print_line(&format!("  {}={}", config.name, config.value.as_deref().unwrap_or("null")));
         }

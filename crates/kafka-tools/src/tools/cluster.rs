@@ -4,20 +4,22 @@ use ottla_client::Admin;
 use ottla_types::{ErrorCode, NodeId};
 
 use crate::argparse4j::{
-    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, integer_argument, required,
+    string_argument,
 };
-use crate::connect::{Properties, admin, describe_cluster, nodes};
+use crate::connect::{Properties, admin, describe_cluster, list_nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
-const SERVER: Argument = text(&["--bootstrap-server", "-b"], "The brokers to connect to.");
+const SERVER: Argument =
+    string_argument(&["--bootstrap-server", "-b"], "The brokers to connect to.");
 const CONTROLLER: Argument =
-    text(&["--bootstrap-controller", "-C"], "The controllers to connect to.");
-const CONFIG: Argument = text(&["--config"], "Deprecated: use --command-config.");
+    string_argument(&["--bootstrap-controller", "-C"], "The controllers to connect to.");
+const CONFIG: Argument = string_argument(&["--config"], "Deprecated: use --command-config.");
 const COMMAND_CONFIG: Argument =
-    text(&["--command-config", "-c"], "A properties file with admin client configs.");
+    string_argument(&["--command-config", "-c"], "A properties file with admin client configs.");
 const FENCED: Argument = flag(&["--include-fenced-brokers"], "Also list fenced brokers.");
-const ID: Argument = required(number(&["--id", "-i"], "The broker to unregister."));
+const ID: Argument = required(integer_argument(&["--id", "-i"], "The broker to unregister."));
 
 const fn command(
     name: &'static str,
@@ -58,7 +60,7 @@ const GRAMMAR: Grammar = Grammar {
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
         ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
-        invalid => GRAMMAR.exit(invalid),
+        invalid => GRAMMAR.early_exit_for(invalid),
     })?;
     if args.has("config") && args.has("command-config") {
         return Err(EarlyExit::fail_with_stderr(
@@ -98,7 +100,7 @@ async fn unregister(admin: &Admin, args: &ParsedArgs, controllers: bool) -> Tool
         describe_cluster(admin, controllers).await?;
         let unknown = || {
             let text = format!("Broker ID {raw_id} is not currently registered");
-            EarlyExit::kafka(ErrorCode::BrokerIdNotRegistered, text)
+            EarlyExit::from_error_code(ErrorCode::BrokerIdNotRegistered, text)
         };
         let id = NodeId::from_wire(raw_id).ok_or_else(unknown)?;
         Ok(admin.unregister_broker(id).await?)
@@ -121,7 +123,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
         ));
     }
-    let mut nodes = match nodes(admin, controllers).await {
+    let mut nodes = match list_nodes(admin, controllers).await {
         Ok(nodes) => nodes,
         Err(exit) if exit.has_error_code(ErrorCode::UnsupportedVersion) => {
             return Err(exit.catch(|message, _| EarlyExit::success(message)));

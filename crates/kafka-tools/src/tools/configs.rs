@@ -9,20 +9,20 @@ use std::net::ToSocketAddrs;
 
 use ottla_client::{QuotaMatch, QuotaType, ResourceType};
 
-use crate::connect::{Properties, admin_for};
+use crate::connect::{Properties, admin_for_brokers_or_controllers};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
-    with_argument(
+    option_with_argument("bootstrap-server", "server to connect to", "The brokers to connect to."),
+    option_with_argument(
         "bootstrap-controller",
         "controller to connect to",
         "The controllers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
@@ -30,39 +30,47 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("alter", "Alter the configs of an entity."),
     flag("describe", "Show the configs of an entity, or of all entities of a type."),
     flag("all", "Show all configs, not only dynamic ones."),
-    with_argument(
+    option_with_argument(
         "entity-type",
         "String",
         "topics, clients, users, brokers, broker-loggers, ips, client-metrics or groups.",
     ),
-    with_argument("entity-name", "String", "The entity's name or id; give one per entity type."),
+    option_with_argument(
+        "entity-name",
+        "String",
+        "The entity's name or id; give one per entity type.",
+    ),
     flag(
         "entity-default",
         "Select the default entity instead of a name; for clients, users, brokers or ips.",
     ),
-    with_argument(
+    option_with_argument(
         "add-config",
         "String",
         "Configs to set, as k1=v1,k2=[v1,v2],k3=v3; `ottla config keys` lists the available keys.",
     ),
-    with_argument("add-config-file", "String", "A properties file with configs to set."),
-    with_argument("delete-config", "String", "Comma-separated config keys to delete."),
-    with_argument("topic", "String", "The topic name."),
-    with_argument("client", "String", "The client id."),
+    option_with_argument("add-config-file", "String", "A properties file with configs to set."),
+    option_with_argument("delete-config", "String", "Comma-separated config keys to delete."),
+    option_with_argument("topic", "String", "The topic name."),
+    option_with_argument("client", "String", "The client id."),
     flag("client-defaults", "The defaults for all clients."),
-    with_argument("user", "String", "The user's principal name."),
+    option_with_argument("user", "String", "The user's principal name."),
     flag("user-defaults", "The defaults for all users."),
-    with_argument("broker", "String", "The broker id."),
+    option_with_argument("broker", "String", "The broker id."),
     flag("broker-defaults", "The defaults for all brokers."),
-    with_argument(
+    option_with_argument(
         "broker-logger",
         "String",
         "The id of the broker whose loggers to describe or alter.",
     ),
     flag("ip-defaults", "The defaults for all IP addresses."),
-    with_argument("ip", "String", "The IP address."),
-    with_argument("group", "String", "The group id."),
-    with_argument("client-metrics", "String", "The name of the client metrics subscription."),
+    option_with_argument("ip", "String", "The IP address."),
+    option_with_argument("group", "String", "The group id."),
+    option_with_argument(
+        "client-metrics",
+        "String",
+        "The name of the client metrics subscription.",
+    ),
 ];
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
@@ -139,13 +147,14 @@ fn redact_secrets(arguments: &[String]) -> String {
 
 async fn execute(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, ABOUT)?;
+    handle_help_or_version(&options, ABOUT)?;
     let entities = parse_entities(&options)?;
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let server = options.value("bootstrap-server")?;
     let controllers = server.is_none();
     let server = server.or(options.value("bootstrap-controller")?).unwrap_or_default();
-    let admin = admin_for(server, controllers, &properties, "adminclient-1")?;
+    let admin =
+        admin_for_brokers_or_controllers(server, controllers, &properties, "adminclient-1")?;
     if options.has("alter") {
         if entities.types.len() != entities.names.len() {
             return Err(EarlyExit::illegal_argument(
@@ -179,7 +188,7 @@ impl Entities {
     fn names(options: &Options) -> ToolResult<Vec<String>> {
         let mut entity_names = options.values("entity-name").into_iter();
         let mut names: Vec<String> = Vec::new();
-        for name in options.in_order(&["entity-name", "entity-default"]) {
+        for name in options.present_in_order(&["entity-name", "entity-default"]) {
             let name = if name == "entity-name" { entity_names.next() } else { None };
             names.push(name.unwrap_or_default().to_owned());
         }

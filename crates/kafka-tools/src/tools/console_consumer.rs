@@ -20,79 +20,95 @@ use tokio::time::Instant;
 
 use crate::connect::{Properties, client};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_bytes, print_error, print_line};
 use formatter::Formatter;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("topic", "String: topic", "The topic to consume from."),
-    with_argument(
+    option_with_argument("topic", "String: topic", "The topic to consume from."),
+    option_with_argument(
         "include",
         "String: Java regex",
         "A regular expression that selects the topics to consume from.",
     ),
-    with_argument(
+    option_with_argument(
         "partition",
         "Integer: partition",
         "Consume only this partition, starting at its end unless --offset is given.",
     ),
-    with_argument(
+    option_with_argument(
         "offset",
         "String: consume offset",
         "The offset to start at: a number, earliest or latest.",
     ),
-    with_argument(
+    option_with_argument(
         "consumer-property",
         "String: consumer_prop",
         "(Deprecated) Use --command-property.",
     ),
-    with_argument("command-property", "String: consumer_prop", "A consumer config, as key=value."),
-    with_argument("consumer.config", "String: config file", "(Deprecated) Use --command-config."),
-    with_argument(
+    option_with_argument(
+        "command-property",
+        "String: consumer_prop",
+        "A consumer config, as key=value.",
+    ),
+    option_with_argument(
+        "consumer.config",
+        "String: config file",
+        "(Deprecated) Use --command-config.",
+    ),
+    option_with_argument(
         "command-config",
         "String: config file",
         "A properties file with consumer configs.",
     ),
-    with_argument(
+    option_with_argument(
         "formatter",
         "String: class",
         "The formatter class; only Kafka's built-in formatters are supported.",
     ),
-    with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
-    with_argument(
+    option_with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
+    option_with_argument(
         "formatter-property",
         "String: prop",
         "A formatter property, such as print.key=true or key.separator=:",
     ),
-    with_argument("formatter-config", "String: config file", "A file with formatter properties."),
+    option_with_argument(
+        "formatter-config",
+        "String: config file",
+        "A file with formatter properties.",
+    ),
     flag("from-beginning", "Start at the earliest record if there is no committed offset."),
-    with_argument(
+    option_with_argument(
         "max-messages",
         "Integer: num_messages",
         "Exit after consuming this many records.",
     ),
-    with_argument("timeout-ms", "Long: timeout_ms", "Exit if no record arrives within this time."),
+    option_with_argument(
+        "timeout-ms",
+        "Long: timeout_ms",
+        "Exit if no record arrives within this time.",
+    ),
     flag("skip-message-on-error", "Skip a record that cannot be formatted instead of exiting."),
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "String: server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "key-deserializer",
         "String: deserializer for key",
         "The deserializer class for keys.",
     ),
-    with_argument(
+    option_with_argument(
         "value-deserializer",
         "String: deserializer for values",
         "The deserializer class for values.",
     ),
     flag("enable-systest-events", "Print shutdown_complete on exit, for Kafka's system tests."),
-    with_argument("isolation-level", "String", "read_committed or read_uncommitted."),
-    with_argument("group", "String: consumer group id", "The consumer group to join."),
+    option_with_argument("isolation-level", "String", "read_committed or read_uncommitted."),
+    option_with_argument("group", "String: consumer group id", "The consumer group to join."),
 ];
 
 const KIP_848_NOTICE: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set \
@@ -101,7 +117,7 @@ const KIP_848_NOTICE: &str = "The consumer rebalance protocol (KIP-848) is produ
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to read data from Kafka topics and outputs it to standard output.",
     )?;
@@ -352,7 +368,7 @@ impl ConsoleConsumer {
         let client = client(&settings.bootstrap, &settings.properties, "console-consumer")?;
         let topics = selected_topics(settings, &client).await?;
         let Some(group) = &settings.group else {
-            return Self::standalone(settings, client, &topics, options).await;
+            return Self::open_standalone(settings, client, &topics, options).await;
         };
         let mut membership = GroupOptions::default();
         if settings.properties.get("enable.auto.commit").is_some_and(|it| it.trim() == "false") {
@@ -362,7 +378,7 @@ impl ConsoleConsumer {
         Ok(Self::Member(Box::new(member)))
     }
 
-    async fn standalone(
+    async fn open_standalone(
         settings: &ConsumerSettings,
         client: Client,
         topics: &[String],
@@ -379,7 +395,7 @@ impl ConsoleConsumer {
                 None => StartPosition::Spec(settings.reset.unwrap_or(OffsetSpec::Latest)),
             };
             if settings.partition.is_none() {
-                consumer.follow(&metadata);
+                consumer.auto_assign_new_partitions(&metadata);
             }
             for index in selected {
                 match start_position {
@@ -403,7 +419,7 @@ impl ConsoleConsumer {
         };
         match polled {
             Err(error) if is_transient(&error) => {
-                outage.wait(error, |text| print_error(&format!("WARN {text}"))).await?;
+                outage.back_off(error, |text| print_error(&format!("WARN {text}"))).await?;
                 Ok(Vec::new())
             }
             Err(error) => Err(error.into()),
@@ -457,7 +473,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
     let mut consumer = tokio::select! {
         consumer = ConsoleConsumer::open(settings) => consumer?,
         () = sleep_until_deadline(deadline) => return Ok(()),
-        code = signals.next() => return Err(EarlyExit::signal(code)),
+        code = signals.next() => return Err(EarlyExit::from_signal(code)),
     };
     let (mut result, mut in_time) = (Ok(()), true);
     let mut outage = Outage::default();
@@ -472,7 +488,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
                 break;
             }
             code = signals.next() => {
-                result = Err(EarlyExit::signal(code));
+                result = Err(EarlyExit::from_signal(code));
                 break;
             }
         };

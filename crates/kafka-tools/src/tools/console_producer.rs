@@ -17,15 +17,15 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::connect::{Properties, client, validate_bootstrap};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 use line_reader::{LineReader, stdin_lines};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("topic", "topic", "REQUIRED: the topic to produce to."),
-    with_argument(
+    option_with_argument("topic", "topic", "REQUIRED: the topic to produce to."),
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
@@ -33,44 +33,60 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("sync", "Wait for each record's acknowledgement before reading the next."),
     OptionSpec {
         name: "compression-codec",
-        argument: Argument::Optional("String: compression-codec"),
+        argument: ArgumentKind::Optional("String: compression-codec"),
         about: "The compression codec: none, gzip, snappy, lz4 or zstd; gzip if no value is given.",
     },
-    with_argument("batch-size", "Integer: size", "The batch size in bytes (batch.size)."),
-    with_argument("message-send-max-retries", "Integer", "Has no effect."),
-    with_argument("retry-backoff-ms", "Long", "Has no effect."),
-    with_argument(
+    option_with_argument("batch-size", "Integer: size", "The batch size in bytes (batch.size)."),
+    option_with_argument("message-send-max-retries", "Integer", "Has no effect."),
+    option_with_argument("retry-backoff-ms", "Long", "Has no effect."),
+    option_with_argument(
         "timeout",
         "Long: timeout_ms",
         "How long to wait for more records to fill a batch (linger.ms).",
     ),
-    with_argument("request-required-acks", "String: request required acks", "0, 1 or all (acks)."),
-    with_argument(
+    option_with_argument(
+        "request-required-acks",
+        "String: request required acks",
+        "0, 1 or all (acks).",
+    ),
+    option_with_argument(
         "request-timeout-ms",
         "Integer",
         "How long to wait for a response (request.timeout.ms).",
     ),
-    with_argument("metadata-expiry-ms", "Long", "Has no effect."),
-    with_argument("max-block-ms", "Long", "How long a send may block (max.block.ms)."),
-    with_argument("max-memory-bytes", "Long", "Has no effect."),
-    with_argument("max-partition-memory-bytes", "Integer", "(Deprecated) Use --batch-size."),
-    with_argument(
+    option_with_argument("metadata-expiry-ms", "Long", "Has no effect."),
+    option_with_argument("max-block-ms", "Long", "How long a send may block (max.block.ms)."),
+    option_with_argument("max-memory-bytes", "Long", "Has no effect."),
+    option_with_argument("max-partition-memory-bytes", "Integer", "(Deprecated) Use --batch-size."),
+    option_with_argument(
         "line-reader",
         "String: reader_class",
         "The reader class; only Kafka's LineMessageReader is supported.",
     ),
-    with_argument("socket-buffer-size", "Integer: size", "Has no effect."),
-    with_argument("property", "String: prop", "(Deprecated) Use --reader-property."),
-    with_argument("reader-property", "String: prop", "A reader property, such as parse.key=true."),
-    with_argument("reader-config", "String: config file", "A file with reader properties."),
-    with_argument(
+    option_with_argument("socket-buffer-size", "Integer: size", "Has no effect."),
+    option_with_argument("property", "String: prop", "(Deprecated) Use --reader-property."),
+    option_with_argument(
+        "reader-property",
+        "String: prop",
+        "A reader property, such as parse.key=true.",
+    ),
+    option_with_argument("reader-config", "String: config file", "A file with reader properties."),
+    option_with_argument(
         "producer-property",
         "String: producer_prop",
         "(Deprecated) Use --command-property.",
     ),
-    with_argument("command-property", "String: producer_prop", "A producer config, as key=value."),
-    with_argument("producer.config", "String: config file", "(Deprecated) Use --command-config."),
-    with_argument(
+    option_with_argument(
+        "command-property",
+        "String: producer_prop",
+        "A producer config, as key=value.",
+    ),
+    option_with_argument(
+        "producer.config",
+        "String: config file",
+        "(Deprecated) Use --command-config.",
+    ),
+    option_with_argument(
         "command-config",
         "String: config file",
         "A properties file with producer configs.",
@@ -79,7 +95,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to read data from standard input and publish it to Kafka.",
     )?;
@@ -253,7 +269,7 @@ async fn produce(setup: ProducerSettings) -> ToolResult<()> {
     let result = loop {
         let line = tokio::select! {
             line = lines.recv() => line,
-            code = signals.next() => break Err(EarlyExit::signal(code)),
+            code = signals.next() => break Err(EarlyExit::from_signal(code)),
         };
         let Some(line) = line else { break Ok(()) };
         sender.line += 1;
@@ -269,7 +285,7 @@ async fn produce(setup: ProducerSettings) -> ToolResult<()> {
     let topic = sender.setup.topic.clone();
     let result = tokio::select! {
         result = sender.finish(&client, result) => result,
-        code = signals.next() => Err(EarlyExit::signal(code)),
+        code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
     if matches!(result, Err(EarlyExit::Exception { .. })) {
         hint_missing_topics(&client, [topic.as_str()]).await;

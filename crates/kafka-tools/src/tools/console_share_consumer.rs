@@ -13,18 +13,18 @@ use super::console_consumer::{
 };
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_bytes, print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "String: server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("topic", "String: topic", "The topic to consume from."),
-    with_argument(
+    option_with_argument("topic", "String: topic", "The topic to consume from."),
+    option_with_argument(
         "group",
         "String: share group id",
         "The share group to join; console-share-consumer by default.",
@@ -32,46 +32,58 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("reject", "Reject the records instead of accepting them."),
     flag("release", "Release the records for redelivery instead of accepting them."),
     flag("reject-message-on-error", "Reject a record that cannot be formatted instead of exiting."),
-    with_argument(
+    option_with_argument(
         "max-messages",
         "Integer: num_messages",
         "Exit after consuming this many records.",
     ),
-    with_argument(
+    option_with_argument(
         "timeout-ms",
         "Integer: timeout_ms",
         "Exit if no record arrives within this time.",
     ),
-    with_argument("command-property", "String: consumer_prop", "A consumer config, as key=value."),
-    with_argument(
+    option_with_argument(
+        "command-property",
+        "String: consumer_prop",
+        "A consumer config, as key=value.",
+    ),
+    option_with_argument(
         "consumer-property",
         "String: consumer_prop",
         "(Deprecated) Use --command-property.",
     ),
-    with_argument(
+    option_with_argument(
         "command-config",
         "String: config file",
         "A properties file with consumer configs.",
     ),
-    with_argument("consumer-config", "String: config file", "(Deprecated) Use --command-config."),
-    with_argument(
+    option_with_argument(
+        "consumer-config",
+        "String: config file",
+        "(Deprecated) Use --command-config.",
+    ),
+    option_with_argument(
         "formatter",
         "String: class",
         "The formatter class; only Kafka's built-in formatters are supported.",
     ),
-    with_argument(
+    option_with_argument(
         "formatter-property",
         "String: prop",
         "A formatter property, such as print.delivery=true.",
     ),
-    with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
-    with_argument("formatter-config", "String: config file", "A file with formatter properties."),
-    with_argument(
+    option_with_argument("property", "String: prop", "(Deprecated) Use --formatter-property."),
+    option_with_argument(
+        "formatter-config",
+        "String: config file",
+        "A file with formatter properties.",
+    ),
+    option_with_argument(
         "key-deserializer",
         "String: deserializer for keys",
         "The deserializer class for keys.",
     ),
-    with_argument(
+    option_with_argument(
         "value-deserializer",
         "String: deserializer for values",
         "The deserializer class for values.",
@@ -81,7 +93,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
     )?;
@@ -146,7 +158,7 @@ async fn consume(
             biased;
             records = member.poll(POLL_TIMEOUT) => records?,
             () = sleep_until_deadline(idle_timeout.map(|it| last_received + it)) => break,
-            code = signals.next() => return Err(EarlyExit::signal(code)),
+            code = signals.next() => return Err(EarlyExit::from_signal(code)),
         };
         for it in records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
         {

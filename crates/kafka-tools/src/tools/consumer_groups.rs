@@ -12,27 +12,27 @@ use ottla_types::{ErrorCode, PartitionIndex};
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, default_message, option_exception};
-use crate::help_or_version;
-use crate::java::hash_order;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::sort_in_hash_map_order;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{capitalized, print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("group", "group id", "The consumer group; may be repeated."),
-    with_argument("topic", "topic", "A topic, or topic:0,1 for some of its partitions."),
+    option_with_argument("group", "group id", "The consumer group; may be repeated."),
+    option_with_argument("topic", "topic", "A topic, or topic:0,1 for some of its partitions."),
     flag("all-topics", "Apply to all topics for which the group has committed offsets."),
     flag("list", "List the groups."),
     flag("describe", "Describe groups and show their lag."),
     flag("all-groups", "Apply to all groups."),
     flag("delete", "Delete groups and their offsets."),
-    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
-    with_argument(
+    option_with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
@@ -42,18 +42,18 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("dry-run", "With --reset-offsets: show the new offsets without committing them."),
     flag("execute", "With --reset-offsets: commit the new offsets."),
     flag("export", "With --reset-offsets: print CSV."),
-    with_argument("to-offset", "offset", "Reset to this offset."),
-    with_argument(
+    option_with_argument("to-offset", "offset", "Reset to this offset."),
+    option_with_argument(
         "from-file",
         "path to CSV file",
         "Reset to the offsets in a CSV file, in the format of --export.",
     ),
-    with_argument(
+    option_with_argument(
         "to-datetime",
         "datetime",
         "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
     ),
-    with_argument(
+    option_with_argument(
         "by-duration",
         "duration",
         "Reset to the offsets at this duration before now: PnDTnHnMnS",
@@ -61,7 +61,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("to-earliest", "Reset to the earliest offset."),
     flag("to-latest", "Reset to the latest offset."),
     flag("to-current", "Reset to the current offset."),
-    with_argument(
+    option_with_argument(
         "shift-by",
         "number-of-offsets",
         "Shift the offsets by this amount, which may be negative.",
@@ -71,15 +71,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("offsets", "With --describe: show the offsets (the default)."),
     OptionSpec {
         name: "state",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
     OptionSpec {
         name: "type",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "With --list: show group types, or list only groups of the given types.",
     },
-    with_argument(
+    option_with_argument(
         "validate-regex",
         "regex",
         "Check whether a regular expression is valid RE2 syntax.",
@@ -153,7 +153,7 @@ pub(super) fn check_options_match_action(options: Options) -> Result<Options, St
 }
 
 fn check_options(options: &Options) -> ToolResult<()> {
-    help_or_version(
+    handle_help_or_version(
         options,
         "This tool helps to list all consumer groups, describe a consumer group, delete consumer \
          group info, or reset consumer group offsets.",
@@ -196,7 +196,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
         if no_group {
             return missing_group("reset-offsets");
         }
-        at_most_one(options, &RESET_SCENARIOS)?;
+        check_at_most_one(options, &RESET_SCENARIOS)?;
     }
     options.check_mutually_exclusive("group", &["all-groups"])?;
     options.check_mutually_exclusive("group", &["list"])?;
@@ -217,7 +217,7 @@ pub(super) fn check_describe(options: &Options) -> Result<(), String> {
 }
 
 /// Fails if more than one of these options is given.
-pub(super) fn at_most_one(options: &Options, names: &[&str]) -> Result<(), String> {
+pub(super) fn check_at_most_one(options: &Options, names: &[&str]) -> Result<(), String> {
     names.iter().try_for_each(|name| {
         options.check_mutually_exclusive(
             name,
@@ -284,7 +284,7 @@ async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>, ClientError
     let mut groups = admin.list_groups().await?;
     groups.retain(|group| ["", "consumer"].contains(&group.protocol_type.as_str()));
     groups.retain(|group| !["share", "streams"].contains(&group.kind.to_lowercase().as_str()));
-    hash_order(&mut groups, 16, |group| &group.id);
+    sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
     Ok(groups)
 }
 
@@ -301,7 +301,7 @@ async fn distinct_selected_groups(admin: &Admin, options: &Options) -> ToolResul
     let mut groups = selected_groups(admin, options).await?;
     let mut seen = HashSet::new();
     groups.retain(|group| seen.insert(group.clone()));
-    hash_order(&mut groups, 16, |group| group);
+    sort_in_hash_map_order(&mut groups, 16, |group| group);
     Ok(groups)
 }
 

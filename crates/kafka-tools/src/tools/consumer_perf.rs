@@ -7,38 +7,42 @@ use ottla_client::GroupConsumer;
 
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
+use crate::handle_help_or_version;
 use crate::java_time::{format_local, now, to_strftime};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_line, print_metrics};
 
 pub(crate) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
-    with_argument("topic", "topic", "The topic to consume from."),
-    with_argument(
+    option_with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
+    option_with_argument("topic", "topic", "The topic to consume from."),
+    option_with_argument(
         "include",
         "expression",
         "A regular expression that selects the topics to consume from.",
     ),
-    with_argument("num-records", "count", "Exit after consuming this many records."),
-    with_argument("messages", "count", "(Deprecated) Use --num-records."),
-    with_argument("group", "id", "The group to join; a new group by default."),
-    with_argument(
+    option_with_argument("num-records", "count", "Exit after consuming this many records."),
+    option_with_argument("messages", "count", "(Deprecated) Use --num-records."),
+    option_with_argument("group", "id", "The group to join; a new group by default."),
+    option_with_argument(
         "fetch-size",
         "bytes",
         "Maximum bytes per partition in a fetch; 1048576 by default.",
     ),
-    with_argument("socket-buffer-size", "bytes", "Has no effect."),
-    with_argument("command-property", "key=value", "A consumer config."),
-    with_argument("command-config", "file", "A properties file with consumer configs."),
-    with_argument("consumer.config", "file", "(Deprecated) Use --command-config."),
-    with_argument("timeout", "ms", "Exit if no record arrives within this time; 10000 by default."),
-    with_argument(
+    option_with_argument("socket-buffer-size", "bytes", "Has no effect."),
+    option_with_argument("command-property", "key=value", "A consumer config."),
+    option_with_argument("command-config", "file", "A properties file with consumer configs."),
+    option_with_argument("consumer.config", "file", "(Deprecated) Use --command-config."),
+    option_with_argument(
+        "timeout",
+        "ms",
+        "Exit if no record arrives within this time; 10000 by default.",
+    ),
+    option_with_argument(
         "reporting-interval",
         "ms",
         "The interval of --show-detailed-stats; 5000 by default.",
     ),
-    with_argument(
+    option_with_argument(
         "date-format",
         "pattern",
         "The timestamp format, as a Java SimpleDateFormat pattern.",
@@ -81,7 +85,7 @@ impl Totals {
 
 pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, "This tool is used to verify the consumer performance.")?;
+    handle_help_or_version(&options, "This tool is used to verify the consumer performance.")?;
     let (mut consumer, client_id) = new_consumer(&options)?;
     let num_records: u64 =
         options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();

@@ -13,10 +13,10 @@ use ottla_protocol::{
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
-use crate::help_or_version;
+use crate::handle_help_or_version;
 use crate::java::format_list;
 use crate::java_time::format_local;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
 const OWNER: &str = "owner-principal";
@@ -26,8 +26,8 @@ const RENEW_PERIOD: &str = "renew-time-period";
 const EXPIRY_PERIOD: &str = "expiry-time-period";
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "String", "REQUIRED: the brokers to connect to."),
-    with_argument(
+    option_with_argument("bootstrap-server", "String", "REQUIRED: the brokers to connect to."),
+    option_with_argument(
         "command-config",
         "String",
         "REQUIRED: a properties file with the client's authentication configs.",
@@ -39,24 +39,24 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "describe",
         "Show the tokens that you are authorized to describe, or those of --owner-principal.",
     ),
-    with_argument(OWNER, "String", "The owner, as User:NAME."),
-    with_argument(RENEWER, "String", "A user who may renew the token, as User:NAME."),
-    with_argument(
+    option_with_argument(OWNER, "String", "The owner, as User:NAME."),
+    option_with_argument(RENEWER, "String", "A user who may renew the token, as User:NAME."),
+    option_with_argument(
         MAX_LIFETIME,
         "Long",
         "The maximum lifetime in milliseconds, including renewals; -1 uses the broker's limit.",
     ),
-    with_argument(
+    option_with_argument(
         RENEW_PERIOD,
         "Long",
         "The new expiry time in milliseconds from now; -1 uses the broker's default.",
     ),
-    with_argument(
+    option_with_argument(
         EXPIRY_PERIOD,
         "Long",
         "The new expiry time in milliseconds from now; -1 expires the token immediately.",
     ),
-    with_argument("hmac", "String", "The token's HMAC, in base64."),
+    option_with_argument("hmac", "String", "The token's HMAC, in base64."),
 ];
 
 /// Each action with its required and its disallowed options.
@@ -69,7 +69,7 @@ const ACTIONS: [(&str, &[&str], &[&str]); 4] = [
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to create, renew, expire, or describe delegation tokens.",
     )?;

@@ -7,26 +7,26 @@ use serde_json::Value;
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::java::{hash_order_by, partition_hash};
-use crate::joptsimple::{OptionSpec, Options, with_argument};
+use crate::handle_help_or_version;
+use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::joptsimple::{OptionSpec, Options, option_with_argument};
 use crate::json_file::{FileError, JsonFile};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server(s) to use for bootstrapping",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "offset-json-file",
         "Offset json file path",
         "REQUIRED: a file such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \
          \"offset\": 1}], \"version\": 1}; the records before each offset are deleted.",
     ),
-    with_argument(
+    option_with_argument(
         "command-config",
         "command config property file path",
         "A properties file with admin client configs.",
@@ -41,7 +41,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 async fn delete(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool helps to delete records of the given partitions down to the specified offset.",
     )?;
@@ -88,7 +88,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
             results.push((topic.clone(), index, line(index, outcome)));
         }
     }
-    hash_order_by(&mut results, 16, |(topic, index, _)| partition_hash(topic, *index));
+    sort_in_hash_map_order_by(&mut results, 16, |(topic, index, _)| partition_hash(topic, *index));
     print_line("Records delete operation completed:");
     results.iter().for_each(|(_, _, line)| print_line(line));
     hint_missing_topics(admin.client(), failed_topics.iter().map(String::as_str)).await;

@@ -13,10 +13,10 @@ use ottla_codec::Reader;
 use ottla_schema::{JsonStyle, Table};
 use serde_json::Value;
 
-use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught};
-use crate::help_or_version;
-use crate::java::hash_order;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught_exception};
+use crate::handle_help_or_version;
+use crate::java::sort_in_hash_map_order;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_error, print_line};
 use records::DumpOptions;
 
@@ -26,22 +26,26 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "deep-iteration",
         "Print records as well as batches; implied by --print-data-log and the decoders.",
     ),
-    with_argument("files", "file1, file2, ...", "REQUIRED: comma-separated log and index files."),
+    option_with_argument(
+        "files",
+        "file1, file2, ...",
+        "REQUIRED: comma-separated log and index files.",
+    ),
     flag(
         "index-sanity-check",
         "Skip dumping and verifying index entries. Checks nothing: any readable index passes.",
     ),
     OptionSpec {
         name: "key-decoder-class",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "The key decoder: one of Kafka's built-in decoders; StringDecoder by default.",
     },
-    with_argument(
+    option_with_argument(
         "max-bytes",
         "Integer: size",
         "The maximum number of bytes to read from each log file.",
     ),
-    with_argument("max-message-size", "Integer: size", "The size of the largest batch."),
+    option_with_argument("max-message-size", "Integer: size", "The size of the largest batch."),
     flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
     flag("print-data-log", "Print keys and values; implied by the decoders."),
     flag("remote-log-metadata-decoder", "Not supported: Ottla has no tiered storage."),
@@ -50,7 +54,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
     OptionSpec {
         name: "value-decoder-class",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "The value decoder; see --key-decoder-class.",
     },
     flag("verify-index-only", "Verify indexes without printing their entries."),
@@ -63,7 +67,7 @@ const ABOUT: &str = "This tool helps to parse a log file and dump its contents t
 
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
-    help_or_version(&options, ABOUT)?;
+    handle_help_or_version(&options, ABOUT)?;
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
     if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
         return Err(EarlyExit::fail_with_stderr(format!(
@@ -103,9 +107,11 @@ pub(super) fn read_file(path: &Path) -> ToolResult<Bytes> {
         Ok(bytes) => Ok(bytes.into()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let name = path.display().to_string();
-            Err(uncaught("java.nio.file.NoSuchFileException", &name))
+            Err(uncaught_exception("java.nio.file.NoSuchFileException", &name))
         }
-        Err(error) => Err(uncaught("java.io.IOException", &format!("{}: {error}", path.display()))),
+        Err(error) => {
+            Err(uncaught_exception("java.io.IOException", &format!("{}: {error}", path.display())))
+        }
     }
 }
 
@@ -113,8 +119,12 @@ pub(super) fn read_file(path: &Path) -> ToolResult<Bytes> {
 pub(super) fn parse_base_offset(path: &Path) -> ToolResult<i64> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let stem = name.split('.').next().unwrap_or_default();
-    let format_error =
-        |_| uncaught("java.lang.NumberFormatException", &format!("For input string: \"{stem}\""));
+    let format_error = |_| {
+        uncaught_exception(
+            "java.lang.NumberFormatException",
+            &format!("For input string: \"{stem}\""),
+        )
+    };
     stem.parse().map_err(format_error)
 }
 
@@ -124,7 +134,7 @@ pub(super) fn absolute_path(path: &Path) -> PathBuf {
 }
 
 /// The absolute path of another file of the same segment, such as the `.log` file for an `.index` file.
-fn sibling(path: &Path, extension: &str) -> PathBuf {
+fn sibling_file_path(path: &Path, extension: &str) -> PathBuf {
     absolute_path(path).with_extension(extension)
 }
 
@@ -132,7 +142,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     let base = parse_base_offset(path)?;
     let max = options.number::<i32>("max-message-size").map_err(|text| option_exception(&text))?;
     let max = usize::try_from(max.unwrap_or(5 * 1024 * 1024)).unwrap_or(0);
-    let log = read_file(&sibling(path, "log"))?;
+    let log = read_file(&sibling_file_path(path, "log"))?;
     let entries = index_entries(&read_file(path)?, FileKind::Index);
     let name = path.display();
     if entries.is_empty() {
@@ -157,7 +167,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
         let Some((_, last)) =
             batch_summaries(&Bytes::copy_from_slice(batch), true).into_iter().next()
         else {
-            return Err(uncaught(
+            return Err(uncaught_exception(
                 "java.util.NoSuchElementException",
                 "no record batch at the indexed position",
             ));
@@ -190,8 +200,8 @@ fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<(i64, i64)> {
 
 fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
     let base = parse_base_offset(path)?;
-    let log = read_file(&sibling(path, "log"))?;
-    let offsets = fs::read(sibling(path, "index")).unwrap_or_default();
+    let log = read_file(&sibling_file_path(path, "log"))?;
+    let offsets = fs::read(sibling_file_path(path, "index")).unwrap_or_default();
     let offsets = index_entries(&offsets, FileKind::Index);
     let times = index_entries(&read_file(path)?, FileKind::TimeIndex);
     if options.has("index-sanity-check") {
@@ -339,13 +349,13 @@ impl DumpErrors {
         ] {
             let mut matching: Vec<_> =
                 self.indexes.iter().filter(|(kind, ..)| *kind == title).collect();
-            hash_order(&mut matching, 16, |(_, name, _)| name);
+            sort_in_hash_map_order(&mut matching, 16, |(_, name, _)| name);
             for (_, name, lines) in matching {
                 print_error(&format!("{title}{name}"));
                 lines.iter().for_each(|line| print_error(line));
             }
         }
-        hash_order(&mut self.gaps, 16, |(name, _)| name);
+        sort_in_hash_map_order(&mut self.gaps, 16, |(name, _)| name);
         for (name, lines) in self.gaps {
             print_error(&format!("Non-consecutive offsets in {name}"));
             lines.iter().for_each(|line| print_error(line));

@@ -8,27 +8,27 @@ use ottla_client::{Admin, Client, Consumer, NewTopic, OffsetSpec, OutgoingRecord
 
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{OptionSpec, Options, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{OptionSpec, Options, option_with_argument};
 use crate::latencies::LatencyHistogram;
 use crate::output::print_line;
 
 /// The tool's options. The first six may also be given as positional arguments, in this order.
 pub(crate) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
-    with_argument(
+    option_with_argument("bootstrap-server", "brokers", "The brokers to connect to."),
+    option_with_argument(
         "topic",
         "topic",
         "A topic that no other client writes to; created if it does not exist.",
     ),
-    with_argument("num-records", "count", "The number of records to send."),
-    with_argument("producer-acks", "acks", "1 or all."),
-    with_argument("record-size", "bytes", "The size of each record value."),
-    with_argument("command-config", "file", "A properties file with client configs."),
-    with_argument("record-key-size", "bytes", "The size of each record key."),
-    with_argument("num-headers", "count", "The number of headers per record."),
-    with_argument("record-header-key-size", "bytes", "The size of each header key."),
-    with_argument(
+    option_with_argument("num-records", "count", "The number of records to send."),
+    option_with_argument("producer-acks", "acks", "1 or all."),
+    option_with_argument("record-size", "bytes", "The size of each record value."),
+    option_with_argument("command-config", "file", "A properties file with client configs."),
+    option_with_argument("record-key-size", "bytes", "The size of each record key."),
+    option_with_argument("num-headers", "count", "The number of headers per record."),
+    option_with_argument("record-header-key-size", "bytes", "The size of each header key."),
+    option_with_argument(
         "record-header-size",
         "bytes",
         "The size of each header value; -1 for a null value.",
@@ -39,7 +39,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, &positional_to_named(arguments)?)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.",
     )?;

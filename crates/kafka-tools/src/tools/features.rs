@@ -6,18 +6,20 @@ use ottla_protocol::ApiVersionsResponse;
 use ottla_types::NodeId;
 
 use crate::argparse4j::{
-    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, integer_argument, required,
+    string_argument,
 };
-use crate::connect::{Properties, admin, describe_cluster, nodes};
+use crate::connect::{Properties, admin, describe_cluster, list_nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::feature_levels::{self, UnknownDependency};
-use crate::java::hash_order;
+use crate::java::sort_in_hash_map_order;
 use crate::output::print_line;
 
-const METADATA: Argument = text(&["--metadata"], "The metadata version; deprecated.");
-const RELEASE: Argument = text(&["--release-version"], "Use the feature levels of this release.");
+const METADATA: Argument = string_argument(&["--metadata"], "The metadata version; deprecated.");
+const RELEASE: Argument =
+    string_argument(&["--release-version"], "Use the feature levels of this release.");
 const FEATURE: Argument =
-    text(&["--feature"], "A feature level, as feature=level; may be repeated.");
+    string_argument(&["--feature"], "A feature level, as feature=level; may be repeated.");
 const DRY_RUN: Argument = flag(&["--dry-run"], "Validate the change without applying it.");
 const UNSAFE: Argument = flag(&["--unsafe"], "Downgrade even if metadata may be lost.");
 
@@ -34,9 +36,9 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-features",
         about: "This tool manages feature flags in Kafka.",
         arguments: &[
-            text(&["--bootstrap-server"], "The brokers to connect to."),
-            text(&["--bootstrap-controller"], "The controllers to connect to."),
-            text(&["--command-config"], "A properties file with admin client configs."),
+            string_argument(&["--bootstrap-server"], "The brokers to connect to."),
+            string_argument(&["--bootstrap-controller"], "The controllers to connect to."),
+            string_argument(&["--command-config"], "A properties file with admin client configs."),
         ],
         exclusive: &["bootstrap-server", "bootstrap-controller"],
         one_required: false,
@@ -45,7 +47,7 @@ const GRAMMAR: Grammar = Grammar {
         command(
             "describe",
             "Show the supported and finalized feature levels.",
-            &[number(&["--node-id"], "The node to query.")],
+            &[integer_argument(&["--node-id"], "The node to query.")],
         ),
         command("upgrade", "Upgrade feature levels.", &[METADATA, RELEASE, FEATURE, DRY_RUN]),
         command(
@@ -56,7 +58,11 @@ const GRAMMAR: Grammar = Grammar {
         command(
             "disable",
             "Disable features by downgrading them to level 0.",
-            &[text(&["--feature"], "A feature to disable; may be repeated."), UNSAFE, DRY_RUN],
+            &[
+                string_argument(&["--feature"], "A feature to disable; may be repeated."),
+                UNSAFE,
+                DRY_RUN,
+            ],
         ),
         command("version-mapping", "Show the feature levels of a release.", &[RELEASE]),
         command(
@@ -157,11 +163,11 @@ async fn connect_to_node(
     node: Option<NodeId>,
     controllers: bool,
 ) -> ToolResult<Connection> {
-    let nodes = nodes(admin, controllers).await?;
+    let nodes = list_nodes(admin, controllers).await?;
     let client = admin.client();
     match node {
-        None => Ok(client.bootstrap().await?),
-        Some(id) if !controllers => Ok(client.node(id).await?),
+        None => Ok(client.connect_to_any_broker().await?),
+        Some(id) if !controllers => Ok(client.connect_to_broker(id).await?),
         Some(id) => {
             let found = nodes.into_iter().find(|node| node.id == id).ok_or_else(|| {
                 let class = "org.apache.kafka.common.errors.TimeoutException".to_owned();
@@ -227,7 +233,7 @@ impl FeatureUpdates {
             return Err(EarlyExit::fail_with_stderr("Provided feature can not be empty."));
         }
         // Use the same order as Kafka's tool, since the broker reports only the first error.
-        hash_order(updates, 16, |(name, _)| name);
+        sort_in_hash_map_order(updates, 16, |(name, _)| name);
         let levels: Vec<_> = updates.iter().map(|(name, level)| (name.as_str(), *level)).collect();
         let upgrade_type = match operation {
             "upgrade" => FeatureUpgrade::Upgrade,

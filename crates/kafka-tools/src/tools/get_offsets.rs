@@ -8,32 +8,36 @@ use ottla_types::PartitionIndex;
 
 use crate::connect::{Properties, client, validate_bootstrap};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
-use crate::help_or_version;
-use crate::java::{IncludeList, is_internal};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::{IncludeList, is_internal_topic};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "HOST1:PORT1,...,HOST3:PORT3",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "topic-partitions",
         "topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3",
         "Topic regular expressions, each with an optional partition or partition range; a range's end is exclusive.",
     ),
-    with_argument("topic", "topic", "A regular expression that selects the topics."),
-    with_argument("partitions", "partition ids", "Comma-separated partition ids."),
-    with_argument(
+    option_with_argument("topic", "topic", "A regular expression that selects the topics."),
+    option_with_argument("partitions", "partition ids", "Comma-separated partition ids."),
+    option_with_argument(
         "time",
         "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or earliest-local \
          / -5 or latest-tiered / -6 or earliest-pending-upload",
         "Get the offsets for this timestamp or special value; latest by default.",
     ),
-    with_argument("command-config", "config file", "A properties file with admin client configs."),
+    option_with_argument(
+        "command-config",
+        "config file",
+        "A properties file with admin client configs.",
+    ),
     flag("exclude-internal-topics", "Exclude internal topics."),
 ];
 
@@ -53,7 +57,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
         return Err(EarlyExit::Usage(ABOUT.to_owned()));
     }
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, ABOUT)?;
+    handle_help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
@@ -76,7 +80,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     let mut matched = false;
     for topic in client.metadata(None, false).await?.topics {
         let name = topic.name.as_str();
-        if options.has("exclude-internal-topics") && is_internal(name) {
+        if options.has("exclude-internal-topics") && is_internal_topic(name) {
             continue;
         }
         for partition in &topic.partitions {
@@ -136,7 +140,7 @@ async fn partition_offset(
         timeout_ms: 30_000,
         ..ListOffsetsRequest::default()
     };
-    let response = client.leader(topic, index).await?.send(&request).await?;
+    let response = client.connect_to_leader(topic, index).await?.send(&request).await?;
     let partition_response = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     let Some(partition_response) = partition_response else { return Ok(None) };
     check_error_code(partition_response.error_code, None)?;

@@ -5,7 +5,7 @@ use ottla_types::ErrorCode;
 
 use super::consumer_groups::{print_group_error, runtime_exception};
 use crate::early_exit::{EarlyExit, ToolResult, exception_class};
-use crate::java::hash_order;
+use crate::java::sort_in_hash_map_order;
 use crate::joptsimple::Options;
 use crate::output::{capitalized, print_line};
 
@@ -20,7 +20,7 @@ pub(super) struct GroupType {
 /// Joins the ids, each in single quotes, in the order that Kafka's tools use.
 pub(super) fn quoted_list(ids: &[String]) -> String {
     let mut ids = ids.to_vec();
-    hash_order(&mut ids, 16, |id| id);
+    sort_in_hash_map_order(&mut ids, 16, |id| id);
     Vec::from_iter(ids.iter().map(|id| format!("'{id}'"))).join(", ")
 }
 
@@ -38,7 +38,7 @@ pub(super) fn column_width<'a>(names: impl IntoIterator<Item = &'a String>) -> u
 }
 
 /// Formats a value, or a dash if it is absent.
-pub(super) fn or_dash(value: Option<impl ToString>) -> String {
+pub(super) fn format_or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |it| it.to_string())
 }
 
@@ -46,7 +46,7 @@ impl GroupType {
     async fn groups(&self, admin: &Admin) -> ToolResult<Vec<GroupListing>> {
         let mut groups = admin.list_groups().await.map_err(runtime_exception)?;
         groups.retain(|group| group.kind.eq_ignore_ascii_case(self.name));
-        hash_order(&mut groups, 16, |group| &group.id);
+        sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
         Ok(groups)
     }
 
@@ -68,7 +68,7 @@ impl GroupType {
             true => format!("Group {id} is not a {} group.", self.name),
             false => format!("Group {id} not found."),
         };
-        EarlyExit::kafka(ErrorCode::GroupIdNotFound, text).wrap_in_execution_exception()
+        EarlyExit::from_error_code(ErrorCode::GroupIdNotFound, text).wrap_in_execution_exception()
     }
 
     pub(super) async fn list(&self, admin: &Admin, options: &Options) -> ToolResult<()> {
@@ -109,7 +109,7 @@ impl GroupType {
         let (groups, name) = (self.groups(admin).await?, self.name);
         ids.sort();
         ids.dedup();
-        hash_order(&mut ids, 16, |id| id);
+        sort_in_hash_map_order(&mut ids, 16, |id| id);
         let (mut deleted, mut failed) = (Vec::new(), Vec::new());
         for id in ids {
             let reason = match groups.iter().find(|group| group.id == id) {

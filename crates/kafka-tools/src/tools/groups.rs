@@ -4,29 +4,29 @@ use ottla_client::GroupListing;
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::java::hash_order;
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::sort_in_hash_map_order;
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{capitalized, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
     ),
     flag("list", "List the groups."),
-    with_argument(
+    option_with_argument(
         "group-type",
         "type",
         "Only groups of this type: classic, consumer, share or streams.",
     ),
-    with_argument("protocol", "protocol", "Only groups with this protocol type."),
+    option_with_argument("protocol", "protocol", "Only groups with this protocol type."),
     flag(
         "consumer",
         "Only consumer groups of either type, including simple groups that only commit offsets.",
@@ -38,7 +38,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     options.require_at_parse_time(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
-    help_or_version(&options, "This tool helps to list groups of all types.")?;
+    handle_help_or_version(&options, "This tool helps to list groups of all types.")?;
     if !options.has("list") {
         return Err(EarlyExit::Usage(
             "Command must include exactly one action: --list.".to_owned(),
@@ -61,7 +61,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let listing = async {
         let mut groups = admin(bootstrap, &properties, "adminclient-1")?.list_groups().await?;
-        hash_order(&mut groups, 16, |group| &group.id);
+        sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
         let protocol = options.value("protocol")?;
         groups.retain(|group| matches_filters(group, kind.as_deref(), protocol, &options));
         print_groups(&groups);

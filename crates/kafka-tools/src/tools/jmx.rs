@@ -9,42 +9,42 @@ use ottla_net::Endpoint;
 use serde_json::{Value, json};
 
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
+use crate::handle_help_or_version;
 use crate::java::{format_double, format_list};
 use crate::java_time::{format_local, now, to_strftime};
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_bytes;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "object-name",
         "name",
         "An MBean name or pattern; may be repeated. All MBeans by default.",
     ),
-    with_argument("attributes", "name", "Comma-separated attributes to report."),
-    with_argument(
+    option_with_argument("attributes", "name", "Comma-separated attributes to report."),
+    option_with_argument(
         "reporting-interval",
         "ms",
         "The interval between reports; 2000 by default. With -1, report once.",
     ),
     OptionSpec {
         name: "one-time",
-        argument: Argument::Optional("one-time"),
+        argument: ArgumentKind::Optional("one-time"),
         about: "Report once.",
     },
-    with_argument(
+    option_with_argument(
         "date-format",
         "format",
         "The timestamp format, as a Java SimpleDateFormat pattern.",
     ),
-    with_argument(
+    option_with_argument(
         "jmx-url",
         "service-url",
         "The address of the node's ottla.http.listener, as a JMX or HTTP URL.",
     ),
-    with_argument("report-format", "report-format", "original, properties, csv or tsv."),
-    with_argument("jmx-auth-prop", "jmx-auth-prop", "USER=PASSWORD for the HTTP listener."),
-    with_argument("jmx-ssl-enable", "ssl-enable", "true if the HTTP listener uses TLS."),
+    option_with_argument("report-format", "report-format", "original, properties, csv or tsv."),
+    option_with_argument("jmx-auth-prop", "jmx-auth-prop", "USER=PASSWORD for the HTTP listener."),
+    option_with_argument("jmx-ssl-enable", "ssl-enable", "true if the HTTP listener uses TLS."),
     flag("wait", "Wait up to ten seconds for the MBeans to appear."),
 ];
 
@@ -61,12 +61,12 @@ struct MBeanQuery<'a> {
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, "Dump JMX values to standard output.")?;
+    handle_help_or_version(&options, "Dump JMX values to standard output.")?;
     let query = MBeanQuery::new(&options)?;
     let date_format = options.value("date-format")?.map(to_strftime).transpose()?;
     let format = options.value("report-format")?.unwrap_or_default().to_lowercase();
     let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
-    let mut values = query.first_read(options.has("wait")).await?;
+    let mut values = query.read_initial_values(options.has("wait")).await?;
     // The columns stay fixed even if MBeans appear or disappear later.
     let keys: Vec<String> = ["time".to_owned()].into_iter().chain(values.keys().cloned()).collect();
     let mut header = format!("\"{}\"\n", keys.join("\",\""));
@@ -111,7 +111,7 @@ impl<'a> MBeanQuery<'a> {
         let endpoint = ottla_client::identity_provider_with_crls(
             &url,
             None,
-            ottla_cli_support::checks_revocation(),
+            ottla_cli_support::is_revocation_check_enabled(),
         );
         let mut endpoint =
             endpoint.map_err(|error| EarlyExit::fail_with_stderr(format!("--jmx-url: {error}")))?;
@@ -124,7 +124,7 @@ impl<'a> MBeanQuery<'a> {
         Ok(Self { endpoint, authorization, objects, attributes: options.value("attributes")? })
     }
 
-    async fn first_read(&self, wait: bool) -> ToolResult<BTreeMap<String, String>> {
+    async fn read_initial_values(&self, wait: bool) -> ToolResult<BTreeMap<String, String>> {
         let start = Instant::now();
         loop {
             let failure = match self.read().await {
@@ -159,8 +159,10 @@ impl<'a> MBeanQuery<'a> {
         };
         let reads: Value =
             self.objects.iter().map(|name| json!({"type": "read", "mbean": name})).collect();
-        let response = self.endpoint.submit(self.authorization.as_deref(), reads.to_string()).await;
-        let response = response.map_err(|error| read_error(ottla_types::with_causes(&error)))?;
+        let response =
+            self.endpoint.post_form(self.authorization.as_deref(), reads.to_string()).await;
+        let response =
+            response.map_err(|error| read_error(ottla_types::format_with_causes(&error)))?;
         if response.status == 401 {
             return Err(EarlyExit::fail_with_stderr(
                 "Authentication failed. Pass the node's ottla.http.user and password as --jmx-auth-prop USER=PASSWORD",

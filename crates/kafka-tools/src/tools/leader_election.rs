@@ -8,26 +8,34 @@ use serde_json::Value;
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::java::{hash_order_by, partition_hash};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::json_file::{
-    FileError, JsonFile, admin_operation_exception, array, partition, topic_partition,
+    FileError, JsonFile, admin_operation_exception, decode_array, decode_partition, topic_partition,
 };
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "host:port", "REQUIRED: the brokers to connect to."),
-    with_argument("admin.config", "config file", "(Deprecated) Use --command-config."),
-    with_argument("command-config", "Config file", "A properties file with admin client configs."),
-    with_argument(
+    option_with_argument("bootstrap-server", "host:port", "REQUIRED: the brokers to connect to."),
+    option_with_argument("admin.config", "config file", "(Deprecated) Use --command-config."),
+    option_with_argument(
+        "command-config",
+        "Config file",
+        "A properties file with admin client configs.",
+    ),
+    option_with_argument(
         "path-to-json-file",
         "Path to JSON file",
         "A file with the partitions, such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1}]}.",
     ),
-    with_argument("topic", "topic name", "The topic of the partition to elect a leader for."),
-    with_argument(
+    option_with_argument(
+        "topic",
+        "topic name",
+        "The topic of the partition to elect a leader for.",
+    ),
+    option_with_argument(
         "partition",
         "partition id",
         "The partition to elect a leader for; REQUIRED with --topic.",
@@ -36,7 +44,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "all-topic-partitions",
         "Elect leaders for all partitions that need an election of this type.",
     ),
-    with_argument(
+    option_with_argument(
         "election-type",
         "election type",
         "REQUIRED: preferred moves leadership back to the first replica; unclean elects any live replica of a \
@@ -55,7 +63,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 async fn elect(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "This tool attempts to elect a new leader for a set of topic partitions. The type of \
          elections supported are preferred replicas and unclean replicas.",
@@ -85,7 +93,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     let outcomes = admin.elect_leaders(election, partitions.as_deref()).await;
     let mut outcomes = outcomes
         .map_err(|error| EarlyExit::execution_exception(error).wrap_in_execution_exception())?;
-    hash_order_by(&mut outcomes, 16, |(topic_partition, _)| {
+    sort_in_hash_map_order_by(&mut outcomes, 16, |(topic_partition, _)| {
         partition_hash(&topic_partition.topic, topic_partition.partition)
     });
     let (mut succeeded, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
@@ -123,13 +131,13 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
             "Error completing leader election ({name}) for partition: {topic_partition}: {full}"
         ));
     }
-    Err(command_failed(message))
+    Err(command_failed_exception(message))
 }
 
 fn check_options(options: &Options) -> ToolResult<()> {
     let missing_error = |names: &[&str]| {
         let text = format!("Missing required option(s): {}", names.join(", "));
-        Err(command_failed(text))
+        Err(command_failed_exception(text))
     };
     let required = ["bootstrap-server", "election-type"];
     let absent: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
@@ -140,21 +148,21 @@ fn check_options(options: &Options) -> ToolResult<()> {
         .check_mutually_exclusive("admin.config", &["command-config"])
         .map_err(EarlyExit::Usage)?;
     if options.count(&PARTITION_OPTIONS) != 1 {
-        return Err(command_failed(format!(
+        return Err(command_failed_exception(format!(
             "One and only one of the following options is required: {}",
             PARTITION_OPTIONS.join(", ")
         )));
     }
     match (options.has("topic"), options.has("partition")) {
         (true, false) => missing_error(&["partition"]),
-        (false, true) => {
-            Err(command_failed("Option partition is only allowed if topic is used".to_owned()))
-        }
+        (false, true) => Err(command_failed_exception(
+            "Option partition is only allowed if topic is used".to_owned(),
+        )),
         _ => Ok(()),
     }
 }
 
-fn command_failed(message: String) -> EarlyExit {
+fn command_failed_exception(message: String) -> EarlyExit {
     let class = "org.apache.kafka.tools.AdminCommandFailedException".to_owned();
     EarlyExit::Exception { class, message }
 }
@@ -200,8 +208,9 @@ fn load_partitions(path: &str) -> ToolResult<Vec<TopicPartition>> {
 fn unique_partitions(document: &JsonFile, list: &Value) -> ToolResult<Vec<TopicPartition>> {
     let mut unique_partitions = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
-    for (element, entry) in array(list)?.iter().enumerate() {
-        let entry = partition(entry).map_err(|exit| document.with_location(element, exit))?;
+    for (element, entry) in decode_array(list)?.iter().enumerate() {
+        let entry =
+            decode_partition(entry).map_err(|exit| document.with_location(element, exit))?;
         if !unique_partitions.insert(entry.clone()) {
             duplicates.insert(entry.to_string());
         }

@@ -8,21 +8,21 @@ use serde_json::{Value, json};
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, exception_class};
-use crate::help_or_version;
-use crate::java::{hash_order, hash_order_by, partition_hash};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::{partition_hash, sort_in_hash_map_order, sort_in_hash_map_order_by};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
-    with_argument("command-config", "file", "A properties file with admin client configs."),
+    option_with_argument("bootstrap-server", "server(s)", "REQUIRED: the brokers to connect to."),
+    option_with_argument("command-config", "file", "A properties file with admin client configs."),
     flag("describe", "Describe log directories."),
-    with_argument(
+    option_with_argument(
         "topic-list",
         "topics",
         "Comma-separated topics to include; all topics by default.",
     ),
-    with_argument(
+    option_with_argument(
         "broker-list",
         "ids",
         "Comma-separated ids of the brokers to query; all brokers by default.",
@@ -33,7 +33,7 @@ const ABOUT: &str = "This tool helps to query log directory usage on the specifi
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(&options, ABOUT)?;
+    handle_help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server", "describe"]).map_err(EarlyExit::Usage)?;
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
@@ -59,7 +59,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         let Some(node) = NodeId::from_wire(*id) else { continue };
         let mut directories = admin.describe_log_dirs(node).await?;
         let capacity = directories.len();
-        hash_order(&mut directories, capacity, |directory| &directory.path);
+        sort_in_hash_map_order(&mut directories, capacity, |directory| &directory.path);
         let directories: Vec<Value> =
             directories.into_iter().map(|directory| to_json(directory, &topics)).collect();
         brokers.push(json!({"broker": id, "logDirs": directories}));
@@ -77,9 +77,9 @@ fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     // Sort before and after filtering to match the order of Kafka's tool, which builds one hash map of all replicas and
     // then a second one of the requested replicas.
     let replicas = &mut directory.replicas;
-    hash_order_by(replicas, 16, order);
+    sort_in_hash_map_order_by(replicas, 16, order);
     replicas.retain(|replica| topics.is_empty() || topics.contains(&replica.topic));
-    hash_order_by(replicas, 16, order);
+    sort_in_hash_map_order_by(replicas, 16, order);
     let to_json = |replica: &LogDirReplica| {
         json!({
             "partition": format!("{}-{}", replica.topic, replica.partition),
@@ -112,7 +112,7 @@ fn parse_broker_ids(items: &BTreeSet<String>) -> ToolResult<Vec<i32>> {
 /// Sorts the numbers into `HashSet<Integer>` order.
 fn int_hash_order(numbers: BTreeSet<i32>) -> Vec<i32> {
     let mut numbers: Vec<i32> = numbers.into_iter().collect();
-    hash_order_by(&mut numbers, 16, |number| number.cast_unsigned());
+    sort_in_hash_map_order_by(&mut numbers, 16, |number| number.cast_unsigned());
     numbers
 }
 

@@ -6,14 +6,16 @@ use ottla_cli_support::ControllerFile;
 use ottla_client::{Admin, QuorumDescription, QuorumReplica};
 use ottla_types::{NodeId, Offset, Timestamp, Uuid};
 
-use crate::argparse4j::{Argument, CommandSpec, Grammar, ParsedArgs, flag, number, required, text};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParsedArgs, flag, integer_argument, required, string_argument,
+};
 use crate::connect::{Properties, admin, describe_cluster};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::{print_line, print_tabbed};
 
 const DRY_RUN: Argument = flag(&["--dry-run"], "Show what would be done without doing it.");
 
-const fn command(
+const fn subcommand_spec(
     name: &'static str,
     about: &'static str,
     arguments: &'static [Argument],
@@ -26,9 +28,9 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-metadata-quorum",
         about: "This tool describes kraft metadata quorum status.",
         arguments: &[
-            text(&["--bootstrap-server"], "The brokers to connect to."),
-            text(&["--bootstrap-controller"], "The controllers to connect to."),
-            text(
+            string_argument(&["--bootstrap-server"], "The brokers to connect to."),
+            string_argument(&["--bootstrap-controller"], "The controllers to connect to."),
+            string_argument(
                 &["--command-config"],
                 "A properties file with admin client configs; for add-controller, the new controller's config file.",
             ),
@@ -37,7 +39,7 @@ const GRAMMAR: Grammar = Grammar {
         one_required: true,
     },
     commands: &[
-        command(
+        subcommand_spec(
             "describe",
             "Describe the metadata quorum.",
             &[
@@ -46,17 +48,17 @@ const GRAMMAR: Grammar = Grammar {
                 flag(&["--human-readable"], "Show timestamps as elapsed time."),
             ],
         ),
-        command("add-controller", "Add a controller as a voter.", &[DRY_RUN]),
-        command(
+        subcommand_spec("add-controller", "Add a controller as a voter.", &[DRY_RUN]),
+        subcommand_spec(
             "remove-controller",
             "Remove a controller from the voters.",
             &[
                 // In the order in which Kafka's tool reports missing arguments.
-                required(text(
+                required(string_argument(
                     &["--controller-directory-id", "-d"],
                     "The controller's directory id.",
                 )),
-                required(number(&["--controller-id", "-i"], "The controller's node id.")),
+                required(integer_argument(&["--controller-id", "-i"], "The controller's node id.")),
                 DRY_RUN,
             ],
         ),
@@ -64,7 +66,7 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let args = GRAMMAR.parse(arguments).map_err(|error| GRAMMAR.exit(error))?;
+    let args = GRAMMAR.parse(arguments).map_err(|error| GRAMMAR.early_exit_for(error))?;
     let file = args.value("command-config");
     if let Some(path) = file.filter(|path| !std::path::Path::new(path).exists()) {
         return Err(EarlyExit::fail_with_stderr(format!(

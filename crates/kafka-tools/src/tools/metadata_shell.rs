@@ -36,8 +36,9 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
         format!("{USAGE}\nkafka-metadata-shell: error: argument --snapshot/-s is required");
     let path = path.ok_or_else(|| EarlyExit::fail_with_stderr(missing))?;
     let files = ottla_cli_support::MetadataFiles::read(Path::new(path), None);
-    let root =
-        tree::root(&files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?);
+    let root = tree::build_tree(
+        &files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?,
+    );
     let mut shell = Shell { root: &root, cwd: Vec::new() };
     if !command.is_empty() {
         shell.execute(&command);
@@ -80,7 +81,9 @@ impl<'a> Shell<'a> {
             "cd" => {
                 let path = paths.first().unwrap_or(&"/");
                 match self.resolve(command, path).pop() {
-                    Some(node_path) if matches!(self.target(&node_path).1, Node::Directory(_)) => {
+                    Some(node_path)
+                        if matches!(self.last_component(&node_path).1, Node::Directory(_)) =>
+                    {
                         self.cwd = node_path
                     }
                     Some(_) => print_line(&format!("cd: {path}: not a directory.")),
@@ -90,7 +93,7 @@ impl<'a> Shell<'a> {
             "cat" | "tree" | "find" => {
                 for path in paths_or_cwd {
                     for node_path in self.resolve(command, path) {
-                        match (command, self.target(&node_path).1) {
+                        match (command, self.last_component(&node_path).1) {
                             ("find", node) => print_paths(path, node),
                             ("cat", Node::Directory(_)) => {
                                 print_line(&format!("cat: {path}: Is a directory"))
@@ -110,7 +113,7 @@ impl<'a> Shell<'a> {
         let found: Vec<_> = paths
             .iter()
             .flat_map(|path| self.resolve("ls", path))
-            .map(|node_path| self.target(&node_path))
+            .map(|node_path| self.last_component(&node_path))
             .collect();
         let files = found.iter().filter(|(_, node)| matches!(node, Node::File(_)));
         let mut blocks = vec![files.map(|(name, _)| format!("{name}\n")).collect::<String>()];
@@ -122,7 +125,7 @@ impl<'a> Shell<'a> {
         print_bytes(blocks.join("\n").as_bytes());
     }
 
-    fn target(&self, node_path: &NodePath<'a>) -> (&'a str, &'a Node) {
+    fn last_component(&self, node_path: &NodePath<'a>) -> (&'a str, &'a Node) {
         node_path.last().copied().unwrap_or(("/", self.root))
     }
 
@@ -145,7 +148,7 @@ impl<'a> Shell<'a> {
                 *name == part || pattern.as_ref().is_some_and(|it| it.is_match(name))
             };
             let children = found.iter().flat_map(|node_path| {
-                self.target(node_path)
+                self.last_component(node_path)
                     .1
                     .children()
                     .filter(is_match)

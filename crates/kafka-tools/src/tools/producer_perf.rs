@@ -14,7 +14,8 @@ use ottla_types::Timestamp;
 use parking_lot::Mutex;
 
 use crate::argparse4j::{
-    Argument, CommandSpec, Grammar, ParsedArgs, ValueType, flag, number, required, text,
+    Argument, CommandSpec, Grammar, ParsedArgs, ValueType, flag, integer_argument, required,
+    string_argument,
 };
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
@@ -27,44 +28,56 @@ const GRAMMAR: Grammar = Grammar {
         name: "kafka-producer-perf-test",
         about: "Sends records, and prints throughput and latency.",
         arguments: &[
-            text(&["--bootstrap-server"], "brokers to connect to; overrides bootstrap.servers"),
-            required(text(&["--topic"], "topic to produce to")),
-            required(text(&["--num-records"], "number of records to send")),
-            required(text(&["--throughput"], "maximum records per second; -1 for no limit")),
-            number(&["--record-size"], "size of each value, filled with random letters"),
-            text(&["--payload-file"], "pick each value at random from the lines of this file"),
+            string_argument(
+                &["--bootstrap-server"],
+                "brokers to connect to; overrides bootstrap.servers",
+            ),
+            required(string_argument(&["--topic"], "topic to produce to")),
+            required(string_argument(&["--num-records"], "number of records to send")),
+            required(string_argument(
+                &["--throughput"],
+                "maximum records per second; -1 for no limit",
+            )),
+            integer_argument(&["--record-size"], "size of each value, filled with random letters"),
+            string_argument(
+                &["--payload-file"],
+                "pick each value at random from the lines of this file",
+            ),
             flag(&["--payload-monotonic"], "use increasing integers as values"),
-            text(
+            string_argument(
                 &["--payload-delimiter"],
                 "regular expression that separates values in the payload file; a newline by default",
             ),
-            text(&["--key-distribution"], "none, range (round-robin) or random"),
-            number(
+            string_argument(&["--key-distribution"], "none, range (round-robin) or random"),
+            integer_argument(
                 &["--record-key-range"],
                 "keys are integers from 0 up to, but excluding, this number",
             ),
-            text(&["--random-seed"], "seed for random keys and values; 0 by default"),
+            string_argument(&["--random-seed"], "seed for random keys and values; 0 by default"),
             Argument {
                 value: ValueType::Texts,
-                ..text(&["--command-property"], "producer configs, as key=value ...")
+                ..string_argument(&["--command-property"], "producer configs, as key=value ...")
             },
             Argument {
                 value: ValueType::Texts,
-                ..text(&["--producer-props"], "(deprecated) use --command-property")
+                ..string_argument(&["--producer-props"], "(deprecated) use --command-property")
             },
-            text(&["--command-config"], "properties file with producer configs"),
-            text(&["--producer.config"], "(deprecated) use --command-config"),
+            string_argument(&["--command-config"], "properties file with producer configs"),
+            string_argument(&["--producer.config"], "(deprecated) use --command-config"),
             flag(&["--print-metrics"], "print the producer's metrics at the end"),
-            text(&["--transactional-id"], "send in transactions with this transactional id"),
-            text(
+            string_argument(
+                &["--transactional-id"],
+                "send in transactions with this transactional id",
+            ),
+            string_argument(
                 &["--transaction-duration-ms"],
                 "commit each transaction after this time; 3000 by default",
             ),
-            text(
+            string_argument(
                 &["--warmup-records"],
                 "also print a steady-state summary that excludes this many initial records",
             ),
-            text(
+            string_argument(
                 &["--reporting-interval"],
                 "milliseconds between progress reports; 5000 by default",
             ),
@@ -85,7 +98,7 @@ struct PerfSettings {
 }
 
 fn usage_error(message: impl Into<String>) -> EarlyExit {
-    GRAMMAR.exit(GRAMMAR.usage_error(message.into()))
+    GRAMMAR.early_exit_for(GRAMMAR.usage_error(message.into()))
 }
 
 fn parse_argument<T: FromStr>(args: &ParsedArgs, name: &str, class: &str) -> ToolResult<Option<T>> {
@@ -97,7 +110,7 @@ fn parse_argument<T: FromStr>(args: &ParsedArgs, name: &str, class: &str) -> Too
     args.value(name).map(|text| text.parse().map_err(|_| conversion_error(text))).transpose()
 }
 
-fn positive_argument(args: &ParsedArgs, name: &str) -> ToolResult<Option<u64>> {
+fn parse_positive_argument(args: &ParsedArgs, name: &str) -> ToolResult<Option<u64>> {
     match parse_argument::<i64>(args, name, "Long")? {
         Some(..=0) => Err(usage_error(format!("--{name} should be greater than zero."))),
         value => Ok(value.map(i64::unsigned_abs)),
@@ -106,16 +119,16 @@ fn positive_argument(args: &ParsedArgs, name: &str) -> ToolResult<Option<u64>> {
 
 pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     arguments.extend(arguments.is_empty().then(|| "--help".to_owned()));
-    let args = GRAMMAR.parse(&arguments).map_err(|error| GRAMMAR.exit(error))?;
+    let args = GRAMMAR.parse(&arguments).map_err(|error| GRAMMAR.early_exit_for(error))?;
     let mut setup = PerfSettings {
         topic: args.value("topic").unwrap_or_default().to_owned(),
-        records: positive_argument(&args, "num-records")?.unwrap_or_default(),
+        records: parse_positive_argument(&args, "num-records")?.unwrap_or_default(),
         warmup: parse_argument::<i64>(&args, "warmup-records", "Long")?
             .unwrap_or_default()
             .max(0)
             .unsigned_abs(),
         throughput: parse_argument(&args, "throughput", "Double")?.unwrap_or_default(),
-        transaction_ms: positive_argument(&args, "transaction-duration-ms")?,
+        transaction_ms: parse_positive_argument(&args, "transaction-duration-ms")?,
     };
     if setup.records <= setup.warmup {
         return Err(usage_error(
@@ -126,7 +139,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
         return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
     }
     let (interval, mut source) = (
-        positive_argument(&args, "reporting-interval")?.unwrap_or(5000),
+        parse_positive_argument(&args, "reporting-interval")?.unwrap_or(5000),
         RecordSource::new(&args)?,
     );
     let (client, mut settings) =
@@ -233,7 +246,7 @@ async fn send_records(
             bytes: value.len() as u64,
             is_steady: (1..=number).contains(&setup.warmup),
         };
-        producer.push(&setup.topic, None, &record, sent.tag()).await?;
+        producer.push(&setup.topic, None, &record, sent.to_tag()).await?;
         if let Some(duration_ms) = setup.transaction_ms
             && (*transaction_start.get_or_insert(millis) + duration_ms <= millis
                 || number + 1 == setup.records)

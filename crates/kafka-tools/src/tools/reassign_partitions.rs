@@ -15,11 +15,11 @@ use ottla_client::{Admin, PartitionOutcome, Reassignment, TopicMetadata, TopicPa
 use ottla_metadata::controller::propose_replicas;
 use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 
-use crate::connect::{Properties, admin_for};
+use crate::connect::{Properties, admin_for_brokers_or_controllers};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
-use crate::help_or_version;
-use crate::java::hash_order_by;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::sort_in_hash_map_order_by;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::json_file::admin_operation_exception;
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_bytes, print_line};
@@ -39,47 +39,51 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("list", "List all active reassignments."),
     OptionSpec {
         name: "bootstrap-server",
-        argument: Argument::Optional(SERVERS),
+        argument: ArgumentKind::Optional(SERVERS),
         about: "The brokers to connect to.",
     },
-    with_argument(
+    option_with_argument(
         "command-config",
         "Admin client property file",
         "A properties file with admin client configs.",
     ),
-    with_argument(
+    option_with_argument(
         "reassignment-json-file",
         "manual assignment json file path",
         "A file such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \"replicas\": [1, 2], \
          \"log_dirs\": [\"any\", \"/data\"]}], \"version\": 1}; log_dirs may be left out.",
     ),
-    with_argument(
+    option_with_argument(
         "topics-to-move-json-file",
         "topics to reassign json file path",
         "A file such as {\"topics\": [{\"topic\": \"foo\"}], \"version\": 1}.",
     ),
-    with_argument(
+    option_with_argument(
         "broker-list",
         "brokerlist",
         "The brokers to assign the topics to, such as 0,1,2.",
     ),
     OptionSpec {
         name: "bootstrap-controller",
-        argument: Argument::Optional(CONTROLLERS),
+        argument: ArgumentKind::Optional(CONTROLLERS),
         about: "The controllers to connect to instead of brokers; only for --cancel and --list.",
     },
     flag("disable-rack-aware", "Disable rack-aware replica assignment."),
-    with_argument(
+    option_with_argument(
         "throttle",
         "throttle",
         "Throttle replication between brokers to this many bytes per second; at least 1024.",
     ),
-    with_argument(
+    option_with_argument(
         "replica-alter-log-dirs-throttle",
         "replicaAlterLogDirsThrottle",
         "Throttle moves between a broker's log directories to this many bytes per second.",
     ),
-    with_argument("timeout", "timeout", "Milliseconds to wait for log directory moves to start."),
+    option_with_argument(
+        "timeout",
+        "timeout",
+        "Milliseconds to wait for log directory moves to start.",
+    ),
     flag(
         "additional",
         "Start even if other reassignments are active; also changes their throttle.",
@@ -100,7 +104,7 @@ const EXISTING_REASSIGNMENT_ERROR: &str = "Cannot execute because there is an ex
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
-    help_or_version(&options, "This tool helps to move topic partitions between replicas.")?;
+    handle_help_or_version(&options, "This tool helps to move topic partitions between replicas.")?;
     let action = check_options(&options).map_err(EarlyExit::Usage)?;
     let result = run_action(action, &options).await;
     result.map_err(|exit| {
@@ -160,7 +164,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
             || required.contains(name)
             || permitted.contains(name)
     };
-    match options.in_order(&names).into_iter().find(|name| !is_allowed(name)) {
+    match options.present_in_order(&names).into_iter().find(|name| !is_allowed(name)) {
         Some(name) => Err(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")),
         None => Ok(action),
     }
@@ -171,7 +175,12 @@ async fn run_action(action: &str, options: &Options) -> ToolResult<()> {
     let use_controllers = options.has("bootstrap-controller");
     let server = if use_controllers { "bootstrap-controller" } else { "bootstrap-server" };
     let bootstrap = options.value(server)?.unwrap_or_default();
-    let admin = admin_for(bootstrap, use_controllers, &properties, "reassign-partitions-tool")?;
+    let admin = admin_for_brokers_or_controllers(
+        bootstrap,
+        use_controllers,
+        &properties,
+        "reassign-partitions-tool",
+    )?;
     let file = options.value("reassignment-json-file")?.unwrap_or_default();
     match action {
         "verify" => verify(&admin, &ReassignmentPlan::load(file)?, options).await,
@@ -208,7 +217,7 @@ async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
         });
     }
     print_line(&lines.join("\n"));
-    let ongoing = dirs::verify(admin, &plan.dirs).await?;
+    let ongoing = dirs::print_move_statuses(admin, &plan.dirs).await?;
     if current.is_empty() && !ongoing && !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
     }
@@ -257,7 +266,8 @@ async fn topic_assignment(
 }
 
 fn unknown_topic_or_partition(message: String) -> EarlyExit {
-    EarlyExit::kafka(ErrorCode::UnknownTopicOrPartition, message).wrap_in_execution_exception()
+    EarlyExit::from_error_code(ErrorCode::UnknownTopicOrPartition, message)
+        .wrap_in_execution_exception()
 }
 
 /// Live brokers with their racks.
@@ -294,7 +304,7 @@ async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
         let list = plan::format_ids(&duplicates);
         return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
     }
-    let topics = plan::topics(path)?;
+    let topics = plan::read_topics_to_move(path)?;
     let duplicates: Vec<&str> =
         plan::duplicates(topics.iter()).into_iter().map(String::as_str).collect();
     if !duplicates.is_empty() {
@@ -361,8 +371,9 @@ fn propose_assignment(
     let random = u128::from_be_bytes(ottla_cli_support::random_uuid()?.bytes());
     let part = |bits: u32| u64::try_from(random >> bits & 0xffff_ffff).unwrap_or_default();
     let seed = [96, 64, 32, 0].map(part);
-    let placed = propose_replicas(usable, replicas.len(), factor, seed)
-        .map_err(|reason| EarlyExit::kafka(ErrorCode::InvalidReplicationFactor, reason))?;
+    let placed = propose_replicas(usable, replicas.len(), factor, seed).map_err(|reason| {
+        EarlyExit::from_error_code(ErrorCode::InvalidReplicationFactor, reason)
+    })?;
     let placed = (0..).zip(placed).map(|(at, ids)| {
         let ids = ids.iter().map(|id| id.to_wire()).collect();
         (TopicPartition::new(topic, PartitionIndex(at)), ids)
@@ -377,7 +388,7 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
     let timeout = move_timeout(options)?;
     let active = active_reassignments(admin, None).await?;
     if !active.is_empty() && !options.has("additional") {
-        return Err(plain_error(EXISTING_REASSIGNMENT_ERROR));
+        return Err(unprefixed_error(EXISTING_REASSIGNMENT_ERROR));
     }
     let live = live_brokers(admin).await?;
     let mut brokers: Vec<i32> = plan
@@ -388,7 +399,7 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         .collect::<BTreeSet<_>>()
         .into_iter()
         .collect();
-    hash_order_by(&mut brokers, 16, |id| id.cast_unsigned());
+    sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
     if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
         return Err(command_failed(format!("Unknown broker id {unknown}")));
     }
@@ -436,7 +447,10 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         admin.alter_reassignments(&requested.collect::<Vec<_>>(), factor_may_change).await;
     let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
     if !errors.is_empty() {
-        return Err(plain_error(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
+        return Err(unprefixed_error(format!(
+            "Error reassigning partition(s):\n{}",
+            errors.join("\n")
+        )));
     }
     let plural = if targets.len() == 1 { "" } else { "s" };
     let list = comma_separated(targets.keys());
@@ -464,7 +478,7 @@ async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
         if !errors.is_empty() {
             let plural = if errors.len() == 1 { "" } else { "s" };
             let lines = errors.join("\n");
-            return Err(plain_error(format!(
+            return Err(unprefixed_error(format!(
                 "Error cancelling partition reassignment{plural} for:\n{lines}"
             )));
         }
@@ -532,7 +546,7 @@ fn partition_errors(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
 }
 
 /// An error that the tool prints without the "Error: " prefix.
-fn plain_error(text: impl Into<String>) -> EarlyExit {
+fn unprefixed_error(text: impl Into<String>) -> EarlyExit {
     EarlyExit::fail_with_stdout(text)
 }
 

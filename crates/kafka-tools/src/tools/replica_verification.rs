@@ -10,36 +10,36 @@ use ottla_types::{NodeId, Offset, PartitionIndex, Timestamp};
 
 use crate::connect::{Properties, admin, validate_bootstrap};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
+use crate::handle_help_or_version;
 use crate::java::IncludeList;
 use crate::java_time::{format_local, now};
-use crate::joptsimple::{OptionSpec, Options, with_argument};
+use crate::joptsimple::{OptionSpec, Options, option_with_argument};
 use crate::output::{print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("broker-list", "host:port,...", "REQUIRED: the brokers to connect to."),
-    with_argument("command-config", "file", "A properties file with client configs."),
-    with_argument(
+    option_with_argument("broker-list", "host:port,...", "REQUIRED: the brokers to connect to."),
+    option_with_argument("command-config", "file", "A properties file with client configs."),
+    option_with_argument(
         "fetch-size",
         "bytes",
         "Maximum bytes per partition in a fetch; 1048576 by default.",
     ),
-    with_argument(
+    option_with_argument(
         "max-wait-ms",
         "ms",
         "How long to wait when there are no new records; 1000 by default.",
     ),
-    with_argument(
+    option_with_argument(
         "topics-include",
         "regex",
         "A regular expression that selects the topics; all topics by default.",
     ),
-    with_argument(
+    option_with_argument(
         "time",
         "timestamp",
         "Where to start: a timestamp, -1 for the latest offset (the default) or -2 for the earliest.",
     ),
-    with_argument(
+    option_with_argument(
         "report-interval-ms",
         "ms",
         "The interval between lag reports; 30000 by default.",
@@ -61,7 +61,7 @@ type ProgressByPartition = BTreeMap<TopicPartition, PartitionProgress>;
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    help_or_version(
+    handle_help_or_version(
         &options,
         "Validate that all replicas for a set of topics have the same data.",
     )?;
@@ -94,7 +94,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         let mut advanced = false;
         for (partition, progress) in &mut partitions {
             let before = progress.next_offset;
-            progress.compare(&mut |finding| {
+            progress.compare_replica_batches(&mut |finding| {
                 print_timestamped(&format!("partition {partition}{finding}"))
             })?;
             advanced |= before != progress.next_offset;
@@ -188,7 +188,7 @@ async fn fetch(
     let timeout = admin.client().options().connection.request_timeout;
     let response = admin
         .client()
-        .node(broker)
+        .connect_to_broker(broker)
         .await?
         .send_capped(&request, MAX_FETCH_VERSION, timeout)
         .await?;
@@ -219,7 +219,7 @@ async fn fetch(
 impl PartitionProgress {
     /// Compares the batches that all replicas have returned, and advances past them. Fails if batch boundaries differ,
     /// since nothing after that can be compared.
-    fn compare(&mut self, report: &mut dyn FnMut(String)) -> ToolResult<()> {
+    fn compare_replica_batches(&mut self, report: &mut dyn FnMut(String)) -> ToolResult<()> {
         let fetched: Vec<_> =
             self.replicas.iter_mut().map(|(id, batches)| (*id, std::mem::take(batches))).collect();
         let Some(((first, first_batches), others)) = fetched.split_first() else { return Ok(()) };
@@ -262,7 +262,8 @@ mod tests {
             let mut progress =
                 PartitionProgress { next_offset: Offset(0), high_watermark: Offset(10), replicas };
             let mut findings = String::new();
-            let is_ok = progress.compare(&mut |finding| findings += &finding).is_ok();
+            let is_ok =
+                progress.compare_replica_batches(&mut |finding| findings += &finding).is_ok();
             format!("{is_ok} {}{findings}", progress.next_offset)
         };
         assert_eq!(check(&[]), "true 0");

@@ -7,37 +7,37 @@ use ottla_client::{Admin, GroupDescription, GroupMember};
 use ottla_types::ErrorCode;
 
 use super::consumer_groups::{
-    ILLEGAL_ARGUMENT, at_most_one, check_describe, check_options_match_action, connect,
+    ILLEGAL_ARGUMENT, check_at_most_one, check_describe, check_options_match_action, connect,
     print_group_error, reset, runtime_exception,
 };
-use super::group_types::{GroupType, column_width, format_row, or_dash};
+use super::group_types::{GroupType, column_width, format_or_dash, format_row};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
-use crate::help_or_version;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("group", "share group", "The share group; may be repeated."),
+    option_with_argument("group", "share group", "The share group; may be repeated."),
     flag("all-groups", "Apply to all groups."),
     flag("list", "List the groups."),
     flag("describe", "Describe groups and show their lag."),
     flag("delete", "Delete groups that have no active members."),
     flag("reset-offsets", "Reset the start offsets of a group that has no active members."),
     flag("delete-offsets", "Delete a group's offsets."),
-    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
-    with_argument(
+    option_with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
     ),
     flag("dry-run", "With --reset-offsets: show the new offsets without applying them."),
     flag("execute", "With --reset-offsets: apply the new offsets."),
-    with_argument(
+    option_with_argument(
         "to-datetime",
         "datetime",
         "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
@@ -49,10 +49,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("verbose", "With --describe: show more detail."),
     OptionSpec {
         name: "state",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
-    with_argument(
+    option_with_argument(
         "topic",
         "topic",
         "A topic; with --reset-offsets, topic:0,1 selects some of its partitions.",
@@ -71,7 +71,10 @@ const RESET_SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).and_then(check_options_match_action);
     let options = options.map_err(|text| option_exception(&text))?;
-    help_or_version(&options, "This tool helps to list, describe, reset and delete share groups.")?;
+    handle_help_or_version(
+        &options,
+        "This tool helps to list, describe, reset and delete share groups.",
+    )?;
     check_options(&options).map_err(EarlyExit::Usage)?;
     match execute(&options).await {
         Err(EarlyExit::Exception { class, message }) if class == ILLEGAL_ARGUMENT => {
@@ -127,7 +130,7 @@ fn check_options(options: &Options) -> Result<(), String> {
     if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err(format!("Option {text}"));
     }
-    at_most_one(options, &RESET_SCENARIOS)?;
+    check_at_most_one(options, &RESET_SCENARIOS)?;
     options.check_mutually_exclusive("group", &["all-groups", "list"])?;
     options.check_mutually_exclusive("topic", &["list", "describe"])?;
     match count(&ACTIONS) {
@@ -192,7 +195,7 @@ fn print_table(
     }
 }
 
-fn header(names: &str) -> Vec<String> {
+fn header_row(names: &str) -> Vec<String> {
     names.split(',').map(str::to_owned).collect()
 }
 
@@ -202,15 +205,15 @@ async fn print_offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<
         print_line(&format!("\nShare group '{id}' has no offset information."));
         return Ok(());
     }
-    let mut rows = vec![header("GROUP,TOPIC,PARTITION,LEADER-EPOCH,START-OFFSET,LAG")];
+    let mut rows = vec![header_row("GROUP,TOPIC,PARTITION,LEADER-EPOCH,START-OFFSET,LAG")];
     rows.extend(offsets.iter().map(|((topic, index), it)| {
         vec![
             id.clone(),
             topic.clone(),
             index.to_string(),
-            or_dash(it.leader_epoch),
+            format_or_dash(it.leader_epoch),
             it.start.to_string(),
-            or_dash(it.lag),
+            format_or_dash(it.lag),
         ]
     }));
     print_table(
@@ -236,7 +239,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
     ];
     print_table(
         &widths,
-        &[header("GROUP,COORDINATOR (ID),STATE,GROUP-EPOCH,ASSIGNMENT-EPOCH,#MEMBERS"), row],
+        &[header_row("GROUP,COORDINATOR (ID),STATE,GROUP-EPOCH,ASSIGNMENT-EPOCH,#MEMBERS"), row],
         3..5,
         verbose,
     );
@@ -255,7 +258,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         13,
     ];
     let mut rows =
-        vec![header("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
+        vec![header_row("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
     for it in members {
         let topics = it.assigned.iter().map(|(topic, indexes)| {
             format!(
@@ -270,8 +273,11 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         );
         let names = [&group.id, &it.id, &it.host, &it.client_id].map(String::clone);
         rows.push(
-            [&names[..], &[count.to_string(), or_dash(epoch), Vec::from_iter(topics).join(";")]]
-                .concat(),
+            [
+                &names[..],
+                &[count.to_string(), format_or_dash(epoch), Vec::from_iter(topics).join(";")],
+            ]
+            .concat(),
         );
     }
     print_table(&widths, &rows, 5..6, verbose);
@@ -286,7 +292,7 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
         true => reset::expand_topic_arguments(admin, options.values("topic")).await?,
         false => admin.share_group_offsets(id).await?.into_keys().collect(),
     };
-    let plan = reset::plan(admin, options, id, partitions).await?;
+    let plan = reset::plan_reset(admin, options, id, partitions).await?;
     if options.has("execute") {
         admin.alter_share_group_offsets(id, &plan).await?;
     }
@@ -296,7 +302,7 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
 
 async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
     let (id, mut rows) =
-        (options.value("group")?.unwrap_or_default(), vec![header("TOPIC,STATUS")]);
+        (options.value("group")?.unwrap_or_default(), vec![header_row("TOPIC,STATUS")]);
     let mut group_error = None;
     for topic in BTreeSet::from_iter(options.values("topic")) {
         let status = admin.delete_share_group_offsets(id, topic).await.err().map(|failure| {

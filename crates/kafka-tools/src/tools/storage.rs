@@ -14,10 +14,10 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_metadata::{Bootstrap, BootstrapError, MetadataRecord};
 
 use crate::argparse4j::{
-    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, required, text,
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, required, string_argument,
 };
 use crate::connect::Properties;
-use crate::early_exit::{EarlyExit, ToolResult, uncaught};
+use crate::early_exit::{EarlyExit, ToolResult, uncaught_exception};
 use crate::feature_levels::{self, UnknownDependency};
 use crate::output::print_line;
 use directories::DirectoryScan;
@@ -63,13 +63,13 @@ pub enum InitialVoters {
     None,
 }
 
-const CONFIG: Argument = required(text(&["--config", "-c"], "The node's config file."));
+const CONFIG: Argument = required(string_argument(&["--config", "-c"], "The node's config file."));
 const RELEASE: Argument =
-    text(&["--release-version", "-r"], "Use the feature levels of this release.");
+    string_argument(&["--release-version", "-r"], "Use the feature levels of this release.");
 const FEATURE: Argument =
-    text(&["--feature", "-f"], "A feature level, as feature=level; may be repeated.");
+    string_argument(&["--feature", "-f"], "A feature level, as feature=level; may be repeated.");
 
-const fn command(
+const fn subcommand_spec(
     name: &'static str,
     about: &'static str,
     arguments: &'static [Argument],
@@ -79,16 +79,21 @@ const fn command(
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: command("kafka-storage", "The Kafka storage tool.", &[], &[]),
+    tool: subcommand_spec("kafka-storage", "The Kafka storage tool.", &[], &[]),
     commands: &[
-        command("info", "Show information about the node's log directories.", &[CONFIG], &[]),
-        command(
+        subcommand_spec(
+            "info",
+            "Show information about the node's log directories.",
+            &[CONFIG],
+            &[],
+        ),
+        subcommand_spec(
             "format",
             "Format the node's log directories.",
             &[
                 CONFIG,
-                required(text(&["--cluster-id", "-t"], "The cluster id.")),
-                text(
+                required(string_argument(&["--cluster-id", "-t"], "The cluster id.")),
+                string_argument(
                     &["--add-scram", "-S"],
                     "A SCRAM credential to add, as SCRAM-SHA-256=[name=...,password=...]; may be repeated.",
                 ),
@@ -100,29 +105,36 @@ const GRAMMAR: Grammar = Grammar {
                     &["--no-initial-controllers", "-N"],
                     "Format without initial voters, to join an existing quorum.",
                 ),
-                text(
+                string_argument(
                     &["--initial-controllers", "-I"],
                     "The initial voters, as a comma-separated list of id@host:port:directory-id.",
                 ),
             ],
             &["standalone", "no-initial-controllers", "initial-controllers"],
         ),
-        command("version-mapping", "Show the feature levels of a release.", &[RELEASE], &[]),
-        command(
+        subcommand_spec(
+            "version-mapping",
+            "Show the feature levels of a release.",
+            &[RELEASE],
+            &[],
+        ),
+        subcommand_spec(
             "feature-dependencies",
             "Show the dependencies of feature levels.",
             &[required(FEATURE)],
             &[],
         ),
-        command("random-uuid", "Print a random UUID.", &[], &[]),
+        subcommand_spec("random-uuid", "Print a random UUID.", &[], &[]),
     ],
 };
 
 pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> ToolResult<()> {
     let parsed = expand_argument_files(arguments).and_then(|args| GRAMMAR.parse(&args));
-    let args = parsed.map_err(|parse_error| GRAMMAR.exit(parse_error))?;
+    let args = parsed.map_err(|parse_error| GRAMMAR.early_exit_for(parse_error))?;
     match args.command {
-        "info" => directories::info(&directories::configured(&load_config(&args)?)),
+        "info" => {
+            directories::print_info(&directories::configured_directories(&load_config(&args)?))
+        }
         "format" => format(&args, formatter),
         "version-mapping" => {
             print_line(
@@ -135,7 +147,9 @@ pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> Too
         _ => {
             let uuid = ottla_cli_support::random_uuid();
             print_line(
-                &uuid.map_err(|error| uncaught(RUNTIME_EXCEPTION, &error.to_string()))?.to_string(),
+                &uuid
+                    .map_err(|error| uncaught_exception(RUNTIME_EXCEPTION, &error.to_string()))?
+                    .to_string(),
             );
             Ok(())
         }
@@ -175,7 +189,7 @@ fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
     let loaded = load(&input, &SystemLookup).map_err(|rejected| {
         let problem = rejected.problems.first().map(|problem| problem.error.to_string());
         let class = "org.apache.kafka.common.config.ConfigException";
-        uncaught(class, &problem.unwrap_or_default())
+        uncaught_exception(class, &problem.unwrap_or_default())
     })?;
     Ok(loaded.config)
 }
@@ -213,28 +227,29 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     let release =
         args.value("release-version").map(|text| feature_levels::parse_release(text, false));
     let release = release.transpose().map_err(EarlyExit::fail_with_stderr)?;
-    let levels = requested_levels(args)?;
+    let levels = requested_feature_levels(args)?;
     let dynamic = config.quorum.voters.is_empty();
     let voters = initial_voters(args, &config, formatter)?;
     let mut bootstrap = Bootstrap::new(release, &levels, dynamic).map_err(|error| {
         let text = error.to_string();
         match error {
             BootstrapError::Feature(_) | BootstrapError::NoSuchVersion(_) => {
-                uncaught(ILLEGAL_ARGUMENT, &text)
+                uncaught_exception(ILLEGAL_ARGUMENT, &text)
             }
             _ => EarlyExit::fail_with_stderr(text),
         }
     })?;
     for argument in args.values("add-scram") {
         let salt = ottla_cli_support::random_uuid();
-        let salt = salt.map_err(|error| uncaught(RUNTIME_EXCEPTION, &error.to_string()))?;
+        let salt =
+            salt.map_err(|error| uncaught_exception(RUNTIME_EXCEPTION, &error.to_string()))?;
         let added = bootstrap.add_scram(argument, salt.bytes());
         added.map_err(|error| EarlyExit::fail_with_stderr(error.to_string()))?;
     }
     let cluster_id = args.value("cluster-id").unwrap_or_default().to_owned();
-    let scan = DirectoryScan::scan(&directories::configured(&config));
+    let scan = DirectoryScan::scan(&directories::configured_directories(&config));
     scan.verify(&cluster_id, config.node_id.to_wire())
-        .map_err(|text| uncaught(RUNTIME_EXCEPTION, &text))?;
+        .map_err(|text| uncaught_exception(RUNTIME_EXCEPTION, &text))?;
     if let Some(first) = scan.formatted.first().filter(|_| !args.has("ignore-formatted")) {
         return Err(EarlyExit::fail_with_stderr(format!(
             "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
@@ -252,7 +267,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
         print_line("All of the log directories are already formatted.");
         return Ok(());
     }
-    print_line(&format_bootstrap(&bootstrap));
+    print_line(&bootstrap_metadata_to_string(&bootstrap));
     let request = FormatRequest { config, cluster_id, bootstrap, voters };
     for path in &scan.empty {
         let version = request.bootstrap.metadata_version();
@@ -269,11 +284,12 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     Ok(())
 }
 
-fn requested_levels(args: &ParsedArgs) -> ToolResult<BTreeMap<String, i16>> {
+fn requested_feature_levels(args: &ParsedArgs) -> ToolResult<BTreeMap<String, i16>> {
     let mut levels = BTreeMap::new();
     for text in args.values("feature") {
         let parsed = feature_levels::parse_feature_level(text);
-        let (name, level) = parsed.map_err(|message| uncaught(RUNTIME_EXCEPTION, &message))?;
+        let (name, level) =
+            parsed.map_err(|message| uncaught_exception(RUNTIME_EXCEPTION, &message))?;
         levels.insert(name.to_owned(), level);
     }
     Ok(levels)
@@ -298,7 +314,9 @@ fn initial_voters(
         return Ok(InitialVoters::Static);
     }
     if let Some(text) = initial {
-        formatter.check_voters(text, config).map_err(|text| uncaught(ILLEGAL_ARGUMENT, &text))?;
+        formatter
+            .check_voters(text, config)
+            .map_err(|text| uncaught_exception(ILLEGAL_ARGUMENT, &text))?;
         return Ok(InitialVoters::Initial(text.to_owned()));
     }
     match (standalone, config.roles.controller) {
@@ -314,7 +332,7 @@ fn initial_voters(
     }
 }
 
-fn format_bootstrap(bootstrap: &Bootstrap) -> String {
+fn bootstrap_metadata_to_string(bootstrap: &Bootstrap) -> String {
     let record = |name: &str, level: i16| {
         format!(
             "ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at \

@@ -10,38 +10,38 @@ use ottla_client::{Admin, StreamsGroup};
 
 use super::consumer_groups::reset::{self, ResetPlan};
 use super::consumer_groups::{
-    ILLEGAL_ARGUMENT, Partitions, RESET_SCENARIOS, at_most_one, check_describe,
+    ILLEGAL_ARGUMENT, Partitions, RESET_SCENARIOS, check_at_most_one, check_describe,
     check_options_match_action, connect, delete_offsets, print_group_error, runtime_exception,
 };
 use super::group_types::{GroupType, format_row, quoted_list};
 use super::streams_reset::is_internal_topic_of;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::help_or_version;
-use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument("group", "streams group", "The streams group; may be repeated."),
+    option_with_argument("group", "streams group", "The streams group; may be repeated."),
     flag("all-groups", "Apply to all groups."),
     flag("list", "List the groups."),
     flag("describe", "Describe groups and show their lag."),
     flag("delete", "Delete groups that have no active members."),
     flag("reset-offsets", "Reset the offsets of a group that has no active members."),
     flag("delete-offsets", "Delete a group's committed offsets."),
-    with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
-    with_argument(
+    option_with_argument("timeout", "timeout (ms)", "The timeout of each call; 30000 by default."),
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
     ),
     flag("dry-run", "With --reset-offsets: show the new offsets without committing them."),
     flag("execute", "With --reset-offsets: commit the new offsets."),
-    with_argument(
+    option_with_argument(
         "to-datetime",
         "datetime",
         "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss",
@@ -53,10 +53,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("verbose", "With --describe: show more detail."),
     OptionSpec {
         name: "state",
-        argument: Argument::Optional("String"),
+        argument: ArgumentKind::Optional("String"),
         about: "With --describe: show the group state. With --list: show states, or list only groups in the given states.",
     },
-    with_argument(
+    option_with_argument(
         "input-topic",
         "topic",
         "An input topic, or topic:0,1 for some of its partitions.",
@@ -66,24 +66,24 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Apply to all input topics for which the group has committed offsets.",
     ),
     flag("export", "With --reset-offsets: print CSV."),
-    with_argument("to-offset", "offset", "Reset to this offset."),
-    with_argument(
+    option_with_argument("to-offset", "offset", "Reset to this offset."),
+    option_with_argument(
         "from-file",
         "path to CSV file",
         "Reset to the offsets in a CSV file, in the format of --export.",
     ),
-    with_argument(
+    option_with_argument(
         "by-duration",
         "duration",
         "Reset to the offsets at this duration before now: PnDTnHnMnS",
     ),
     flag("to-current", "Reset to the current offset."),
-    with_argument(
+    option_with_argument(
         "shift-by",
         "number-of-offsets",
         "Shift the offsets by this amount, which may be negative.",
     ),
-    with_argument(
+    option_with_argument(
         "delete-internal-topic",
         "String",
         "With --reset-offsets --execute: also delete this internal topic.",
@@ -106,7 +106,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)
         .and_then(check_options_match_action)
         .map_err(EarlyExit::fail_with_stderr)?;
-    help_or_version(&options, "This tool helps to list, or describe streams groups.")?;
+    handle_help_or_version(&options, "This tool helps to list, or describe streams groups.")?;
     check_options(&options).map_err(EarlyExit::Usage)?;
     execute(&options).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } if class == ILLEGAL_ARGUMENT => {
@@ -172,7 +172,7 @@ fn check_options(options: &Options) -> Result<(), String> {
     if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err((*text).to_owned());
     }
-    at_most_one(options, &RESET_SCENARIOS)?;
+    check_at_most_one(options, &RESET_SCENARIOS)?;
     options.check_mutually_exclusive("group", &["all-groups", "list"])?;
     options.check_mutually_exclusive("input-topic", &["list", "describe", "delete"])?;
     match count(&ACTIONS) {
@@ -338,7 +338,8 @@ async fn reset_group(
     let plan = if options.has("from-file") {
         reset::plan_from_file(admin, id, file_plans).await?
     } else {
-        reset::plan(admin, options, id, partitions_in_scope(admin, id, options).await?).await?
+        reset::plan_reset(admin, options, id, partitions_in_scope(admin, id, options).await?)
+            .await?
     };
     if !options.has("execute") || plan.is_empty() {
         return Ok(plan);

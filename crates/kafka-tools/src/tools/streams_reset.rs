@@ -10,55 +10,63 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
-use crate::help_or_version;
-use crate::java::{format_list, hash_order, hash_order_by, partition_hash};
+use crate::handle_help_or_version;
+use crate::java::{format_list, partition_hash, sort_in_hash_map_order, sort_in_hash_map_order_by};
 use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_error, print_line};
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument("application-id", "id", "REQUIRED: the application.id."),
-    with_argument(
+    option_with_argument("application-id", "id", "REQUIRED: the application.id."),
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "The brokers to connect to; localhost:9092 by default.",
     ),
-    with_argument(
+    option_with_argument(
         "input-topics",
         "list",
         "Topics whose offsets are reset; to the earliest offset by default.",
     ),
-    with_argument(
+    option_with_argument(
         "intermediate-topics",
         "list",
         "(Deprecated) Topics whose offsets are moved to the end.",
     ),
-    with_argument("internal-topics", "list", "Delete only these internal topics instead of all."),
-    with_argument("to-offset", "Long", "Reset to this offset."),
-    with_argument(
+    option_with_argument(
+        "internal-topics",
+        "list",
+        "Delete only these internal topics instead of all.",
+    ),
+    option_with_argument("to-offset", "Long", "Reset to this offset."),
+    option_with_argument(
         "to-datetime",
         "String",
         "Reset to the offsets at this time: YYYY-MM-DDThh:mm:ss.sss.",
     ),
-    with_argument(
+    option_with_argument(
         "by-duration",
         "String",
         "Reset to the offsets at this duration before now: PnDTnHnMnS.",
     ),
     flag("to-earliest", "Reset to the earliest offset."),
     flag("to-latest", "Reset to the latest offset."),
-    with_argument(
+    option_with_argument(
         "from-file",
         "String",
         "Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET.",
     ),
-    with_argument(
+    option_with_argument(
         "shift-by",
         "number-of-offsets",
         "Shift the offsets by this amount, which may be negative.",
     ),
-    with_argument("config-file", "file name", "(Deprecated) Use --command-config."),
-    with_argument("command-config", "file name", "A properties file with admin client configs."),
+    option_with_argument("config-file", "file name", "(Deprecated) Use --command-config."),
+    option_with_argument(
+        "command-config",
+        "file name",
+        "A properties file with admin client configs.",
+    ),
     flag("force", "Remove any members still in the group. Stop all application instances first."),
     flag("dry-run", "Show what would be done without changing anything."),
 ];
@@ -90,7 +98,7 @@ struct ApplicationReset<'a> {
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     options.require_at_parse_time(&["application-id"]).map_err(EarlyExit::Usage)?;
-    help_or_version(&options, ABOUT)?;
+    handle_help_or_version(&options, ABOUT)?;
     for scenario in RESET_SCENARIOS {
         let others: Vec<_> =
             RESET_SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
@@ -161,8 +169,8 @@ impl ApplicationReset<'_> {
         let user_topics =
             [self.topics_of_kind("input"), self.topics_of_kind("intermediate")].concat();
         let all = self.topics.keys().map(String::as_str);
-        let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal(name)).collect();
-        hash_order(&mut all, 16, |name| name);
+        let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal_topic(name)).collect();
+        sort_in_hash_map_order(&mut all, 16, |name| name);
         all.retain(|name| is_internal_topic_of(self.group, name) && !user_topics.contains(name));
         let specified = self.topics_of_kind("internal");
         match specified.iter().find(|name| !all.contains(name)) {
@@ -205,7 +213,8 @@ impl ApplicationReset<'_> {
             members: members.collect(),
             ..Default::default()
         };
-        let response = self.admin.client().coordinator(group).await?.send(&request).await?;
+        let response =
+            self.admin.client().connect_to_coordinator(group).await?.send(&request).await?;
         let codes =
             response.members.iter().map(|member| member.error_code).chain([response.error_code]);
         // UNKNOWN_MEMBER_ID means that the member has already left.
@@ -255,7 +264,7 @@ impl ApplicationReset<'_> {
                 "Following input topics offsets will be reset to (for consumer group {group})"
             ));
             offsets = self.target_offsets(offsets).await?;
-            for ((topic, index), offset) in in_hash_order(&offsets) {
+            for ((topic, index), offset) in sort_in_java_hash_order(&offsets) {
                 print_line(&format!("Topic: {topic} Partition: {index} Offset: {offset}"));
             }
         }
@@ -265,7 +274,7 @@ impl ApplicationReset<'_> {
             print_line(&format!(
                 "Following intermediate topics offsets will be reset to end (for consumer group {group})"
             ));
-            in_hash_order(&ends)
+            sort_in_java_hash_order(&ends)
                 .iter()
                 .for_each(|((topic, _), _)| print_line(&format!("Topic: {topic}")));
         }
@@ -311,7 +320,7 @@ impl ApplicationReset<'_> {
             }
             _ => return Ok(start_offsets),
         };
-        let bounded = in_hash_order(&ends).into_iter().map(|(key, end)| {
+        let bounded = sort_in_java_hash_order(&ends).into_iter().map(|(key, end)| {
             let missing_offset = || {
                 EarlyExit::illegal_argument(format!(
                     "file {text} has no offset for partition {}-{}",
@@ -335,7 +344,7 @@ impl ApplicationReset<'_> {
     async fn offsets_for_timestamp(&self, millis: i64, ends: &Offsets) -> ToolResult<Offsets> {
         let mut found =
             self.list_offsets("input", OffsetSpec::At(Timestamp(millis.max(0)))).await?;
-        for (key @ (topic, index), end) in in_hash_order(ends) {
+        for (key @ (topic, index), end) in sort_in_java_hash_order(ends) {
             found.entry(key.clone()).or_insert_with(|| {
                 print_line(&format!(
                     "Partition {index} from topic {topic} is empty, without a committed record. Falling back to latest \
@@ -389,9 +398,9 @@ fn clamp_to_log_range(requested: i64, start: Offset, end: Offset) -> Offset {
     bound
 }
 
-fn in_hash_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
+fn sort_in_java_hash_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
     let mut all: Vec<_> = offsets.iter().collect();
-    hash_order_by(&mut all, 16, |((topic, index), _)| partition_hash(topic, *index));
+    sort_in_hash_map_order_by(&mut all, 16, |((topic, index), _)| partition_hash(topic, *index));
     all
 }
 

@@ -14,19 +14,19 @@ use ottla_types::{ErrorCode, NodeId, Uuid};
 
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
-use crate::help_or_version;
-use crate::java::{IncludeList, hash_order, is_internal};
-use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
+use crate::handle_help_or_version;
+use crate::java::{IncludeList, is_internal_topic, sort_in_hash_map_order};
+use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    with_argument(
+    option_with_argument(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: the brokers to connect to.",
     ),
-    with_argument(
+    option_with_argument(
         "command-config",
         "command config property file",
         "A properties file with admin client configs.",
@@ -36,21 +36,25 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("delete", "Delete topics."),
     flag("alter", "Increase the number of partitions. To change configs, use kafka-configs."),
     flag("describe", "Show the details of topics."),
-    with_argument("topic", "topic", "The topic; a regular expression, except with --create."),
-    with_argument("topic-id", "topic-id", "The id of the topic to describe."),
-    with_argument("config", "name=value", "A config for the new topic; may be repeated."),
-    with_argument("delete-config", "name", "No longer has any effect."),
-    with_argument(
+    option_with_argument(
+        "topic",
+        "topic",
+        "The topic; a regular expression, except with --create.",
+    ),
+    option_with_argument("topic-id", "topic-id", "The id of the topic to describe."),
+    option_with_argument("config", "name=value", "A config for the new topic; may be repeated."),
+    option_with_argument("delete-config", "name", "No longer has any effect."),
+    option_with_argument(
         "partitions",
         "# of partitions",
         "The number of partitions; the cluster default if omitted.",
     ),
-    with_argument(
+    option_with_argument(
         "replication-factor",
         "replication factor",
         "The number of replicas per partition.",
     ),
-    with_argument(
+    option_with_argument(
         "replica-assignment",
         "broker_id_for_part1_replica1 : broker_id_for_part1_replica2 , ...",
         "The brokers that host each partition's replicas.",
@@ -66,7 +70,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("if-exists", "Do not fail if the topic does not exist."),
     flag("if-not-exists", "Do not fail if the topic already exists."),
     flag("exclude-internal", "Exclude internal topics."),
-    with_argument(
+    option_with_argument(
         "partition-size-limit-per-response",
         "maximum number of partitions per response",
         "The maximum number of partitions per DescribeTopicPartitions response.",
@@ -105,7 +109,10 @@ fn check_options(options: &Options) -> ToolResult<()> {
     if options.is_empty() {
         return Err(EarlyExit::Usage("Create, delete, describe, or change a topic.".to_owned()));
     }
-    help_or_version(options, "This tool helps to create, delete, describe, or change a topic.")?;
+    handle_help_or_version(
+        options,
+        "This tool helps to create, delete, describe, or change a topic.",
+    )?;
     if options.count(&ACTIONS) != 1 {
         return Err(EarlyExit::Usage(
             "Command must include exactly one action: --list, --describe, --create, --alter or \
@@ -296,7 +303,7 @@ async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
 async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
     let spec = parse_topic_spec(options)?;
     let count = spec.partitions.unwrap_or_default();
-    for name in required_topics(admin, options).await? {
+    for name in require_matching_topics(admin, options).await? {
         let mut topic = create_partitions_request::CreatePartitionsTopic {
             name: Str::from(name.as_str()),
             count,
@@ -330,7 +337,7 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
 }
 
 async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let names = required_topics(admin, options).await?;
+    let names = require_matching_topics(admin, options).await?;
     if names.is_empty() {
         return Ok(());
     }
@@ -342,7 +349,7 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
 }
 
 /// The topics that match `--topic`; fails if there are none, unless `--if-exists` is given.
-async fn required_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
+async fn require_matching_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     let names = matching_topics(admin, options).await?;
     let pattern = options.value("topic")?.filter(|text| !text.is_empty());
     if let Some(pattern) = pattern.filter(|_| names.is_empty() && !options.has("if-exists")) {
@@ -357,7 +364,7 @@ async fn required_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<Str
 async fn matching_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     let filter = options.value("topic")?.map(IncludeList::new).transpose()?;
     let metadata = admin.client().metadata(None, false).await?;
-    let excluded = |name: &str| options.has("exclude-internal") && is_internal(name);
+    let excluded = |name: &str| options.has("exclude-internal") && is_internal_topic(name);
     let mut names: Vec<String> = metadata
         .topics
         .into_iter()
@@ -381,7 +388,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
     };
     let mut names = match id {
-        None => required_topics(admin, options).await?,
+        None => require_matching_topics(admin, options).await?,
         Some(id) => {
             let topics = admin.client().metadata(None, false).await?.topics;
             let topic_name =
@@ -395,7 +402,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
     };
     let count = names.len();
-    hash_order(&mut names, count, |name| name);
+    sort_in_hash_map_order(&mut names, count, |name| name);
     let live: HashSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|node| node.id).collect();
     let limit = options.number("partition-size-limit-per-response")?.unwrap_or(2000);
@@ -405,7 +412,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         let topic = describe_topic_partitions(admin, name, limit).await?;
         let resource = ConfigResource::new(ResourceType::Topic, name.as_str());
         let mut configs = admin.describe_configs(&resource, None, false).await?;
-        hash_order(&mut configs, 16, |entry| &entry.name);
+        sort_in_hash_map_order(&mut configs, 16, |entry| &entry.name);
         let (topic, configs, by_id) = (&topic, &configs, id.is_some());
         TopicPrinter { options, topic, configs, live: &live, reassignments: &reassignments, by_id }
             .print();

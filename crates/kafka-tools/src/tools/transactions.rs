@@ -9,20 +9,21 @@ use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, ProducerEpoch, Prod
 
 use crate::VERSION;
 use crate::argparse4j::{
-    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, integer_argument, required,
+    string_argument,
 };
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{hash_order_by, partition_hash};
+use crate::java::{partition_hash, sort_in_hash_map_order_by};
 use crate::java_time::now;
 use crate::output::print_tabbed;
 
-const TOPIC: Argument = text(&["--topic"], "The topic.");
-const PARTITION: Argument = number(&["--partition"], "The partition.");
+const TOPIC: Argument = string_argument(&["--topic"], "The topic.");
+const PARTITION: Argument = integer_argument(&["--partition"], "The partition.");
 const BROKER: Argument =
-    number(&["--broker-id"], "Query this broker instead of the partition leader.");
+    integer_argument(&["--broker-id"], "Query this broker instead of the partition leader.");
 
-const fn command(
+const fn subcommand_spec(
     name: &'static str,
     about: &'static str,
     arguments: &'static [Argument],
@@ -31,61 +32,61 @@ const fn command(
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: command(
+    tool: subcommand_spec(
         "kafka-transactions.sh",
         "Inspects transactions and aborts hanging ones.",
         &[
             flag(&["--version", "-v"], "Print the version."),
-            text(&["--command-config"], "A properties file with admin client configs."),
-            required(text(&["--bootstrap-server"], "The brokers to connect to.")),
+            string_argument(&["--command-config"], "A properties file with admin client configs."),
+            required(string_argument(&["--bootstrap-server"], "The brokers to connect to.")),
         ],
     ),
     commands: &[
-        command(
+        subcommand_spec(
             "list",
             "List transactions.",
             &[
-                text(
+                string_argument(
                     &["--duration-filter"],
                     "Only transactions that have been running for longer than this many milliseconds.",
                 ),
-                text(
+                string_argument(
                     &["--transactional-id-pattern"],
                     "Only transactional ids that match this regular expression.",
                 ),
             ],
         ),
-        command(
+        subcommand_spec(
             "describe",
             "Describe the state of a transactional id.",
-            &[required(text(&["--transactional-id"], "The transactional id."))],
+            &[required(string_argument(&["--transactional-id"], "The transactional id."))],
         ),
-        command(
+        subcommand_spec(
             "describe-producers",
             "Describe the active producers of a partition.",
             &[BROKER, required(TOPIC), required(PARTITION)],
         ),
-        command(
+        subcommand_spec(
             "abort",
             "Abort a hanging transaction.",
             &[
                 required(TOPIC),
                 required(PARTITION),
-                text(&["--start-offset"], "The start offset of the transaction."),
-                text(
+                string_argument(&["--start-offset"], "The start offset of the transaction."),
+                string_argument(
                     &["--producer-id"],
                     "Instead of --start-offset: the producer id. Requires both epoch options.",
                 ),
-                number(&["--producer-epoch"], "The producer epoch."),
-                number(&["--coordinator-epoch"], "The coordinator epoch."),
+                integer_argument(&["--producer-epoch"], "The producer epoch."),
+                integer_argument(&["--coordinator-epoch"], "The coordinator epoch."),
             ],
         ),
-        command(
+        subcommand_spec(
             "find-hanging",
             "Find hanging transactions: open on a partition, but unknown to the coordinator.",
             &[
                 BROKER,
-                number(
+                integer_argument(
                     &["--max-transaction-timeout"],
                     "Only transactions with no write for this many minutes; 15 by default.",
                 ),
@@ -93,10 +94,10 @@ const GRAMMAR: Grammar = Grammar {
                 PARTITION,
             ],
         ),
-        command(
+        subcommand_spec(
             "forceTerminateTransaction",
             "Abort a transaction and fence its producer.",
-            &[required(text(&["--transactionalId"], "The transactional id."))],
+            &[required(string_argument(&["--transactionalId"], "The transactional id."))],
         ),
     ],
 };
@@ -107,10 +108,10 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
         ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
-        invalid => GRAMMAR.exit(invalid),
+        invalid => GRAMMAR.early_exit_for(invalid),
     })?;
     let properties = Properties::load_optional(args.value("command-config"));
-    let properties = properties.map_err(failed_to("load admin client properties"))?;
+    let properties = properties.map_err(with_failure_context("load admin client properties"))?;
     let admin =
         admin(args.value("bootstrap-server").unwrap_or_default(), &properties, "adminclient-1")?;
     match args.command {
@@ -124,12 +125,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             admin
                 .fence_producer(id)
                 .await
-                .map_err(failed_to(&format!("force terminate transactionalId `{id}`")))
+                .map_err(with_failure_context(&format!("force terminate transactionalId `{id}`")))
         }
     }
 }
 
-fn failed_to<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
+fn with_failure_context<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
     move |error| {
         EarlyExit::fail_with_stderr(format!(
             "Failed to {action}: {}.",
@@ -140,18 +141,19 @@ fn failed_to<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
 
 fn parse_number<T: FromStr>(args: &ParsedArgs, name: &str) -> ToolResult<Option<T>> {
     let invalid_number = |text| {
-        GRAMMAR
-            .exit(GRAMMAR.usage_error(format!("argument --{name}: '{text}' is not a valid number")))
+        GRAMMAR.early_exit_for(
+            GRAMMAR.usage_error(format!("argument --{name}: '{text}' is not a valid number")),
+        )
     };
     args.value(name).map(|text| text.parse().map_err(|_| invalid_number(text))).transpose()
 }
 
-fn partition(args: &ParsedArgs) -> ToolResult<TopicPartition> {
+fn parse_topic_partition(args: &ParsedArgs) -> ToolResult<TopicPartition> {
     let index = PartitionIndex(parse_number(args, "partition")?.unwrap_or_default());
     Ok(TopicPartition::new(args.value("topic").unwrap_or_default(), index))
 }
 
-fn or_none(value: Option<impl ToString>) -> String {
+fn format_optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
@@ -160,7 +162,7 @@ async fn list(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
         parse_number::<i64>(args, "duration-filter")?.and_then(|millis| u64::try_from(millis).ok());
     let listed = admin
         .find_transactions(age.map(Duration::from_millis), args.value("transactional-id-pattern"));
-    let mut listed = listed.await.map_err(failed_to("list transactions"))?;
+    let mut listed = listed.await.map_err(with_failure_context("list transactions"))?;
     listed.sort_by_key(|listing| listing.coordinator);
     let rows = listed.into_iter().map(|listing| {
         [listing.id, listing.coordinator.to_string(), listing.producer.to_string(), listing.state]
@@ -171,8 +173,11 @@ async fn list(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
 
 async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
     let action = format!("describe transaction state of transactional-id `{id}`");
-    let mut transaction = admin.describe_transaction(id).await.map_err(failed_to(&action))?;
-    hash_order_by(&mut transaction.partitions, 16, |it| partition_hash(&it.topic, it.partition));
+    let mut transaction =
+        admin.describe_transaction(id).await.map_err(with_failure_context(&action))?;
+    sort_in_hash_map_order_by(&mut transaction.partitions, 16, |it| {
+        partition_hash(&it.topic, it.partition)
+    });
     let columns = [
         ("CoordinatorId", transaction.coordinator.to_string()),
         ("TransactionalId", transaction.id),
@@ -180,8 +185,8 @@ async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
         ("ProducerEpoch", transaction.epoch.to_string()),
         ("TransactionState", transaction.state),
         ("TransactionTimeoutMs", transaction.timeout.as_millis().to_string()),
-        ("CurrentTransactionStartTimeMs", or_none(transaction.started.map(|time| time.0))),
-        ("TransactionDurationMs", or_none(transaction.started.map(|time| now() - time.0))),
+        ("CurrentTransactionStartTimeMs", format_optional(transaction.started.map(|time| time.0))),
+        ("TransactionDurationMs", format_optional(transaction.started.map(|time| now() - time.0))),
         (
             "TopicPartitions",
             transaction.partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
@@ -192,11 +197,12 @@ async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
 }
 
 async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
-    let (partition, broker) = (partition(args)?, parse_number(args, "broker-id")?.map(NodeId));
+    let (partition, broker) =
+        (parse_topic_partition(args)?, parse_number(args, "broker-id")?.map(NodeId));
     let target = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
     let action = format!("describe producers for partition {partition} on {target}");
     let producers =
-        admin.replica_producers(&partition, broker).await.map_err(failed_to(&action))?;
+        admin.replica_producers(&partition, broker).await.map_err(with_failure_context(&action))?;
     print_tabbed(
         [
             "ProducerId",
@@ -213,7 +219,7 @@ async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> 
                 state.coordinator_epoch.to_string(),
                 state.last_sequence.to_string(),
                 state.last.0.to_string(),
-                or_none(state.transaction_start),
+                format_optional(state.transaction_start),
             ]
         }),
     );
@@ -221,7 +227,7 @@ async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> 
 }
 
 async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
-    let partition = partition(args)?;
+    let partition = parse_topic_partition(args)?;
     let missing = |name| EarlyExit::fail_with_stderr(format!("Missing required argument --{name}"));
     let producer = match (
         parse_number(args, "start-offset")?.map(Offset),
@@ -229,7 +235,10 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     ) {
         (Some(start), _) => {
             let action = format!("validate producer state for partition {partition}");
-            let all = admin.partition_producers(&partition).await.map_err(failed_to(&action))?;
+            let all = admin
+                .partition_producers(&partition)
+                .await
+                .map_err(with_failure_context(&action))?;
             let not_found = format!(
                 "Could not find any open transactions starting at offset {start} on partition {partition}"
             );
@@ -253,7 +262,7 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     };
     let action =
         format!("abort the transaction of producer {} on partition {partition}", producer.producer);
-    admin.abort_in_partition(&partition, &producer).await.map_err(failed_to(&action))
+    admin.abort_in_partition(&partition, &producer).await.map_err(with_failure_context(&action))
 }
 
 async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
@@ -268,16 +277,16 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
                 "The --partition argument requires --topic to be provided",
             ));
         }
-        (Some(_), true) => vec![partition(args)?],
+        (Some(_), true) => vec![parse_topic_partition(args)?],
         (_, false) => partitions_to_search(admin, topic, broker)
             .await
-            .map_err(failed_to("describe topics"))?,
+            .map_err(with_failure_context("describe topics"))?,
     };
     let cutoff_ms =
         now() - i64::from(args.number("max-transaction-timeout").unwrap_or(15)) * 60_000;
     let found = hanging_transactions(admin, &partitions, broker, cutoff_ms)
         .await
-        .map_err(failed_to("find hanging transactions"))?;
+        .map_err(with_failure_context("find hanging transactions"))?;
     print_tabbed(
         [
             "Topic",
@@ -296,7 +305,7 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
                 state.producer.to_string(),
                 state.epoch.to_string(),
                 state.coordinator_epoch.to_string(),
-                or_none(state.transaction_start),
+                format_optional(state.transaction_start),
                 state.last.0.to_string(),
                 (now().saturating_sub(state.last.0) / 60_000).to_string(),
             ]

@@ -15,7 +15,9 @@ use tokio::time::timeout;
 
 use super::console_consumer::{POLL_TIMEOUT, SHORT_CLOSE_TIMEOUT};
 use super::console_share_consumer::new_share_consumer;
-use crate::argparse4j::{CommandSpec, Grammar, ParsedArgs, flag, number, required, text};
+use crate::argparse4j::{
+    CommandSpec, Grammar, ParsedArgs, flag, integer_argument, required, string_argument,
+};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java_time::now;
@@ -26,17 +28,17 @@ const GRAMMAR: Grammar = Grammar {
         name: "verifiable-share-consumer",
         about: "Consumes a topic through a share group and prints consumer events as JSON.",
         arguments: &[
-            required(text(&["--bootstrap-server"], "brokers")),
-            required(text(&["--topic"], "topic to consume from")),
-            required(text(&["--group-id"], "share group to join")),
-            number(&["--max-messages"], "exit after this many records are acknowledged"),
+            required(string_argument(&["--bootstrap-server"], "brokers")),
+            required(string_argument(&["--topic"], "topic to consume from")),
+            required(string_argument(&["--group-id"], "share group to join")),
+            integer_argument(&["--max-messages"], "exit after this many records are acknowledged"),
             flag(&["--verbose"], "print every record"),
-            text(&["--acknowledgement-mode"], "auto, sync or async"),
-            text(
+            string_argument(&["--acknowledgement-mode"], "auto, sync or async"),
+            string_argument(
                 &["--offset-reset-strategy"],
                 "set the group's share.auto.offset.reset before consuming",
             ),
-            text(&["--command-config"], "properties file with consumer configs"),
+            string_argument(&["--command-config"], "properties file with consumer configs"),
         ],
         exclusive: &[],
         one_required: false,
@@ -48,12 +50,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let help = ["--help".to_owned()];
     let args = GRAMMAR
         .parse(if arguments.is_empty() { &help } else { arguments })
-        .map_err(|it| GRAMMAR.exit(it))?;
+        .map_err(|it| GRAMMAR.early_exit_for(it))?;
     if args
         .value("acknowledgement-mode")
         .is_some_and(|mode| !["auto", "sync", "async"].contains(&&*mode.to_lowercase()))
     {
-        return Err(GRAMMAR.exit(
+        return Err(GRAMMAR.early_exit_for(
             GRAMMAR.usage_error("--acknowledgement-mode must be auto, sync or async".to_owned()),
         ));
     }
@@ -80,7 +82,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let mut signals = Signals::new()?;
     let result = tokio::select! {
         result = consume(&mut member, &args) => result,
-        code = signals.next() => Err(EarlyExit::signal(code)),
+        code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
     let _ = timeout(SHORT_CLOSE_TIMEOUT, member.close()).await;
     print_event("shutdown_complete", &[]);
@@ -106,7 +108,7 @@ async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()
                 ],
             );
         }
-        let summary = summary(&records);
+        let summary = summarize_records(&records);
         print_event("records_consumed", &[&summary]);
         records.iter().for_each(|it| member.acknowledge(it, Acknowledgement::Accept));
         let outcome = match member.commit().await {
@@ -121,7 +123,7 @@ async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()
     Ok(())
 }
 
-fn summary(records: &[SharedRecord]) -> Value {
+fn summarize_records(records: &[SharedRecord]) -> Value {
     let mut offsets_by_partition: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for SharedRecord { record, .. } in records {
         offsets_by_partition

@@ -14,20 +14,20 @@ use super::CLOSE_TIMEOUT;
 use crate::check::RecordStamp;
 use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
-use crate::plan::{Action, Readers};
+use crate::plan::{Action, ReaderSettings};
 use crate::topics::POLL_INTERVAL;
 use crate::units::millis;
 
 pub(super) struct Reader {
     runner: Arc<ScenarioRunner>,
-    source: Source,
+    source: ConsumerKind,
     /// The consumer's statistics at the previous poll, for computing deltas.
     stats: ConsumerStats,
     rebalances: u64,
     lag: i64,
 }
 
-enum Source {
+enum ConsumerKind {
     Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
@@ -36,14 +36,14 @@ enum Source {
 macro_rules! either {
     ($source:expr, $it:ident => $call:expr) => {
         match $source {
-            Source::Standalone($it) => $call,
-            Source::Member($it) => $call,
+            ConsumerKind::Standalone($it) => $call,
+            ConsumerKind::Member($it) => $call,
         }
     };
 }
 
 impl Reader {
-    fn new(runner: &Arc<ScenarioRunner>, source: Source) -> Self {
+    fn new(runner: &Arc<ScenarioRunner>, source: ConsumerKind) -> Self {
         Self {
             runner: Arc::clone(runner),
             source,
@@ -53,7 +53,11 @@ impl Reader {
         }
     }
 
-    pub(super) fn member(runner: &Arc<ScenarioRunner>, group: String, topics: &[String]) -> Self {
+    pub(super) fn new_group_member(
+        runner: &Arc<ScenarioRunner>,
+        group: String,
+        topics: &[String],
+    ) -> Self {
         let settings = runner.settings.clone();
         let member = GroupConsumer::new(
             Client::new(settings.client),
@@ -62,15 +66,15 @@ impl Reader {
             settings.consumer,
             settings.group,
         );
-        Self::new(runner, Source::Member(Box::new(member)))
+        Self::new(runner, ConsumerKind::Member(Box::new(member)))
     }
 
     pub(super) fn group_consumer(&mut self) -> Option<&mut GroupConsumer> {
-        if let Source::Member(member) = &mut self.source { Some(member) } else { None }
+        if let ConsumerKind::Member(member) = &mut self.source { Some(member) } else { None }
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        0 < self.rebalances || matches!(self.source, Source::Standalone(_))
+        0 < self.rebalances || matches!(self.source, ConsumerKind::Standalone(_))
     }
 
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
@@ -83,20 +87,20 @@ impl Reader {
         let stamps: Vec<RecordStamp> =
             records.iter().filter_map(RecordStamp::from_record).collect();
         let mut meter = runner.meter.lock();
-        meter.count(
+        meter.increment_counter(
             Metric::Rebalances,
             now,
             rebalances - std::mem::replace(&mut self.rebalances, rebalances),
         );
-        meter.count(Metric::Received, now, records.len() as u64);
-        meter.count(Metric::DataReceived, now, stats.bytes - before.bytes);
+        meter.increment_counter(Metric::Received, now, records.len() as u64);
+        meter.increment_counter(Metric::DataReceived, now, stats.bytes - before.bytes);
         if !records.is_empty() {
             meter.add((Metric::Fetch, None), now, millis(stats.fetch_time - before.fetch_time), 1);
         }
-        let start = runner.shared.clock.wall(Duration::ZERO);
+        let start = runner.shared.clock.to_unix_time(Duration::ZERO);
         for chunk in stamps
             .chunk_by(|one, next| one.due == next.due)
-            .filter(|_| runner.scenario.measures(Metric::EndToEnd))
+            .filter(|_| runner.scenario.has_metric(Metric::EndToEnd))
         {
             // Skip records sent before this run started. Always keep this run's own records: their send time is
             // truncated to microseconds, so it can appear to precede the start.
@@ -125,7 +129,7 @@ impl Reader {
 
     pub(super) async fn close(self) {
         self.runner.lag.fetch_sub(self.lag, Relaxed);
-        if let Source::Member(member) = self.source
+        if let ConsumerKind::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
             self.runner.record_error(&error);
@@ -133,7 +137,7 @@ impl Reader {
     }
 
     /// Polls once. Returns whether the poll succeeded without any records.
-    async fn poll_is_empty(&mut self) -> bool {
+    async fn poll_and_check_empty(&mut self) -> bool {
         let polled = self.poll().await.inspect_err(|error| self.runner.record_error(error));
         if polled.is_err() {
             sleep(POLL_INTERVAL).await;
@@ -149,7 +153,7 @@ impl Reader {
             if runner.acknowledged_bytes.load(Relaxed) < backlog {
                 sleep(POLL_INTERVAL).await;
             } else {
-                self.poll_is_empty().await;
+                self.poll_and_check_empty().await;
             }
             if runner.now().is_zero() && self.has_joined() {
                 assigned.store(either!(&self.source, it => it.positions().count()), Relaxed);
@@ -157,8 +161,8 @@ impl Reader {
         }
         let drain = async {
             while !runner.is_stopped.load(Relaxed) {
-                if self.poll_is_empty().await
-                    && either!(&self.source, it => it.ends().await.is_ok_and(|ends| it.is_past(&ends)))
+                if self.poll_and_check_empty().await
+                    && either!(&self.source, it => it.fetch_end_offsets().await.is_ok_and(|ends| it.has_read_up_to(&ends)))
                 {
                     break;
                 }
@@ -175,8 +179,9 @@ pub(crate) async fn start_readers(
 ) -> Result<JoinSet<()>, ClientError> {
     let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
     let (mut tasks, mut assigned_counts) = (JoinSet::new(), Vec::new());
-    let Action::Produce { readers: Some(Readers { subscriptions, consumers, backlog }), .. } =
-        scenario.action
+    let Action::Produce {
+        readers: Some(ReaderSettings { subscriptions, consumers, backlog }), ..
+    } = scenario.action
     else {
         return Ok(tasks);
     };
@@ -189,7 +194,7 @@ pub(crate) async fn start_readers(
     let segment_partitions = starts
         .get(segment_partitions.start as usize..segment_partitions.end as usize)
         .unwrap_or_default();
-    let consumers = shared.segment.scale(consumers as u64).max(1) as usize;
+    let consumers = shared.segment.share_of(consumers as u64).max(1) as usize;
     for subscription in 0..subscriptions {
         let group = scenario.group.as_ref().map(|name| {
             if subscriptions == 1 { name.clone() } else { format!("{name}-{subscription}") }
@@ -200,7 +205,7 @@ pub(crate) async fn start_readers(
         }
         for consumer_index in 0..consumers {
             let reader = match &group {
-                Some(group) => Reader::member(runner, group.clone(), &scenario.topics),
+                Some(group) => Reader::new_group_member(runner, group.clone(), &scenario.topics),
                 None => {
                     let mut consumer = Consumer::new(
                         Client::new(settings.client.clone()),
@@ -211,7 +216,7 @@ pub(crate) async fn start_readers(
                         .skip(consumer_index)
                         .step_by(consumers)
                         .for_each(|((topic, index), at)| consumer.assign(topic, *index, *at));
-                    Reader::new(runner, Source::Standalone(Box::new(consumer)))
+                    Reader::new(runner, ConsumerKind::Standalone(Box::new(consumer)))
                 }
             };
             let assigned = Arc::new(AtomicUsize::new(usize::MAX));

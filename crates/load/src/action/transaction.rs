@@ -12,7 +12,7 @@ use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 
-pub(super) struct Transactor {
+pub(super) struct TransactionWorker {
     pub(super) writer: Writer,
     runner: Arc<ScenarioRunner>,
     reader: Option<Reader>,
@@ -22,13 +22,13 @@ pub(super) struct Transactor {
     abort_accumulator: f64,
 }
 
-impl Transactor {
+impl TransactionWorker {
     pub(super) fn new(runner: &Arc<ScenarioRunner>, index: usize, abort_rate: f64) -> Self {
         let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
         let prefix = settings.producer.transactional_id.as_deref().unwrap_or_default();
         let transactional_id = format!("{prefix}{}-{index}", shared.unique_name(scenario));
         let reader = scenario.source_topic().map(|from| {
-            Reader::member(runner, shared.group_id(scenario), std::slice::from_ref(from))
+            Reader::new_group_member(runner, shared.group_id(scenario), std::slice::from_ref(from))
         });
         let writer = Writer::new(runner, 0, Some(transactional_id.clone()));
         Self {
@@ -41,10 +41,13 @@ impl Transactor {
         }
     }
 
-    pub(super) async fn transact(&mut self, mut iteration: Iteration) -> Result<(), ClientError> {
+    pub(super) async fn run_transaction(
+        &mut self,
+        mut iteration: Iteration,
+    ) -> Result<(), ClientError> {
         let first = self.writer.next_number;
         let mut result = match &mut self.reader {
-            None => self.writer.generate(iteration).await,
+            None => self.writer.send_generated_records(iteration).await,
             Some(reader) => {
                 let mut records = Vec::new();
                 while records.is_empty() {
@@ -54,7 +57,8 @@ impl Transactor {
                     records = reader.poll().await?;
                 }
                 iteration.due = self.runner.now();
-                match (self.writer.copy(iteration, &records).await, reader.group_consumer()) {
+                match (self.writer.send_copies(iteration, &records).await, reader.group_consumer())
+                {
                     (Ok(()), Some(member)) => {
                         self.writer.producer.send_offsets(&member.position()).await
                     }

@@ -15,7 +15,7 @@ use crate::check::RecordStamp;
 use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
-use crate::payload::Generator;
+use crate::payload::RecordGenerator;
 use crate::topics::POLL_INTERVAL;
 
 pub(super) struct Writer {
@@ -24,7 +24,7 @@ pub(super) struct Writer {
     /// The `RecordStamp` number of the next record; unrelated to the idempotent producer's sequence numbers.
     pub(super) next_number: u64,
     client: Client,
-    generator: Generator,
+    generator: RecordGenerator,
     /// This writer's share of the scenario's topics; iterations use them round-robin.
     topics: VecDeque<String>,
 }
@@ -63,7 +63,7 @@ impl Writer {
         let mut options = settings.producer.clone();
         (options.transactional_id, options.create_topics) = (transactional_id, false);
         let (client, receiver) = (Client::new(settings.client.clone()), Arc::clone(&tracker));
-        let shares = runner.producers().unwrap_or(1).min(scenario.topics.len());
+        let shares = runner.shared_producer_count().unwrap_or(1).min(scenario.topics.len());
         Self {
             producer: Producer::with_receipts(client.clone(), options, move |receipt| {
                 receiver.on_receipt(receipt)
@@ -71,7 +71,7 @@ impl Writer {
             tracker,
             next_number: 0,
             client,
-            generator: Generator::new(
+            generator: RecordGenerator::new(
                 scenario.values.clone(),
                 scenario.keys,
                 u64::from(shared.run_id) << 32 | u64::from(writer),
@@ -84,7 +84,7 @@ impl Writer {
         for topic in &self.topics {
             // The broker may not have the metadata of a new topic yet. The setup timeout bounds this wait.
             while let Err(error) = self.producer.prepare(topic).await {
-                if !error.is_retriable() || error.is_connection() {
+                if !error.is_retriable() || error.is_connection_failure() {
                     return Err(error);
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -99,7 +99,7 @@ impl Writer {
         while 0 < inbox.recv_many(&mut iterations, 256).await && !inbox.is_closed() {
             let send_all = async {
                 for iteration in iterations.drain(..) {
-                    if let Err(error) = self.generate(iteration).await {
+                    if let Err(error) = self.send_generated_records(iteration).await {
                         self.tracker.runner.record_error(&error);
                     }
                 }
@@ -124,13 +124,16 @@ impl Writer {
     }
 
     /// Generates and sends the records of an iteration.
-    pub(super) async fn generate(&mut self, iteration: Iteration) -> Result<(), ClientError> {
+    pub(super) async fn send_generated_records(
+        &mut self,
+        iteration: Iteration,
+    ) -> Result<(), ClientError> {
         let numbers = self.begin_iteration(iteration, self.tracker.runner.scenario.records);
         let ScenarioRunner { shared, scenario, .. } = &*self.tracker.runner;
         if scenario.is_checked {
             shared.journal.lock().track_records(self.tracker.writer, scenario.records);
         }
-        let due = shared.clock.wall(iteration.due);
+        let due = shared.clock.to_unix_time(iteration.due);
         let timestamp = Timestamp(due.as_millis() as i64);
         let topic = self.topics.front().map_or("", String::as_str);
         for number in numbers.clone() {
@@ -158,7 +161,7 @@ impl Writer {
 
     /// Produces copies of consumed records, with `is_copy` set in their stamps. If the source is itself a copy, the new
     /// record gets no stamp, so that it is not counted as another copy of the original.
-    pub(super) async fn copy(
+    pub(super) async fn send_copies(
         &mut self,
         iteration: Iteration,
         records: &[ConsumedRecord],
@@ -210,7 +213,7 @@ impl ReceiptTracker {
         if runner.scenario.is_checked {
             let mut journal = runner.shared.journal.lock();
             let position = (
-                journal.log_index(&receipt.topic, receipt.partition),
+                journal.get_or_add_partition(&receipt.topic, receipt.partition),
                 receipt.result.clone().ok().flatten(),
             );
             journal.record_batch_result(self.writer, &receipt.tags, position, outcome);
@@ -242,13 +245,13 @@ impl ReceiptTracker {
         while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
         meter.add((Metric::ProduceFailed, None), now, f64::from(acked_bytes.is_none()), total);
         if let Some(bytes) = acked_bytes {
-            meter.count(Metric::Sent, now, total);
-            meter.count(Metric::DataSent, now, bytes);
+            meter.increment_counter(Metric::Sent, now, total);
+            meter.increment_counter(Metric::DataSent, now, bytes);
             runner.acknowledged_bytes.fetch_add(bytes, Relaxed);
         }
         drop((pending, meter));
         if !self.is_transactional && !ended.is_empty() {
-            runner.finish(&ended, now);
+            runner.finish_iterations(&ended, now);
         }
     }
 }

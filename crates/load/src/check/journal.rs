@@ -26,7 +26,7 @@ pub(crate) struct Journal {
 #[derive(Debug, Default)]
 pub(super) struct WriterState {
     pub(super) scenario: usize,
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<RecordEntry>,
     /// For each duplicated record, by record number: the position at which its last duplicate was read.
     pub(super) duplicates: BTreeMap<u32, (PartitionIndex, Offset)>,
     pub(super) transactions: Vec<Range<usize>>,
@@ -47,36 +47,36 @@ pub(super) struct PartitionState {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
+pub(super) struct RecordEntry {
     /// The acknowledged offset; replaced by the actual offset when the record is read back.
     offset: u64,
     pub(super) log: PartitionIndex,
     pub(super) outcome: Outcome,
-    pub(super) observation: Observation,
+    pub(super) observation: ReadStatus,
     /// The record was seen at different offsets, or was read after a higher offset.
     pub(super) has_wrong_offset: bool,
     pub(super) copies: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Observation {
+pub(super) enum ReadStatus {
     None,
     /// A `read_committed` consumer received the record during the load.
     Consumed,
     ReadBack,
 }
 
-const _: () = assert!(size_of::<Entry>() == 16);
+const _: () = assert!(size_of::<RecordEntry>() == 16);
 
 /// At 16 bytes per entry, this limits the journal to 1.6 GB.
 pub(super) const MAX_TRACKED_RECORDS: u64 = 100_000_000;
 
-impl Entry {
+impl RecordEntry {
     const NEW: Self = Self {
         offset: u64::MAX,
         log: PartitionIndex(0),
         outcome: Outcome::Unknown,
-        observation: Observation::None,
+        observation: ReadStatus::None,
         has_wrong_offset: false,
         copies: 0,
     };
@@ -101,7 +101,11 @@ impl Journal {
         self.writers.len() as u32 - 1
     }
 
-    pub(crate) fn log_index(&mut self, topic: &Arc<str>, index: PartitionIndex) -> PartitionIndex {
+    pub(crate) fn get_or_add_partition(
+        &mut self,
+        topic: &Arc<str>,
+        index: PartitionIndex,
+    ) -> PartitionIndex {
         *self.log_indexes.entry((Arc::clone(topic), index)).or_insert_with(|| {
             self.logs.push(PartitionState {
                 topic: Arc::clone(topic),
@@ -116,7 +120,7 @@ impl Journal {
     pub(crate) fn track_records(&mut self, writer: u32, records: u64) {
         let Some(writer) = self.writers.get_mut(writer as usize) else { return };
         let tracked = records.min(MAX_TRACKED_RECORDS - self.tracked);
-        writer.entries.resize(writer.entries.len() + tracked as usize, Entry::NEW);
+        writer.entries.resize(writer.entries.len() + tracked as usize, RecordEntry::NEW);
         self.tracked += tracked;
         self.untracked += records - tracked;
     }
@@ -158,7 +162,7 @@ impl Journal {
         if let Some(entry) =
             self.entry(stamp.writer, stamp.number.into()).filter(|_| !stamp.is_copy)
         {
-            entry.observation = entry.observation.max(Observation::Consumed);
+            entry.observation = entry.observation.max(ReadStatus::Consumed);
         }
     }
 
@@ -176,16 +180,16 @@ impl Journal {
         let Some(entry) = writer.entries.get_mut(stamp.number as usize) else { return };
         if stamp.is_copy {
             entry.copies = entry.copies.saturating_add(1);
-        } else if entry.observation == Observation::ReadBack {
+        } else if entry.observation == ReadStatus::ReadBack {
             writer.duplicates.insert(stamp.number, (log, offset));
         } else {
-            entry.observation = Observation::ReadBack;
+            entry.observation = ReadStatus::ReadBack;
             entry.set_position((log, Some(offset)));
         }
         entry.has_wrong_offset |= previous_end.is_some_and(|previous_end| offset < previous_end);
     }
 
-    fn entry(&mut self, writer: u32, number: u64) -> Option<&mut Entry> {
+    fn entry(&mut self, writer: u32, number: u64) -> Option<&mut RecordEntry> {
         self.writers.get_mut(writer as usize)?.entries.get_mut(number as usize)
     }
 }

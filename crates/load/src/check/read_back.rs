@@ -12,10 +12,10 @@ use ottla_types::Offset;
 use tokio::time::{Instant, sleep};
 
 use super::journal::{Journal, PartitionState};
-use super::{Check, RecordStamp, Verdict};
+use super::{Check, CheckResults, RecordStamp};
 use crate::action::RunContext;
 use crate::plan::Scenario;
-use crate::topics::{Offsets, POLL_INTERVAL, offsets};
+use crate::topics::{Offsets, POLL_INTERVAL, list_offsets};
 
 struct TopicReader<'a> {
     admin: &'a Admin,
@@ -34,10 +34,10 @@ pub(crate) async fn read_back(
     scenarios: &[Scenario],
     stall_timeout: Duration,
     progress: &mut dyn FnMut(u64, u64),
-) -> Verdict {
+) -> CheckResults {
     let journal = std::mem::take(&mut *shared.journal.lock());
     let mut reader = TopicReader { admin, shared, journal, stall_timeout, read: 0, progress };
-    let mut verdict = Verdict::default();
+    let mut verdict = CheckResults::default();
     let checked = || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
     // For each readable topic, whether retention and compaction have left all of this run's records in place.
     let mut is_intact = BTreeMap::new();
@@ -45,7 +45,9 @@ pub(crate) async fn read_back(
         match reader.read_topic(&Arc::from(topic.as_str())).await {
             Ok(intact) => drop(is_intact.insert(topic, intact)),
             Err(error) => {
-                reader.topic_logs(topic).for_each(|log| log.verifiable_from = Offset(u64::MAX));
+                reader
+                    .partition_states(topic)
+                    .for_each(|log| log.verifiable_from = Offset(u64::MAX));
                 verdict.add_example(Check::Readable, || error.to_string());
                 // If the cluster is down, do not wait for the full timeout on every topic.
                 reader.stall_timeout = reader.stall_timeout.min(SETTLE_TIMEOUT);
@@ -54,12 +56,12 @@ pub(crate) async fn read_back(
     }
     for (number, scenario) in checked() {
         let unread = scenario.topics.iter().filter(|topic| !is_intact.contains_key(topic)).count();
-        verdict.count(number, Check::Readable, scenario.topics.len(), unread as u64);
+        verdict.add_counts(number, Check::Readable, scenario.topics.len(), unread as u64);
         let Some(source) = scenario.source_topic() else { continue };
         let can_count_copies = shared.segment.is_full()
             && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));
         match admin.group_offsets(&shared.group_id(scenario)).await {
-            Ok(committed) if can_count_copies => reader.topic_logs(source).for_each(|log| {
+            Ok(committed) if can_count_copies => reader.partition_states(source).for_each(|log| {
                 log.copied_by = Some((
                     number,
                     committed
@@ -77,7 +79,7 @@ pub(crate) async fn read_back(
 }
 
 impl TopicReader<'_> {
-    fn topic_logs(&mut self, topic: &str) -> impl Iterator<Item = &mut PartitionState> {
+    fn partition_states(&mut self, topic: &str) -> impl Iterator<Item = &mut PartitionState> {
         self.journal.logs.iter_mut().filter(move |log| *log.topic == *topic)
     }
 
@@ -86,7 +88,7 @@ impl TopicReader<'_> {
         // With acks=1, the last records become visible shortly after they are acknowledged.
         let settle_deadline = Instant::now() + SETTLE_TIMEOUT;
         let mut ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
-        while self.topic_logs(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end))
+        while self.partition_states(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end))
             && Instant::now() < settle_deadline
         {
             sleep(POLL_INTERVAL).await;
@@ -109,7 +111,7 @@ impl TopicReader<'_> {
             .any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
         let verifiable_from = if is_compacted { &ends } else { &log_starts };
         let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
-        for log in self.topic_logs(topic) {
+        for log in self.partition_states(topic) {
             log.verifiable_from = verifiable_from
                 .get(&log.index)
                 .copied()
@@ -122,7 +124,7 @@ impl TopicReader<'_> {
     async fn list_offsets(&self, topic: &str, spec: OffsetSpec) -> Result<Offsets, ClientError> {
         let deadline = Instant::now() + self.stall_timeout;
         loop {
-            match offsets(self.admin, topic, spec).await {
+            match list_offsets(self.admin, topic, spec).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
                     sleep(POLL_INTERVAL).await
                 }
@@ -153,9 +155,10 @@ impl TopicReader<'_> {
                 polled => polled?,
             };
             for batch in records.chunk_by(|one, next| one.partition == next.partition) {
-                let log = self
-                    .journal
-                    .log_index(topic, batch.first().map(|it| it.partition).unwrap_or_default());
+                let log = self.journal.get_or_add_partition(
+                    topic,
+                    batch.first().map(|it| it.partition).unwrap_or_default(),
+                );
                 for (stamp, record) in batch.iter().filter_map(|it| {
                     Some((
                         RecordStamp::from_record(it)

@@ -11,11 +11,11 @@ use ottla_types::{MonoTime, Offset, PartitionIndex};
 
 use super::Check;
 use super::journal::{
-    Entry, Journal, MAX_TRACKED_RECORDS, Observation, RecordPosition, WriterState,
+    Journal, MAX_TRACKED_RECORDS, ReadStatus, RecordEntry, RecordPosition, WriterState,
 };
 
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct CheckResults {
     /// `(checked, failed)` counts, by scenario index and check.
     pub(crate) counts: BTreeMap<(usize, Check), (u64, u64)>,
     /// The first failures of each check.
@@ -23,8 +23,14 @@ pub(crate) struct Verdict {
     pub(crate) warnings: Vec<String>,
 }
 
-impl Verdict {
-    pub(super) fn count(&mut self, scenario: usize, check: Check, checked: usize, failed: u64) {
+impl CheckResults {
+    pub(super) fn add_counts(
+        &mut self,
+        scenario: usize,
+        check: Check,
+        checked: usize,
+        failed: u64,
+    ) {
         let counts = self.counts.entry((scenario, check)).or_default();
         *counts = (counts.0 + checked as u64, counts.1 + failed);
     }
@@ -36,7 +42,7 @@ impl Verdict {
 }
 
 impl Journal {
-    pub(super) fn verify(&self, verdict: &mut Verdict) {
+    pub(super) fn verify(&self, verdict: &mut CheckResults) {
         let mut skipped = 0;
         for writer in &self.writers {
             let mut last_reads = BTreeMap::new();
@@ -60,10 +66,9 @@ impl Journal {
         }
     }
 
-    fn may_be_missing(&self, entry: &Entry) -> bool {
+    fn may_be_missing(&self, entry: &RecordEntry) -> bool {
         let from = self.logs.get(entry.log.0 as usize).map(|log| log.verifiable_from);
-        entry.observation != Observation::ReadBack
-            && Some(entry.offset().unwrap_or_default()) < from
+        entry.observation != ReadStatus::ReadBack && Some(entry.offset().unwrap_or_default()) < from
     }
 
     /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
@@ -71,9 +76,9 @@ impl Journal {
     fn verify_chunk(
         &self,
         writer: &WriterState,
-        chunk: &[(u32, &Entry)],
+        chunk: &[(u32, &RecordEntry)],
         last_reads: &mut BTreeMap<PartitionIndex, Read>,
-        verdict: &mut Verdict,
+        verdict: &mut CheckResults,
     ) {
         let mut reads: Vec<Read> = last_reads.values().copied().collect();
         let sent = |read: &Read| Sent {
@@ -92,18 +97,18 @@ impl Journal {
             };
             match (entry.outcome, entry.observation) {
                 (Outcome::Failed, _) => failed.push(sent(&read)),
-                (Outcome::Unknown, Observation::None | Observation::ReadBack) => {
+                (Outcome::Unknown, ReadStatus::None | ReadStatus::ReadBack) => {
                     unknown.push(sent(&read))
                 }
-                (Outcome::Acked, Observation::ReadBack) => {
+                (Outcome::Acked, ReadStatus::ReadBack) => {
                     acked.push(sent(&read));
                     last_reads.insert(entry.log, read);
                 }
                 // Acknowledged or consumed, so it must be in the log. Omit the offset: another record may now have it.
                 _ => acked.push(Sent { offset: None, ..sent(&read) }),
             }
-            if entry.observation == Observation::ReadBack
-                || (entry.outcome, entry.observation) == (Outcome::Failed, Observation::Consumed)
+            if entry.observation == ReadStatus::ReadBack
+                || (entry.outcome, entry.observation) == (Outcome::Failed, ReadStatus::Consumed)
             {
                 read_back += 1;
                 reads.push(read);
@@ -127,17 +132,17 @@ impl Journal {
             ended: MonoTime::ZERO,
             deed,
         }));
-        self.count_chunk(writer, chunk, (&report, expected, read_back), verdict);
+        self.add_chunk_results(writer, chunk, (&report, expected, read_back), verdict);
     }
 
     /// Adds a chunk's results to the verdict. `expected` is the number of records that must be in the log, and
     /// `read_back` the number found.
-    fn count_chunk(
+    fn add_chunk_results(
         &self,
         writer: &WriterState,
-        chunk: &[(u32, &Entry)],
+        chunk: &[(u32, &RecordEntry)],
         (report, expected, read_back): (&ottla_history::Report, usize, usize),
-        verdict: &mut Verdict,
+        verdict: &mut CheckResults,
     ) {
         for (check, checked, anomaly, problem) in [
             (
@@ -160,7 +165,7 @@ impl Journal {
                 "was rejected or aborted, but was visible to consumers",
             ),
         ] {
-            verdict.count(writer.scenario, check, checked, report.count(anomaly));
+            verdict.add_counts(writer.scenario, check, checked, report.count(anomaly));
             for found in report.examples().iter().filter(|found| found.anomaly == anomaly) {
                 let acked_offset = || writer.entries.get(found.value?.0 as usize)?.offset();
                 verdict.add_example(check, || {
@@ -171,9 +176,9 @@ impl Journal {
                 });
             }
         }
-        verdict.count(writer.scenario, Check::Offsets, read_back, 0);
+        verdict.add_counts(writer.scenario, Check::Offsets, read_back, 0);
         for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
-            verdict.count(writer.scenario, Check::Offsets, 0, 1);
+            verdict.add_counts(writer.scenario, Check::Offsets, 0, 1);
             let problem = "was acknowledged with another offset, or read after a higher offset";
             verdict.add_example(Check::Offsets, || {
                 self.describe_failure((entry.log, entry.offset()), problem)
@@ -181,10 +186,10 @@ impl Journal {
         }
     }
 
-    fn verify_exactly_once(&self, writer: &WriterState, verdict: &mut Verdict) {
+    fn verify_exactly_once(&self, writer: &WriterState, verdict: &mut CheckResults) {
         let mut record_result =
-            |scenario, entry: &Entry, passed: bool, problem: &dyn Fn() -> String| {
-                verdict.count(scenario, Check::ExactlyOnce, 1, u64::from(!passed));
+            |scenario, entry: &RecordEntry, passed: bool, problem: &dyn Fn() -> String| {
+                verdict.add_counts(scenario, Check::ExactlyOnce, 1, u64::from(!passed));
                 if !passed {
                     verdict.add_example(Check::ExactlyOnce, || {
                         self.describe_failure((entry.log, entry.offset()), &problem())
@@ -199,7 +204,7 @@ impl Journal {
                 continue;
             };
             let once =
-                entries.iter().filter(|entry| entry.observation == Observation::ReadBack).count();
+                entries.iter().filter(|entry| entry.observation == ReadStatus::ReadBack).count();
             let twice = writer.duplicates.range(numbers.start as u32..numbers.end as u32).count();
             let is_complete =
                 once == entries.len() && twice == 0 && first.outcome != Outcome::Failed;
@@ -220,7 +225,7 @@ impl Journal {
                 continue;
             };
             let expected =
-                u8::from(entry.observation == Observation::ReadBack && entry.offset() < Some(end));
+                u8::from(entry.observation == ReadStatus::ReadBack && entry.offset() < Some(end));
             if 0 < expected.max(entry.copies) {
                 record_result(scenario, entry, entry.copies == expected, &|| {
                     format!("was copied {} times instead of {expected}", entry.copies)
@@ -261,10 +266,14 @@ mod tests {
 
     /// Acknowledges `records` records in order, reads back the record numbers in `read`, and applies `change`. Returns
     /// each failed check as `Check failed/checked`.
-    fn failures(records: u64, read: &[u32], change: impl FnOnce(&mut Journal)) -> String {
+    fn failed_checks_after(
+        records: u64,
+        read: &[u32],
+        change: impl FnOnce(&mut Journal),
+    ) -> String {
         let mut journal = Journal::default();
         journal.add_writer(0);
-        journal.log_index(&"t".into(), LOG);
+        journal.get_or_add_partition(&"t".into(), LOG);
         journal.track_records(0, records);
         journal.record_batch_result(
             0,
@@ -276,7 +285,7 @@ mod tests {
             .zip(0..)
             .for_each(|(number, at)| journal.record_read_back(stamp(*number), LOG, Offset(at)));
         change(&mut journal);
-        let mut verdict = Verdict::default();
+        let mut verdict = CheckResults::default();
         journal.verify(&mut verdict);
         let failed = verdict.counts.iter().filter(|(_, counts)| 0 < counts.1);
         failed
@@ -287,31 +296,37 @@ mod tests {
 
     #[test]
     fn each_log_anomaly_fails_its_check() {
-        assert_eq!(failures(3, &[0, 1, 2], |_| {}), "");
-        assert_eq!(failures(3, &[0, 1], |_| {}), "NoLoss 1/3");
-        assert_eq!(failures(3, &[0, 2], |_| {}), "NoLoss 1/3, Offsets 1/2");
-        assert_eq!(failures(3, &[0, 1, 2, 1], |_| {}), "NoDuplicates 1/3");
-        assert_eq!(failures(3, &[], |it| it.logs[0].verifiable_from = Offset(2)), "NoLoss 1/1");
+        assert_eq!(failed_checks_after(3, &[0, 1, 2], |_| {}), "");
+        assert_eq!(failed_checks_after(3, &[0, 1], |_| {}), "NoLoss 1/3");
+        assert_eq!(failed_checks_after(3, &[0, 2], |_| {}), "NoLoss 1/3, Offsets 1/2");
+        assert_eq!(failed_checks_after(3, &[0, 1, 2, 1], |_| {}), "NoDuplicates 1/3");
+        assert_eq!(
+            failed_checks_after(3, &[], |it| it.logs[0].verifiable_from = Offset(2)),
+            "NoLoss 1/1"
+        );
         let mut across_chunks = Vec::from_iter(0..9000);
         across_chunks.swap(CHUNK_SIZE - 1, CHUNK_SIZE);
-        assert_eq!(failures(9000, &across_chunks, |_| {}), "Order 1/9000, Offsets 2/9000");
+        assert_eq!(
+            failed_checks_after(9000, &across_chunks, |_| {}),
+            "Order 1/9000, Offsets 2/9000"
+        );
     }
 
     #[test]
     fn partially_visible_or_aborted_transaction_fails() {
         let ended = |outcome| move |it: &mut Journal| it.record_transaction(0, 0..2, outcome);
-        assert_eq!(failures(2, &[], ended(Outcome::Unknown)), "");
-        assert_eq!(failures(2, &[0, 1], ended(Outcome::Unknown)), "");
-        assert_eq!(failures(2, &[0], ended(Outcome::Unknown)), "ExactlyOnce 1/1");
+        assert_eq!(failed_checks_after(2, &[], ended(Outcome::Unknown)), "");
+        assert_eq!(failed_checks_after(2, &[0, 1], ended(Outcome::Unknown)), "");
+        assert_eq!(failed_checks_after(2, &[0], ended(Outcome::Unknown)), "ExactlyOnce 1/1");
         assert_eq!(
-            failures(2, &[0, 1], ended(Outcome::Failed)),
+            failed_checks_after(2, &[0, 1], ended(Outcome::Failed)),
             "CommittedOnly 2/2, ExactlyOnce 1/1"
         );
         let consumed_before_abort = |it: &mut Journal| {
             it.record_consumed(stamp(1));
             it.record_transaction(0, 0..2, Outcome::Failed);
         };
-        assert_eq!(failures(2, &[], consumed_before_abort), "CommittedOnly 1/1");
+        assert_eq!(failed_checks_after(2, &[], consumed_before_abort), "CommittedOnly 1/1");
     }
 
     #[test]
@@ -321,7 +336,7 @@ mod tests {
         {
             let copy = |it: &mut Journal| {
                 it.logs[0].copied_by = Some((1, Offset(2)));
-                let log = it.log_index(&"copy".into(), LOG);
+                let log = it.get_or_add_partition(&"copy".into(), LOG);
                 copies.iter().zip(0..).for_each(|(number, at)| {
                     it.record_read_back(
                         RecordStamp { is_copy: true, ..stamp(*number) },
@@ -330,7 +345,7 @@ mod tests {
                     )
                 });
             };
-            assert_eq!(failures(3, &[0, 1, 2], copy), failed);
+            assert_eq!(failed_checks_after(3, &[0, 1, 2], copy), failed);
         }
     }
 }

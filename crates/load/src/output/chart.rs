@@ -27,7 +27,7 @@ pub(super) fn tick_interval(range: f64) -> f64 {
 
 impl Chart {
     /// Renders the chart. Returns an empty string if no value is above zero.
-    pub(super) fn html(mut self) -> String {
+    pub(super) fn render_html(mut self) -> String {
         self.lines.retain(|(_, values)| values.iter().flatten().any(|value| 0.0 < *value));
         if self.lines.is_empty() {
             return String::new();

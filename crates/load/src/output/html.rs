@@ -3,7 +3,7 @@
 use super::chart::{Chart, tick_interval};
 use super::format_date;
 use crate::aggregate::Stat;
-use crate::metric::{Kind, Metric};
+use crate::metric::{Metric, MetricKind};
 use crate::summary::{RunOutcome, Summary};
 use crate::units::{format_count, format_duration, format_number, format_size, millis};
 
@@ -23,7 +23,7 @@ pub(super) fn escape_html(text: &str) -> String {
         .replace('\'', "&#39;")
 }
 
-pub(super) fn page(summary: &Summary) -> String {
+pub(super) fn render_page(summary: &Summary) -> String {
     let (class, verdict) = match summary.outcome() {
         RunOutcome::Passed => ("good", "Passed"),
         RunOutcome::Crossed => ("bad", "Thresholds crossed"),
@@ -44,8 +44,8 @@ pub(super) fn page(summary: &Summary) -> String {
     let (tiles, verdicts, charts, tables) = (
         summary_tiles(summary),
         threshold_and_check_tables(summary),
-        charts(summary),
-        tables(summary),
+        render_charts(summary),
+        render_metric_tables(summary),
     );
     format!(
         "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport \
@@ -72,7 +72,7 @@ fn summary_tiles(summary: &Summary) -> String {
         let note = format!(
             "{} records · {}",
             format_count(count),
-            summary.cell(&totals.total(data), Stat::Rate)
+            summary.format_cell(&totals.total(data), Stat::Rate)
         );
         html.extend(
             (0.0 < count)
@@ -84,8 +84,8 @@ fn summary_tiles(summary: &Summary) -> String {
         .map(|(metric, name)| (totals.total(*metric), name))
         .find(|(values, _)| 0 < values.count);
     if let Some((values, name)) = first {
-        let [p99, median, max_latency] =
-            [Stat::Percentile(99.0), Stat::Med, Stat::Max].map(|stat| summary.cell(&values, stat));
+        let [p99, median, max_latency] = [Stat::Percentile(99.0), Stat::Med, Stat::Max]
+            .map(|stat| summary.format_cell(&values, stat));
         html += &tile(&format!("{name}, p99"), p99, format!("median {median} · max {max_latency}"));
     }
     html + &tile(
@@ -97,7 +97,7 @@ fn summary_tiles(summary: &Summary) -> String {
 
 fn threshold_and_check_tables(summary: &Summary) -> String {
     let mark = |holds| if holds { "<b class=good>✓</b>" } else { "<b class=bad>✗</b>" };
-    let thresholds = summary.thresholds().into_iter().map(|it| {
+    let thresholds = summary.threshold_results().into_iter().map(|it| {
         vec![
             format!(
                 "{} {} <code>{}</code>",
@@ -122,11 +122,11 @@ fn threshold_and_check_tables(summary: &Summary) -> String {
             failed.to_string(),
         ]
     });
-    table(&["Thresholds", "measured"], thresholds)
-        + &table(&["Log checks", "passed", "failed"], checks)
+    render_table(&["Thresholds", "measured"], thresholds)
+        + &render_table(&["Log checks", "passed", "failed"], checks)
 }
 
-fn charts(summary: &Summary) -> String {
+fn render_charts(summary: &Summary) -> String {
     let mut all = Vec::new();
     for (metric, name) in LATENCIES {
         let lines = [
@@ -169,7 +169,7 @@ fn charts(summary: &Summary) -> String {
         format_count,
         [("errors", Metric::Errors), ("dropped iterations", Metric::Dropped)],
     ));
-    all.into_iter().map(Chart::html).collect()
+    all.into_iter().map(Chart::render_html).collect()
 }
 
 fn time_chart(
@@ -243,21 +243,21 @@ fn percentile_chart(summary: &Summary) -> Chart {
     }
 }
 
-fn tables(summary: &Summary) -> String {
+fn render_metric_tables(summary: &Summary) -> String {
     let (times, others): (Vec<_>, Vec<_>) =
-        summary.rows().into_iter().partition(|row| row.values.kind == Kind::Trend);
+        summary.rows().into_iter().partition(|row| row.values.kind == MetricKind::Trend);
     let stats = &summary.plan.trend_stats;
     let header: Vec<String> =
         ["Durations".to_owned()].into_iter().chain(stats.iter().map(Stat::to_string)).collect();
     let times = times.iter().map(|row| {
         [escape_html(&row.name)]
             .into_iter()
-            .chain(stats.iter().map(|it| summary.cell(&row.values, *it)))
+            .chain(stats.iter().map(|it| summary.format_cell(&row.values, *it)))
             .collect()
     });
     let others = others
         .iter()
-        .map(|row| [vec![escape_html(&row.name)], summary.cells(&row.values)].concat());
+        .map(|row| [vec![escape_html(&row.name)], summary.format_cells(&row.values)].concat());
     let scenarios =
         summary.plan.describe().zip(&summary.scenarios).map(|((name, description), progress)| {
             vec![
@@ -268,14 +268,14 @@ fn tables(summary: &Summary) -> String {
             ]
         });
     let (others, scenarios) = (
-        table(&["Other metrics", "", ""], others),
-        table(&["Scenarios", "complete", "interrupted", "dropped"], scenarios),
+        render_table(&["Other metrics", "", ""], others),
+        render_table(&["Scenarios", "complete", "interrupted", "dropped"], scenarios),
     );
-    format!("{}<div class=grid>{others}{scenarios}</div>", table(&header, times))
+    format!("{}<div class=grid>{others}{scenarios}</div>", render_table(&header, times))
 }
 
 /// Renders a table from cells that are already HTML. Returns an empty string if there are no rows.
-fn table(header: &[impl AsRef<str>], rows: impl Iterator<Item = Vec<String>>) -> String {
+fn render_table(header: &[impl AsRef<str>], rows: impl Iterator<Item = Vec<String>>) -> String {
     let rows: String = rows.map(|cells| format!("<tr><td>{}\n", cells.join("<td>"))).collect();
     let header: String = header.iter().map(|name| format!("<th>{}", name.as_ref())).collect();
     if rows.is_empty() {

@@ -3,17 +3,17 @@
 use serde_json::{Map, Value, json};
 
 use crate::aggregate::Stat;
-use crate::measurements::Period;
+use crate::measurements::TimelinePoint;
 use crate::metric::Metric;
 use crate::payload::{SizeDistribution, ValueSource};
 use crate::plan::Action;
 use crate::summary::Summary;
 
-/// Field name suffixes, in the order of [`Period::TREND_STATS`].
+/// Field name suffixes, in the order of [`TimelinePoint::TREND_STATS`].
 const STAT_SUFFIXES: [&str; 8] =
     ["Avg", "50pct", "75pct", "95pct", "99pct", "999pct", "9999pct", "Max"];
 
-pub(super) fn result(summary: &Summary) -> Value {
+pub(super) fn build_result_json(summary: &Summary) -> Value {
     let periods = || summary.timeline.iter().filter(|period| summary.totals.from < period.end);
     let over_time =
         |metric, stat| periods().map(move |period| period.get(metric, stat).unwrap_or_default());
@@ -36,7 +36,7 @@ pub(super) fn result(summary: &Summary) -> Value {
         };
         let values = summary.totals.total(metric);
         let aggregated = |stat| to_json(values.stat(stat, 1.0).unwrap_or_default());
-        for (stat, suffix) in Period::TREND_STATS.into_iter().zip(STAT_SUFFIXES) {
+        for (stat, suffix) in TimelinePoint::TREND_STATS.into_iter().zip(STAT_SUFFIXES) {
             fields
                 .insert(format!("{name}{suffix}"), over_time(metric, stat).map(to_json).collect());
             fields.insert(format!("{total}{suffix}"), aggregated(stat));

@@ -15,7 +15,7 @@ use super::OutputFormat;
 use crate::aggregate::Stat;
 use crate::clock::unix_time;
 use crate::measurements::{SeriesKey, Tags};
-use crate::metric::Kind;
+use crate::metric::MetricKind;
 use crate::plan::Scenario;
 use crate::summary::Summary;
 
@@ -75,7 +75,7 @@ impl SeriesExporter {
         let mut endpoint = ottla_client::identity_provider_with_crls(
             url,
             None,
-            ottla_cli_support::checks_revocation(),
+            ottla_cli_support::is_revocation_check_enabled(),
         )
         .map_err(|error| error.to_string())?;
         (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
@@ -109,7 +109,7 @@ impl SeriesExporter {
         if !self.latest.is_closed() {
             let since = summary.started + summary.totals.from;
             self.latest.send_replace(Snapshot {
-                points: points(summary, self.xk6_names).into(),
+                points: collect_points(summary, self.xk6_names).into(),
                 since,
                 is_last: false,
             });
@@ -129,32 +129,36 @@ impl SeriesExporter {
     }
 }
 
-pub(super) fn tags(scenario: &Scenario, (metric, specific): SeriesKey) -> Tags {
+pub(super) fn series_tags(scenario: &Scenario, (metric, specific): SeriesKey) -> Tags {
     let specific =
         metric.specific_tag().zip(specific).map(|(tag, value)| (tag.to_owned(), value.to_owned()));
     scenario.tags.clone().into_iter().chain(specific).collect()
 }
 
-fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
+fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
     let mut points = Vec::new();
     for ((key, scenario), values) in &summary.totals.series {
-        let tags =
-            summary.plan.scenarios.get(*scenario).map(|it| tags(it, *key)).unwrap_or_default();
+        let tags = summary
+            .plan
+            .scenarios
+            .get(*scenario)
+            .map(|it| series_tags(it, *key))
+            .unwrap_or_default();
         let labels: Tags = tags
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
             .map(|(tag, value)| (label_name(&tag), value))
             .collect();
         let stats = match values.kind {
-            Kind::Counter | Kind::Data => vec![(Stat::Count, "_total".to_owned())],
-            Kind::Gauge => vec![(Stat::Value, String::new())],
+            MetricKind::Counter | MetricKind::Data => vec![(Stat::Count, "_total".to_owned())],
+            MetricKind::Gauge => vec![(Stat::Value, String::new())],
             kind => Stat::for_kind(kind)
                 .iter()
                 .map(|stat| (*stat, format!("_{stat}").replace(['(', ')', '.'], "")))
                 .collect(),
         };
         // Prometheus expects durations in seconds.
-        let scale = if values.kind == Kind::Trend { 1e3 } else { 1.0 };
+        let scale = if values.kind == MetricKind::Trend { 1e3 } else { 1.0 };
         for (stat, suffix) in stats {
             let Some(value) = values.stat(stat, summary.totals.seconds()) else { continue };
             points.extend(key.0.names(xk6_names).map(|name| Point {
@@ -191,13 +195,13 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
             ("x-prometheus-remote-write-version", "0.1.0"),
         ]);
         snap::raw::Encoder::new()
-            .compress_vec(&write_request(&latest.points))
+            .compress_vec(&encode_remote_write(&latest.points))
             .map_err(|error| error.to_string())?
     };
     let response = endpoint
         .send(&headers, body.into())
         .await
-        .map_err(|error| ottla_types::with_causes(&error))?;
+        .map_err(|error| ottla_types::format_with_causes(&error))?;
     let is_success = (200..300).contains(&response.status);
     match (format == OutputFormat::Otlp)
         .then(|| collector_error(is_success, &response.body))
@@ -209,7 +213,7 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
 }
 
 /// Encodes a remote write 1.0 request, which requires labels sorted by name.
-fn write_request(points: &[Point]) -> Vec<u8> {
+fn encode_remote_write(points: &[Point]) -> Vec<u8> {
     let timestamp = unix_time().as_millis() as i64;
     let series = points.iter().map(|point| {
         let mut labels = point.labels.clone();

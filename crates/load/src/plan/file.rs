@@ -13,19 +13,19 @@ use super::{Plan, Scenario};
 use crate::aggregate::Stat;
 use crate::error::unknown_name_error;
 use crate::measurements::Tags;
-use crate::metric::{Kind, Metric};
+use crate::metric::{Metric, MetricKind};
 use crate::threshold::{Condition, Threshold};
 
 const KEYS: &str = "name scenarios thresholds setup teardown client tags checks warmup setupTimeout teardownTimeout summaryTrendStats";
 const SCENARIOS_MAX: usize = 1000;
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<Plan> {
+pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<Plan> {
     let root = Node::root(tree);
-    root.allow_keys(KEYS)?;
-    let mut client = client(&root.child("client"), BTreeMap::new())?;
+    root.reject_unknown_keys(KEYS)?;
+    let mut client = parse_client_configs(&root.child("client"), BTreeMap::new())?;
     let brokers = client.remove("bootstrap.servers");
-    let mut tags = root.child("tags").pairs()?;
+    let mut tags = root.child("tags").flatten_to_map()?;
     tags.extend(extra_tags.clone());
     let is_checked = root.child("checks").parse_or(true, Node::boolean)?;
     let inherited = ScenarioDefaults {
@@ -37,10 +37,10 @@ pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<
     let (mut scenarios, mut faults) = (Vec::<Scenario>::new(), Vec::new());
     for (name, node) in root.child("scenarios").entries()? {
         if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
-            faults.push(scenario::fault(name, &node)?);
+            faults.push(scenario::parse_fault(name, &node)?);
             continue;
         }
-        let read = scenario::read(name, &node, &inherited)?;
+        let read = scenario::parse_scenario(name, &node, &inherited)?;
         if read.source_topic().is_some()
             && scenarios.iter().any(|other| other.source_topic() == read.source_topic())
         {
@@ -58,45 +58,48 @@ pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<
         return Err("warmup: must end before the last scenario does, or nothing would be measured"
             .to_owned());
     }
-    let topics = root.child("setup").allow_keys("topics")?.child("topics").entries()?;
+    let topics = root.child("setup").reject_unknown_keys("topics")?.child("topics").entries()?;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Plan {
         name: root.child("name").parse_or(stem, Node::text)?,
         driver: "ottla load".to_owned(),
         brokers,
-        topics: topics.iter().map(|(name, node)| topic(name, node)).collect::<ParseResult<_>>()?,
+        topics: topics
+            .iter()
+            .map(|(name, node)| parse_topic(name, node))
+            .collect::<ParseResult<_>>()?,
         deletes_topics: root
             .child("teardown")
-            .allow_keys("deleteTopics")?
+            .reject_unknown_keys("deleteTopics")?
             .child("deleteTopics")
             .parse_or(false, Node::boolean)?,
         setup_timeout: root.child("setupTimeout").parse_or(MINUTE, Node::duration)?,
         teardown_timeout: root.child("teardownTimeout").parse_or(MINUTE, Node::duration)?,
         warmup,
         client,
-        thresholds: thresholds(&root.child("thresholds"), &scenarios)?,
+        thresholds: parse_thresholds(&root.child("thresholds"), &scenarios)?,
         scenarios,
         faults,
-        trend_stats: trend_stats(&root.child("summaryTrendStats"))?,
+        trend_stats: parse_trend_stats(&root.child("summaryTrendStats"))?,
         warnings: Vec::new(),
     })
 }
 
 /// Adds the client configs under `node` to the inherited `configs`, overriding them, and validates the result.
-pub(super) fn client(
+pub(super) fn parse_client_configs(
     node: &Node<'_>,
     mut configs: BTreeMap<String, String>,
 ) -> ParseResult<BTreeMap<String, String>> {
-    configs.extend(node.pairs()?);
-    if let Some(key) = configs.keys().find(|key| !Settings::knows(key)) {
+    configs.extend(node.flatten_to_map()?);
+    if let Some(key) = configs.keys().find(|key| !Settings::supports_key(key)) {
         return Err(node.error(unknown_name_error("key", key, Settings::keys())));
     }
     Settings::new(ClientOptions::new(Vec::new()), &configs).map_err(|error| node.error(error))?;
     Ok(configs)
 }
 
-fn topic(name: &str, node: &Node<'_>) -> ParseResult<NewTopic> {
-    node.allow_keys("partitions replicationFactor configs")?;
+fn parse_topic(name: &str, node: &Node<'_>) -> ParseResult<NewTopic> {
+    node.reject_unknown_keys("partitions replicationFactor configs")?;
     Ok(NewTopic {
         name: name.to_owned(),
         partitions: node
@@ -107,19 +110,19 @@ fn topic(name: &str, node: &Node<'_>) -> ParseResult<NewTopic> {
             .child("replicationFactor")
             .parse_optional(|it| it.integer(1..=100))?
             .map(|it| it as u16),
-        configs: node.child("configs").pairs()?.into_iter().collect(),
+        configs: node.child("configs").flatten_to_map()?.into_iter().collect(),
         ..NewTopic::default()
     })
 }
 
-fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<Threshold>> {
+fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<Threshold>> {
     let mut all = Vec::new();
     for (name, node) in node.entries()? {
         let mut threshold = Threshold::new(name, scenarios).map_err(|reason| node.error(reason))?;
         for item in node.items() {
             let is_long_form = item.value.is_object();
             let text = if is_long_form {
-                item.allow_keys("threshold abortOnFail delayAbortEval")?.child("threshold")
+                item.reject_unknown_keys("threshold abortOnFail delayAbortEval")?.child("threshold")
             } else {
                 item.clone()
             };
@@ -136,15 +139,15 @@ fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<Thresh
     if all.iter().all(|it| it.metric != Metric::Checks)
         && let Ok(mut checks) = Threshold::new("checks", scenarios)
     {
-        checks.conditions.push(Condition::parse("rate==1", Kind::Rate)?);
+        checks.conditions.push(Condition::parse("rate==1", MetricKind::Rate)?);
         all.insert(0, checks);
     }
     Ok(all)
 }
 
-fn trend_stats(node: &Node<'_>) -> ParseResult<Vec<Stat>> {
+fn parse_trend_stats(node: &Node<'_>) -> ParseResult<Vec<Stat>> {
     let stat = |item: &Node<'_>| {
-        let stat = Stat::parse(&item.text()?).filter(|stat| stat.applies_to(Kind::Trend));
+        let stat = Stat::parse(&item.text()?).filter(|stat| stat.applies_to(MetricKind::Trend));
         stat.ok_or_else(|| item.error("expected avg, min, med, max or p(N)"))
     };
     let defaults = vec![

@@ -31,7 +31,7 @@ impl Driver {
         if !["kafka", "redpanda"].iter().any(|kind| class.to_lowercase().contains(kind)) {
             return Err(format!("driverClass: {class} is not a Kafka driver"));
         }
-        root.allow_keys("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
+        root.reject_unknown_keys("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
         let properties = |key: &str| -> ParseResult<BTreeMap<String, String>> {
             let text = root.child(key).parse_or(String::new(), Node::text)?;
             let all = ottla_config::properties::parse(&text)
@@ -43,7 +43,7 @@ impl Driver {
             .chain(properties("consumerConfig")?)
             .chain(properties("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            all.partition(|(key, _)| Settings::knows(key));
+            all.partition(|(key, _)| Settings::supports_key(key));
         // Ignore this config: with auto-commit off, the benchmark's consumers still commit, only manually.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)
@@ -57,9 +57,9 @@ impl Driver {
         })
     }
 
-    pub(super) fn plan(self, tree: &Value, path: &Path, tags: &Tags) -> ParseResult<Plan> {
+    pub(super) fn into_plan(self, tree: &Value, path: &Path, tags: &Tags) -> ParseResult<Plan> {
         let root = Node::root(tree);
-        root.allow_keys(WORKLOAD_KEYS)?;
+        root.reject_unknown_keys(WORKLOAD_KEYS)?;
         let prefix = format!("omb-{}", crate::clock::unix_time().as_millis());
         let names: Vec<String> = (0..root.child("topics").integer(1..=100_000)?)
             .map(|at| format!("{prefix}-{at}"))
@@ -74,9 +74,9 @@ impl Driver {
             "setupTimeout": "10m",
             "teardown": {"deleteTopics": true},
             "warmup": format!("{warmup}s"),
-            "scenarios": {"workload": scenario(&root, path, &names, warmup)?},
+            "scenarios": {"workload": translate_workload(&root, path, &names, warmup)?},
         });
-        let mut plan = super::file::read(&file, Path::new(""), tags)?;
+        let mut plan = super::file::parse_plan(&file, Path::new(""), tags)?;
         plan.driver = self.name;
         if !self.ignored.is_empty() {
             plan.warnings.push(format!(
@@ -88,7 +88,12 @@ impl Driver {
     }
 }
 
-fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> ParseResult<Value> {
+fn translate_workload(
+    root: &Node<'_>,
+    path: &Path,
+    topics: &[String],
+    warmup: f64,
+) -> ParseResult<Value> {
     let total_for_topics = |key| {
         root.child(key)
             .integer(0..=100_000)
@@ -112,12 +117,13 @@ fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> Par
         ("KEY_ROUND_ROBIN", Some("sequential")),
         ("RANDOM_NANO", Some("uniform")),
     ];
-    let keys = root.child("keyDistributor").parse_or(None, |it| it.choice("distributor", &keys))?;
+    let keys =
+        root.child("keyDistributor").parse_or(None, |it| it.parse_choice("distributor", &keys))?;
     let mut parts = vec![json!({
         "topic": topics,
         "producers": producers,
         "duration": format!("{seconds}s"),
-        "value": value(root, path, size)?,
+        "value": translate_payload(root, path, size)?,
         "key": keys.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
     })];
     parts.push(match rate == 0.0 || UNLIMITED_RATE <= rate {
@@ -131,7 +137,7 @@ fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> Par
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())
 }
 
-fn value(root: &Node<'_>, path: &Path, size: u64) -> ParseResult<Value> {
+fn translate_payload(root: &Node<'_>, path: &Path, size: u64) -> ParseResult<Value> {
     if root.child("useRandomizedPayloads").parse_or(false, Node::boolean)? {
         return Ok(
             json!({"size": size, "compressibility": 1.0 - root.child("randomBytesRatio").parse_or(0.0, |it| it.number(1.0))?}),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::tree::{Node, ParseResult, read_file};
-use super::{Action, AdminCall, Readers, Scenario};
+use super::{Action, AdminCall, ReaderSettings, Scenario};
 use crate::faults::Fault;
 use crate::measurements::Tags;
 use crate::pacer::{Executor, Ramp};
@@ -47,7 +47,7 @@ const VUS_MAX: u64 = 1_000_000;
 const CLIENTS_MAX: u64 = 20_000;
 const RATE_MAX: f64 = 1e7;
 
-pub(super) fn read(
+pub(super) fn parse_scenario(
     name: &str,
     node: &Node<'_>,
     inherited: &ScenarioDefaults<'_>,
@@ -55,27 +55,28 @@ pub(super) fn read(
     node.entries()?;
     let (action_name, action_keys) = node
         .child("action")
-        .parse_or(ACTIONS[0], |it| it.choice("action", &ACTIONS.map(|it| (it.0, it))))?;
+        .parse_or(ACTIONS[0], |it| it.parse_choice("action", &ACTIONS.map(|it| (it.0, it))))?;
     // Without `executor`, the first of these keys that is set selects one, by its index in `EXECUTORS`.
     let implied = [("iterations", 4), ("startVUs", 3), ("vus", 2), ("stages", 1)];
     let implied = implied
         .iter()
         .find(|(key, _)| node.child(key).is_set())
         .and_then(|(_, at)| EXECUTORS.get(*at));
-    let parse_executor = |it: &Node<'_>| it.choice("executor", &EXECUTORS.map(|it| (it.0, it)));
+    let parse_executor =
+        |it: &Node<'_>| it.parse_choice("executor", &EXECUTORS.map(|it| (it.0, it)));
     let (kind, executor_keys) =
         node.child("executor").parse_or(*implied.unwrap_or(&EXECUTORS[0]), parse_executor)?;
-    node.allow_keys(&format!(
+    node.reject_unknown_keys(&format!(
         "action executor topic {executor_keys} {action_keys} startTime gracefulStop tags client"
     ))?;
-    let action = action(action_name, node)?;
+    let action = parse_action(action_name, node)?;
     let shares_clients = matches!(action, Action::Produce { .. });
     if kind.ends_with("rate")
         && matches!(action, Action::Consume | Action::Transaction { from: Some(_), .. })
     {
         return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
-    let executor = executor(kind, node, shares_clients)?;
+    let executor = parse_executor_settings(kind, node, shares_clients)?;
     if executor.duration().is_zero() {
         return Err(node.error("`duration` or `stages` must be longer than 0s"));
     }
@@ -85,14 +86,15 @@ pub(super) fn read(
     {
         return Err(node.child("topic").error("a value is required"));
     }
-    let client = super::file::client(&node.child("client"), inherited.client.clone())?;
+    let client =
+        super::file::parse_client_configs(&node.child("client"), inherited.client.clone())?;
     if client.contains_key("bootstrap.servers") {
         return Err(node.error(
             "all scenarios must use the same cluster; set bootstrap.servers in the top-level `client`",
         ));
     }
     let mut tags = inherited.tags.clone();
-    tags.extend(node.child("tags").pairs()?);
+    tags.extend(node.child("tags").flatten_to_map()?);
     tags.insert("scenario".to_owned(), name.to_owned());
     let start = node.child("startTime").parse_or(Duration::ZERO, Node::duration)?;
     let records = node.child("records").parse_or(1, |it| it.integer(1..=1_000_000_000))?;
@@ -107,25 +109,25 @@ pub(super) fn read(
         topics,
         group: node.child("group").parse_optional(Node::text)?,
         records,
-        values: values(&node.child("value"), inherited.dir)?,
-        keys: node.child("key").parse_optional(keys)?,
+        values: parse_value_source(&node.child("value"), inherited.dir)?,
+        keys: node.child("key").parse_optional(parse_key_space)?,
         is_checked: inherited.is_checked,
         action,
     })
 }
 
-pub(super) fn fault(name: &str, node: &Node<'_>) -> ParseResult<Fault> {
-    node.allow_keys("action fault node startTime duration")?;
+pub(super) fn parse_fault(name: &str, node: &Node<'_>) -> ParseResult<Fault> {
+    node.reject_unknown_keys("action fault node startTime duration")?;
     Ok(Fault {
         name: name.to_owned(),
-        kind: node.child("fault").choice("fault", &Fault::KINDS.map(|it| (it, it)))?,
+        kind: node.child("fault").parse_choice("fault", &Fault::KINDS.map(|it| (it, it)))?,
         node: node.child("node").integer(0..=u32::MAX.into())?,
         start: node.child("startTime").parse_or(Duration::ZERO, Node::duration)?,
         duration: node.child("duration").duration()?,
     })
 }
 
-fn action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
+fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
     let count = |key, max| {
         node.child(key).parse_or(1, |it| it.integer(1..=max)).map(|count| count as usize)
     };
@@ -146,13 +148,14 @@ fn action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
                 ("create-delete-topic", AdminCall::CreateAndDelete),
             ];
             Action::Admin(
-                node.child("call").parse_or(AdminCall::Metadata, |it| it.choice("call", &calls))?,
+                node.child("call")
+                    .parse_or(AdminCall::Metadata, |it| it.parse_choice("call", &calls))?,
             )
         }
         _ => {
             let subscriptions = count("subscriptions", CLIENTS_MAX)?;
             let consumers = count("consumers", CLIENTS_MAX / subscriptions as u64)?;
-            let readers = Readers {
+            let readers = ReaderSettings {
                 subscriptions,
                 consumers,
                 backlog: node.child("backlog").parse_or(0, Node::size)?,
@@ -171,7 +174,11 @@ fn action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
     })
 }
 
-fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> ParseResult<Executor> {
+fn parse_executor_settings(
+    kind: &str,
+    node: &Node<'_>,
+    shares_clients: bool,
+) -> ParseResult<Executor> {
     let vus_max = if shares_clients { VUS_MAX } else { CLIENTS_MAX };
     let vus = node.child("vus").parse_or(1, |it| it.integer(1..=vus_max))?;
     let constant = |level| {
@@ -198,7 +205,7 @@ fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> ParseResult<Ex
         let ramps = if kind == "constant-vus" {
             constant(vus as f64)?
         } else {
-            stages(node, node.child("startVUs").parse_or(1.0, level)?, level)?
+            parse_stages(node, node.child("startVUs").parse_or(1.0, level)?, level)?
         };
         return Ok(Executor::Vus {
             ramps,
@@ -214,7 +221,7 @@ fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> ParseResult<Ex
     let ramps = if kind == "constant-arrival-rate" {
         constant(level(&node.child("rate"))?)?
     } else {
-        stages(node, node.child("startRate").parse_or(0.0, level)?, level)?
+        parse_stages(node, node.child("startRate").parse_or(0.0, level)?, level)?
     };
     let preallocated =
         node.child("preAllocatedVUs").parse_optional(|it| it.integer(1..=vus_max))?;
@@ -230,13 +237,13 @@ fn executor(kind: &str, node: &Node<'_>, shares_clients: bool) -> ParseResult<Ex
     })
 }
 
-fn stages(
+fn parse_stages(
     node: &Node<'_>,
     mut level: f64,
     read: impl Fn(&Node<'_>) -> ParseResult<f64>,
 ) -> ParseResult<Vec<Ramp>> {
     let ramp = |stage: &Node<'_>| {
-        let to = read(&stage.allow_keys("duration target")?.child("target"))?;
+        let to = read(&stage.reject_unknown_keys("duration target")?.child("target"))?;
         Ok(Ramp {
             from: std::mem::replace(&mut level, to),
             to,
@@ -246,11 +253,13 @@ fn stages(
     node.child("stages").items().iter().map(ramp).collect()
 }
 
-fn values(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
-    node.allow_keys("size compressibility template file lines")?;
+fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
+    node.reject_unknown_keys("size compressibility template file lines")?;
     let source = ["template", "file", "lines"].into_iter().find(|key| node.child(key).is_set());
     let Some(source) = source else {
-        let size = node.child("size").parse_or(SizeDistribution::Between(1024, 1024), size)?;
+        let size = node
+            .child("size")
+            .parse_or(SizeDistribution::Between(1024, 1024), parse_size_distribution)?;
         return Ok(ValueSource::Generated {
             size,
             compressibility: node.child("compressibility").parse_or(0.0, |it| it.number(1.0))?,
@@ -282,7 +291,7 @@ fn values(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
     }
 }
 
-fn size(node: &Node<'_>) -> ParseResult<SizeDistribution> {
+fn parse_size_distribution(node: &Node<'_>) -> ParseResult<SizeDistribution> {
     let bytes = |it: &Node<'_>| match it.size()? as usize {
         bytes @ ..=VALUE_MAX => Ok(bytes),
         _ => Err(it.error("a value must be at most 100MiB")),
@@ -290,15 +299,15 @@ fn size(node: &Node<'_>) -> ParseResult<SizeDistribution> {
     if !node.value.is_object() {
         return bytes(node).map(|bytes| SizeDistribution::Between(bytes, bytes));
     }
-    if node.allow_keys("min max mean stddev")?.child("mean").is_set() {
-        node.allow_keys("mean stddev")?;
+    if node.reject_unknown_keys("min max mean stddev")?.child("mean").is_set() {
+        node.reject_unknown_keys("mean stddev")?;
         return Ok(SizeDistribution::Normal {
             mean: bytes(&node.child("mean"))? as f64,
             deviation: bytes(&node.child("stddev"))? as f64,
         });
     }
     let (min, max) =
-        (bytes(&node.allow_keys("min max")?.child("min"))?, bytes(&node.child("max"))?);
+        (bytes(&node.reject_unknown_keys("min max")?.child("min"))?, bytes(&node.child("max"))?);
     if min <= max {
         Ok(SizeDistribution::Between(min, max))
     } else {
@@ -306,24 +315,27 @@ fn size(node: &Node<'_>) -> ParseResult<SizeDistribution> {
     }
 }
 
-fn keys(node: &Node<'_>) -> ParseResult<KeySpace> {
+fn parse_key_space(node: &Node<'_>) -> ParseResult<KeySpace> {
     let distributions = [
         ("uniform", KeyDistribution::Uniform),
         ("sequential", KeyDistribution::Sequential),
         ("zipf", KeyDistribution::Zipf),
     ];
     Ok(KeySpace {
-        count: node.allow_keys("count distribution")?.child("count").integer(1..=u64::MAX)?,
-        distribution: node
-            .child("distribution")
-            .parse_or(KeyDistribution::Uniform, |it| it.choice("distribution", &distributions))?,
+        count: node
+            .reject_unknown_keys("count distribution")?
+            .child("count")
+            .integer(1..=u64::MAX)?,
+        distribution: node.child("distribution").parse_or(KeyDistribution::Uniform, |it| {
+            it.parse_choice("distribution", &distributions)
+        })?,
     })
 }
 
 fn describe(action: &str, records: u64, executor: &Executor, start: Duration) -> String {
     let (length, vus) = (
         format_duration(millis(executor.duration())),
-        ottla_cli_support::pluralize(executor.vus(Segment::default()).1, "VU"),
+        ottla_cli_support::pluralize(executor.vu_limits(Segment::default()).1, "VU"),
     );
     let up_to =
         |ramps: &[Ramp]| if ramps.iter().all(|it| it.from == it.to) { "" } else { "up to " };

@@ -106,7 +106,7 @@ impl<'a> Node<'a> {
     }
 
     /// Rejects any key that is not in the space-separated list `keys`.
-    pub(super) fn allow_keys(&self, keys: &str) -> ParseResult<&Self> {
+    pub(super) fn reject_unknown_keys(&self, keys: &str) -> ParseResult<&Self> {
         match self
             .entries()?
             .iter()
@@ -176,7 +176,7 @@ impl<'a> Node<'a> {
         self.parse_scalar("true or false", |text| text.to_lowercase().parse().ok())
     }
 
-    pub(super) fn choice<T: Copy>(&self, kind: &str, all: &[(&str, T)]) -> ParseResult<T> {
+    pub(super) fn parse_choice<T: Copy>(&self, kind: &str, all: &[(&str, T)]) -> ParseResult<T> {
         let text = self.text()?;
         let found = all.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
         found
@@ -185,12 +185,14 @@ impl<'a> Node<'a> {
     }
 
     /// Flattens a mapping. Nested keys are joined with dots, because TOML parses `linger.ms` as a table.
-    pub(super) fn pairs(&self) -> ParseResult<BTreeMap<String, String>> {
+    pub(super) fn flatten_to_map(&self) -> ParseResult<BTreeMap<String, String>> {
         let mut all = BTreeMap::new();
         for (key, node) in self.entries()? {
             if node.value.is_object() {
                 all.extend(
-                    node.pairs()?.into_iter().map(|(rest, value)| (format!("{key}.{rest}"), value)),
+                    node.flatten_to_map()?
+                        .into_iter()
+                        .map(|(rest, value)| (format!("{key}.{rest}"), value)),
                 );
             } else {
                 all.insert(key.to_owned(), node.text()?);

@@ -41,7 +41,7 @@ impl Input<'_> {
     }
 }
 
-fn name(input: &mut Input<'_>) -> String {
+fn arbitrary_file_name(input: &mut Input<'_>) -> String {
     match input.byte() {
         250.. => "leader-epoch-checkpoint".to_owned(),
         240..250 => "partition.metadata".to_owned(),
@@ -52,7 +52,7 @@ fn name(input: &mut Input<'_>) -> String {
     }
 }
 
-fn content(input: &mut Input<'_>) -> Vec<u8> {
+fn arbitrary_file_content(input: &mut Input<'_>) -> Vec<u8> {
     let mut content = Vec::new();
     for _ in 0..input.byte() % 6 {
         let kind = input.byte();

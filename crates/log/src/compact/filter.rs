@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_record::{
     Batch, BatchError, BatchHeader, BuildError, ControlType, DecompressLimits, RawRecord,
-    RawRecords, delete_horizon, emptied, raw_body, retain,
+    RawRecords, delete_horizon, raw_body, write_empty_batch, write_retained_records,
 };
 use ottla_types::{Offset, ProducerEpoch, ProducerId, Timestamp, WallTime};
 
 use super::map::OffsetMap;
-use super::transactions::Transactions;
+use super::transactions::OngoingTransactions;
 use crate::txn_index::AbortedTransaction;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LastRecord {
+pub(crate) struct ProducerLastRecord {
     /// The producer's last data offset; `None` if only a transaction marker is known.
     pub(crate) offset: Option<Offset>,
     pub(crate) epoch: Option<ProducerEpoch>,
@@ -24,7 +24,7 @@ pub(crate) struct LastRecord {
 /// Parameters that are fixed for one compaction pass.
 #[derive(Debug)]
 pub(crate) struct CleaningParams {
-    pub(crate) producers: HashMap<ProducerId, LastRecord>,
+    pub(crate) producers: HashMap<ProducerId, ProducerLastRecord>,
     /// The end of the compacted range. The batch that ends here is retained, even if empty, to preserve this offset.
     pub(crate) until: Offset,
     pub(crate) now: WallTime,
@@ -36,7 +36,7 @@ pub(crate) struct CleaningParams {
 pub(crate) enum FilterOutcome {
     Removed,
     Unchanged,
-    /// The batch is rewritten; [`Filter::written`] returns the new batch.
+    /// The batch is rewritten; [`BatchFilter::written`] returns the new batch.
     Rewritten,
 }
 
@@ -57,8 +57,8 @@ pub(crate) enum FilterError {
 
 /// Filters batches one at a time, in log order.
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
-    pub(crate) transactions: Transactions,
+pub(crate) struct BatchFilter {
+    pub(crate) transactions: OngoingTransactions,
     pub(crate) counts: RecordCounts,
     /// For each record of the current batch, whether it is retained.
     keep: Vec<bool>,
@@ -77,7 +77,7 @@ struct BatchRetention {
     lone_marker: bool,
 }
 
-impl Filter {
+impl BatchFilter {
     /// Decides whether a batch is removed, unchanged or rewritten; its checksum must have been verified. For an abort
     /// marker whose transaction still has data, also returns the entry for the new transaction index.
     pub(crate) fn filter_batch(
@@ -96,7 +96,7 @@ impl Filter {
     }
 
     /// The batch that was written for the most recent [`FilterOutcome::Rewritten`].
-    pub(crate) fn written(&self) -> &[u8] {
+    pub(crate) fn rewritten_batch(&self) -> &[u8] {
         &self.written
     }
 
@@ -159,7 +159,7 @@ impl Filter {
             if !retention.keep_empty {
                 return Ok(FilterOutcome::Removed);
             }
-            emptied(header, &mut self.written);
+            write_empty_batch(header, &mut self.written);
             return Ok(FilterOutcome::Rewritten);
         }
         let sets_horizon =
@@ -169,9 +169,15 @@ impl Filter {
         }
         let horizon: Timestamp = params.now.plus(params.delete_retention).timestamp();
         let keep = |index: usize| self.keep.get(index).copied().unwrap_or(false);
-        retain(header, body, keep, sets_horizon.then_some(horizon), &mut self.written)
-            .map_err(FilterError::Batch)?
-            .map_err(FilterError::Build)?;
+        write_retained_records(
+            header,
+            body,
+            keep,
+            sets_horizon.then_some(horizon),
+            &mut self.written,
+        )
+        .map_err(FilterError::Batch)?
+        .map_err(FilterError::Build)?;
         Ok(FilterOutcome::Rewritten)
     }
 
@@ -189,7 +195,7 @@ impl Filter {
             self.counts.invalid += 1;
             return false;
         };
-        if map.is_replaced(record.offset) {
+        if map.is_superseded(record.offset) {
             return false;
         }
         let newest = map.get(key).is_none_or(|newest| newest <= record.offset);

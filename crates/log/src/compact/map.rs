@@ -89,7 +89,7 @@ impl OffsetMap {
         self.keys += usize::from(old == 0);
         self.first.get_or_insert(offset);
         let older = old.checked_sub(1).map(Offset).filter(|old| *old < offset);
-        if let Some((word, bit)) = older.and_then(|older| self.bit(older)) {
+        if let Some((word, bit)) = older.and_then(|older| self.bitmap_position(older)) {
             self.replaced[word] |= bit;
         }
         assert!(self.keys <= self.keys_max, "the map is bounded");
@@ -99,11 +99,11 @@ impl OffsetMap {
 
     /// Whether the bitmap shows that a later record has the same key as the record at `offset`. The bitmap may not
     /// cover every offset, so after false the caller must check with [`Self::get`].
-    pub(crate) fn is_replaced(&self, offset: Offset) -> bool {
-        self.bit(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
+    pub(crate) fn is_superseded(&self, offset: Offset) -> bool {
+        self.bitmap_position(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
     }
 
-    fn bit(&self, offset: Offset) -> Option<(usize, u64)> {
+    fn bitmap_position(&self, offset: Offset) -> Option<(usize, u64)> {
         let number = usize::try_from(offset.0.checked_sub(self.first?.0)?).ok()?;
         (number / 64 < self.replaced.len()).then_some((number / 64, 1 << (number % 64)))
     }
@@ -173,7 +173,7 @@ mod tests {
             assert_eq!(map.get(key.to_string().as_bytes()), newest, "{key}");
         }
         assert_eq!(map.get(b"none"), None);
-        let replaced = (0..3000).filter(|offset| map.is_replaced(Offset(*offset)));
+        let replaced = (0..3000).filter(|offset| map.is_superseded(Offset(*offset)));
         assert!(replaced.eq(0..960), "limited by the size of the bitmap");
         assert_eq!(map.latest_offset(), Some(Offset(2999)));
         assert!((map.utilization() - 0.7).abs() < 1e-9);

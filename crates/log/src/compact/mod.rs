@@ -27,6 +27,7 @@ use bytes::Bytes;
 use ottla_record::{BatchError, BatchHeader, BuildError, RawRecords, raw_body};
 use ottla_types::{Offset, WallTime};
 
+use crate::batch_scanner::VerifyingScanner;
 use crate::config::LogConfig;
 use crate::error::{LogError, ReadError};
 use crate::format::{CLEANED_SUFFIX, LOG_SUFFIX, file_name};
@@ -34,17 +35,16 @@ use crate::lease::Lease;
 use crate::segment::LogLocation;
 use crate::storage::{Storage, sync_dir_entries};
 use crate::txn_index::AbortedTransaction;
-use crate::walk::VerifyingScanner;
 
-pub(crate) use filter::{CleaningParams, LastRecord};
+pub(crate) use filter::{CleaningParams, ProducerLastRecord};
 pub use map::{MapSettings, OffsetMap};
 pub(crate) use output::{CleanedSegment, SEGMENT_SUFFIXES};
 pub use plan::Cleanable;
-pub(crate) use plan::{SegmentSizes, compaction_delay, first_dirty, segments_in_range};
+pub(crate) use plan::{SegmentSizes, compaction_delay, first_dirty_offset, segments_in_range};
 
-use filter::{Filter, FilterError, FilterOutcome, control_type};
+use filter::{BatchFilter, FilterError, FilterOutcome, control_type};
 use output::{SegmentWriter, remove_cleaned};
-use transactions::Transactions;
+use transactions::OngoingTransactions;
 
 /// Throttling callback, called with the number of bytes read or written since the last call. It may block, or abort the
 /// pass.
@@ -130,7 +130,7 @@ pub struct CompactionJob<S: Storage> {
     segments: Vec<SourceSegment>,
     aborted: Vec<AbortedTransaction>,
     groups: VecDeque<Range<usize>>,
-    filter: Filter,
+    filter: BatchFilter,
     cleaned_to: Offset,
     buffer_bytes: usize,
     stats: CompactionStats,
@@ -163,7 +163,7 @@ impl<S: Storage> CleanedSegments<S> {
 }
 
 /// The arguments of [`CompactionJob::new`].
-pub(crate) struct JobParts<S> {
+pub(crate) struct CompactionJobArgs<S> {
     pub(crate) location: LogLocation<S>,
     pub(crate) control: Arc<JobControl>,
     pub(crate) config: Arc<LogConfig>,
@@ -174,8 +174,9 @@ pub(crate) struct JobParts<S> {
 }
 
 impl<S: Storage> CompactionJob<S> {
-    pub(crate) fn new(parts: JobParts<S>) -> Self {
-        let JobParts { location, control, config, cleanable, params, segments, aborted } = parts;
+    pub(crate) fn new(parts: CompactionJobArgs<S>) -> Self {
+        let CompactionJobArgs { location, control, config, cleanable, params, segments, aborted } =
+            parts;
         Self {
             location,
             control,
@@ -185,7 +186,7 @@ impl<S: Storage> CompactionJob<S> {
             segments,
             aborted,
             groups: VecDeque::new(),
-            filter: Filter::default(),
+            filter: BatchFilter::default(),
             cleaned_to: cleanable.first_dirty,
             buffer_bytes: BUFFER_BYTES,
             stats: CompactionStats::default(),
@@ -229,7 +230,7 @@ impl<S: Storage> CompactionJob<S> {
     ///
     /// # Errors
     /// Fails if a segment cannot be read, the map is too small for a single key, or the pass was aborted.
-    pub fn index(
+    pub fn build_offset_map(
         &mut self,
         map: &mut OffsetMap,
         pace: ThrottleFn<'_>,
@@ -237,11 +238,11 @@ impl<S: Storage> CompactionJob<S> {
         if !map.is_usable() {
             return Err(CompactionError::NoRoom);
         }
-        self.with_lease(remove_leftovers)?;
+        self.with_lease(remove_leftover_cleaned_files)?;
         let (first, until) = (self.cleanable.first_dirty, self.cleanable.until);
         let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
-        let mut transactions = Transactions::default();
-        transactions.add(aborted_in_range(&self.aborted, first, until));
+        let mut transactions = OngoingTransactions::default();
+        transactions.add_aborted(aborted_in_range(&self.aborted, first, until));
         for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
             if !self.index_segment(segment, map, &mut transactions, pace)? {
@@ -263,17 +264,27 @@ impl<S: Storage> CompactionJob<S> {
         Ok(())
     }
 
+    /// Deprecated alias of [`Self::build_offset_map`].
+    #[deprecated(since = "0.1.2", note = "renamed to `build_offset_map`")]
+    pub fn index(
+        &mut self,
+        map: &mut OffsetMap,
+        pace: ThrottleFn<'_>,
+    ) -> Result<(), CompactionError> {
+        self.build_offset_map(map, pace)
+    }
+
     /// Adds one segment's keys to the map; returns false if the map is full.
     fn index_segment(
         &mut self,
         segment: SourceSegment,
         map: &mut OffsetMap,
-        transactions: &mut Transactions,
+        transactions: &mut OngoingTransactions,
         pace: ThrottleFn<'_>,
     ) -> Result<bool, CompactionError> {
         let base = segment.sizes.base;
         let first = self.cleanable.first_dirty;
-        let file = self.open(base)?;
+        let file = self.open_segment(base)?;
         let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
             .with_chunk_size(self.buffer_bytes);
         let mut unthrottled_bytes = 0;
@@ -356,8 +367,8 @@ impl<S: Storage> CompactionJob<S> {
         for segment in segments {
             modified = segment.modified;
             let (base, end) = (segment.sizes.base, segment.next_base);
-            self.filter.transactions.add(aborted_in_range(&self.aborted, base, end));
-            let file = self.open(base)?;
+            self.filter.transactions.add_aborted(aborted_in_range(&self.aborted, base, end));
+            let file = self.open_segment(base)?;
             let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
                 .with_chunk_size(self.buffer_bytes);
             let mut unthrottled_bytes = 0;
@@ -377,7 +388,7 @@ impl<S: Storage> CompactionJob<S> {
                     FilterOutcome::Removed => None,
                     FilterOutcome::Unchanged => Some((header, batch)),
                     FilterOutcome::Rewritten => {
-                        let written = self.filter.written();
+                        let written = self.filter.rewritten_batch();
                         Some((BatchHeader::parse(written).map_err(corrupt)?, written))
                     }
                 };
@@ -388,7 +399,7 @@ impl<S: Storage> CompactionJob<S> {
                             SegmentWriter::create(location, header.base_offset)
                         })?;
                         let full = std::mem::replace(&mut output, next);
-                        finished.push(self.finish(full, modified)?);
+                        finished.push(self.finish_segment(full, modified)?);
                     }
                     let interval = self.config.index_interval_bytes;
                     output
@@ -407,12 +418,12 @@ impl<S: Storage> CompactionJob<S> {
             self.stats.read_bytes += segment.sizes.bytes;
             self.throttle(unthrottled_bytes, pace)?;
         }
-        finished.push(self.finish(output, modified)?);
+        finished.push(self.finish_segment(output, modified)?);
         self.with_lease(|location| sync_dir_entries(&*location.storage, &location.dir))?;
         Ok(finished)
     }
 
-    fn finish(
+    fn finish_segment(
         &self,
         mut output: SegmentWriter<S::File>,
         modified: WallTime,
@@ -438,7 +449,7 @@ impl<S: Storage> CompactionJob<S> {
     }
 
     // A missing segment means that the log was truncated, moved or deleted in the meantime.
-    fn open(&self, base: Offset) -> Result<S::File, CompactionError> {
+    fn open_segment(&self, base: Offset) -> Result<S::File, CompactionError> {
         match self.location.storage.open(&self.location.dir.join(file_name(base, LOG_SUFFIX))) {
             Ok(file) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CompactionError::Aborted),
@@ -449,7 +460,7 @@ impl<S: Storage> CompactionJob<S> {
 
 /// Deletes the `.cleaned` files left by a failed pass. Recovery deletes every `.swap` file at or above the offset of a
 /// `.cleaned` file, so a leftover could make it delete `.swap` files whose old segments are already gone.
-fn remove_leftovers<S: Storage>(location: &LogLocation<S>) -> io::Result<()> {
+fn remove_leftover_cleaned_files<S: Storage>(location: &LogLocation<S>) -> io::Result<()> {
     let entries = location.storage.list(&location.dir)?;
     let mut leftovers = entries.iter().filter(|entry| entry.name.ends_with(CLEANED_SUFFIX));
     leftovers.try_for_each(|entry| location.storage.remove_file(&entry.path))
@@ -459,7 +470,7 @@ fn remove_leftovers<S: Storage>(location: &LogLocation<S>) -> io::Result<()> {
 fn index_batch(
     params: &CleaningParams,
     map: &mut OffsetMap,
-    transactions: &mut Transactions,
+    transactions: &mut OngoingTransactions,
     first: Offset,
     header: &BatchHeader,
     batch: &[u8],

@@ -48,7 +48,7 @@ impl<F: StorageFile> SegmentWriter<F> {
         sync_dir_entries(&*location.storage, &location.dir)?;
         let file =
             Arc::new(location.storage.create(&cleaned_path(&location.dir, base, LOG_SUFFIX))?);
-        let segment = Segment::cleaned(base, Arc::clone(&file));
+        let segment = Segment::for_compaction_output(base, Arc::clone(&file));
         Ok(Self { segment, file, buffer: Vec::new(), position: 0 })
     }
 

@@ -48,7 +48,7 @@ pub(crate) struct SegmentSizes {
 }
 
 /// Returns the first dirty offset, and whether it was reset because the checkpoint is out of range.
-pub(crate) fn first_dirty(
+pub(crate) fn first_dirty_offset(
     cleaned_to: Option<Offset>,
     start: Offset,
     end: Offset,
@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn out_of_range_checkpoint_resets_first_dirty_offset() {
-        let first = |cleaned: Option<u64>| first_dirty(cleaned.map(Offset), Offset(10), Offset(20));
+        let first =
+            |cleaned: Option<u64>| first_dirty_offset(cleaned.map(Offset), Offset(10), Offset(20));
         assert_eq!(first(None), (Offset(10), false));
         assert_eq!(first(Some(9)), (Offset(10), true));
         assert_eq!(first(Some(10)), (Offset(10), false));

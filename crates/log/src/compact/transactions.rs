@@ -12,38 +12,38 @@ use crate::txn_index::AbortedTransaction;
 
 /// An aborted transaction that is ongoing at the current position.
 #[derive(Debug)]
-struct OngoingAbort {
+struct OngoingAbortedTransaction {
     entry: AbortedTransaction,
     data_seen: bool,
 }
 
 /// The transactions that are ongoing at the cleaner's current position in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Transactions {
+pub(crate) struct OngoingTransactions {
     ongoing_committed: HashSet<ProducerId>,
-    ongoing_aborted: HashMap<ProducerId, OngoingAbort>,
+    ongoing_aborted: HashMap<ProducerId, OngoingAbortedTransaction>,
     /// Aborted transactions that start after the current position, keyed by first offset.
     upcoming: BTreeMap<Offset, AbortedTransaction>,
 }
 
-impl Transactions {
+impl OngoingTransactions {
     /// Adds the aborted transactions of the next part of the log.
-    pub(crate) fn add(&mut self, aborted: impl Iterator<Item = AbortedTransaction>) {
+    pub(crate) fn add_aborted(&mut self, aborted: impl Iterator<Item = AbortedTransaction>) {
         self.upcoming.extend(aborted.map(|entry| (entry.first_offset, entry)));
     }
 
-    fn begin_aborted_up_to(&mut self, offset: Offset) {
+    fn track_aborted_up_to(&mut self, offset: Offset) {
         while let Some(first) = self.upcoming.first_entry().filter(|first| *first.key() <= offset) {
             let entry = first.remove();
             // A transaction that spans several segments is added once per segment, so keep its existing state.
-            let aborted = || OngoingAbort { entry, data_seen: false };
+            let aborted = || OngoingAbortedTransaction { entry, data_seen: false };
             self.ongoing_aborted.entry(entry.producer_id).or_insert_with(aborted);
         }
     }
 
     /// Handles a data batch; returns true if its transaction was aborted, so that it can be removed.
     pub(crate) fn on_data(&mut self, header: &BatchHeader) -> bool {
-        self.begin_aborted_up_to(header.last_offset());
+        self.track_aborted_up_to(header.last_offset());
         let Some(id) = header.producer_id.filter(|_| header.attributes.is_transactional()) else {
             return false;
         };
@@ -66,7 +66,7 @@ impl Transactions {
         header: &BatchHeader,
         control: Option<ControlType>,
     ) -> (bool, Option<AbortedTransaction>) {
-        self.begin_aborted_up_to(header.last_offset());
+        self.track_aborted_up_to(header.last_offset());
         let id = header.producer_id;
         match control {
             Some(ControlType::Abort) => match id.and_then(|id| self.ongoing_aborted.remove(&id)) {

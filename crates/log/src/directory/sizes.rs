@@ -115,7 +115,8 @@ impl<S: Storage> LogDirectory<S> {
     pub fn read_sizes(&self) -> Result<LogSizes, DirectoryError> {
         let Some(file) = self.read_sizes_file()? else { return Ok(LogSizes::new()) };
         let checkpointed = self.checkpointed_offsets()?;
-        let lines = self.retain_lines(file, |it| it.checkpointed == checkpointed(&it.partition))?;
+        let lines =
+            self.retain_size_entries(file, |it| it.checkpointed == checkpointed(&it.partition))?;
         Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
     }
 
@@ -129,7 +130,9 @@ impl<S: Storage> LogDirectory<S> {
         keep: impl Fn(&TopicPartition) -> bool,
     ) -> Result<(), DirectoryError> {
         match self.read_sizes_file() {
-            Ok(Some(file)) => self.retain_lines(file, |line| keep(&line.partition)).map(drop),
+            Ok(Some(file)) => {
+                self.retain_size_entries(file, |line| keep(&line.partition)).map(drop)
+            }
             Err(error) if Shortage::of(&error).is_some() => self.remove_sizes(),
             other => other.map(drop),
         }
@@ -171,7 +174,7 @@ impl<S: Storage> LogDirectory<S> {
         }
     }
 
-    fn retain_lines(
+    fn retain_size_entries(
         &self,
         mut file: SizesFile,
         keep: impl Fn(&SizeEntry) -> bool,

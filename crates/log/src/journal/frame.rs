@@ -142,7 +142,7 @@ pub(super) struct FrameBuilder {
 }
 
 impl FrameBuilder {
-    pub(super) fn begin(&mut self) {
+    pub(super) fn start_frame(&mut self) {
         if RETAINED_BUFFER_MAX < self.bytes.len() {
             (self.bytes, self.start) = (Vec::new(), 0);
         }
@@ -177,7 +177,7 @@ impl FrameBuilder {
     }
 
     /// Upper bound on the frame's length after adding an entry of `payload_len` bytes.
-    pub(super) fn len_with(&self, payload_len: usize) -> usize {
+    pub(super) fn max_len_after_entry(&self, payload_len: usize) -> usize {
         self.len + ENTRY_OVERHEAD_MAX + payload_len
     }
 
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn frames_round_trip() {
         let mut builder = FrameBuilder::default();
-        builder.begin();
+        builder.start_frame();
         assert!(builder.is_empty());
         let fill = |bytes: &mut [u8]| -> Result<(), ()> {
             bytes.fill(7);

@@ -32,7 +32,7 @@ impl Incarnation {
     }
 
     /// Path of the marker in the partition's directory.
-    pub(crate) fn marker(&self, dir: &Path) -> PathBuf {
+    pub(crate) fn marker_path_in(&self, dir: &Path) -> PathBuf {
         marker_path(dir, self.segment, self.number)
     }
 

@@ -5,14 +5,14 @@
 //! reported as durable is therefore either in its synced segment, or in both its segment and the journal.
 //!
 //! After a crash, [`LogDirectory::open`](crate::LogDirectory::open) replays the missing records into the segments.
-//! Until then no other program may use the directory, which [`guard`] enforces. A clean shutdown ([`Journal::close`])
-//! removes the journal and leaves only Kafka's files.
+//! Until then no other program may use the directory, which [`downgrade_guard`] enforces. A clean shutdown
+//! ([`Journal::close`]) removes the journal and leaves only Kafka's files.
 //!
 //! The journal is append-only, so it may contain stale entries. Replay skips those whose segment [`incarnation`] has
 //! ended, and [`restore`] verifies the rest against the segment before writing.
 
+mod downgrade_guard;
 mod frame;
-mod guard;
 mod incarnation;
 mod reader;
 mod replay;
@@ -33,8 +33,8 @@ use crate::storage::{
     sync_file,
 };
 
+pub(crate) use downgrade_guard::{DowngradeGuard, to_kafka_format};
 use frame::FrameBuilder;
-pub(crate) use guard::{DowngradeGuard, to_kafka_format};
 pub(crate) use incarnation::{Incarnation, segment_of_marker, sync_and_remove_marker};
 pub use replay::ReplaySummary;
 pub(crate) use replay::{ReplayResult, replay};
@@ -188,7 +188,7 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Whether a partition directory is in this journal's log directory, so that replay covers it.
-    pub(crate) fn covers(&self, partition: &Path) -> bool {
+    pub(crate) fn contains_partition_dir(&self, partition: &Path) -> bool {
         partition.parent() == Some(&self.root)
     }
 
@@ -199,7 +199,7 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Whether the journal still accepts entries for an incarnation.
-    pub(crate) fn accepts(&self, incarnation: &Incarnation) -> bool {
+    pub(crate) fn accepts_entries_for(&self, incarnation: &Incarnation) -> bool {
         self.oldest_incarnation.load(Ordering::Acquire) <= incarnation.number
     }
 
@@ -216,16 +216,17 @@ impl<S: Storage> Journal<S> {
         if state.failed || self.suspended.load(Ordering::Acquire) {
             return Ok(Commit::Full);
         }
-        state.builder.begin();
+        state.builder.start_frame();
         let mut added = Vec::new();
         for share in shares {
-            let fits = state.builder.len_with(share.len) <= frame::ENTRIES_MAX;
-            if !fits || !self.accepts(&share.incarnation) {
+            let fits = state.builder.max_len_after_entry(share.len) <= frame::ENTRIES_MAX;
+            if !fits || !self.accepts_entries_for(&share.incarnation) {
                 return Ok(Commit::Full);
             }
-            added.push((share, Self::add(&mut state.builder, share)));
+            added.push((share, Self::add_to_frame(&mut state.builder, share)));
         }
-        let written = ignore_shortage(self.write(state)).inspect_err(|_| state.failed = true)?;
+        let written =
+            ignore_shortage(self.write_frame(state)).inspect_err(|_| state.failed = true)?;
         if written != Some(true) {
             return Ok(Commit::Full);
         }
@@ -236,7 +237,7 @@ impl<S: Storage> Journal<S> {
         Ok(Commit::Done { file: JournalFile(file), first: first.collect() })
     }
 
-    fn add(builder: &mut FrameBuilder, share: &JournalAppend<S::File>) -> io::Result<()> {
+    fn add_to_frame(builder: &mut FrameBuilder, share: &JournalAppend<S::File>) -> io::Result<()> {
         builder.add_entry(&share.incarnation, share.topic, share.position, share.len, |bytes| {
             let read = read_full(&*share.file, bytes, share.position)?;
             if read == share.len { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
@@ -245,7 +246,7 @@ impl<S: Storage> Journal<S> {
 
     /// Writes and syncs the current frame; returns false if all files are full. After a [`Shortage`] the journal is
     /// unchanged.
-    fn write(&self, state: &mut State<S::File>) -> io::Result<bool> {
+    fn write_frame(&self, state: &mut State<S::File>) -> io::Result<bool> {
         if state.builder.is_empty() {
             return Ok(true);
         }
@@ -257,7 +258,7 @@ impl<S: Storage> Journal<S> {
         let State { open: Some(open), builder, .. } = state else { return Ok(false) };
         let frame = builder.finish(self.id, open.number, open.frames);
         let next = open.position + frame.len() as u64;
-        let padding = if open.reserved < next { self.zeros_after(next)? } else { &[] };
+        let padding = if open.reserved < next { self.preallocation_zeros(next)? } else { &[] };
         if let Err(error) = open.file.write_at(&[frame, padding], open.position) {
             // The frame may have been written completely anyway. That is harmless: its entries are valid, and the next
             // frame overwrites it.
@@ -275,7 +276,7 @@ impl<S: Storage> Journal<S> {
 
     /// The zeros to write at `position`, after a frame that extends its file. Empty if the disk is nearly full, to
     /// leave the remaining space for records.
-    fn zeros_after(&self, position: u64) -> io::Result<&'static [u8]> {
+    fn preallocation_zeros(&self, position: u64) -> io::Result<&'static [u8]> {
         let len = self.file_bytes.saturating_sub(position).min(ZEROS.0.len() as u64);
         let low_on_space =
             self.storage.space(&self.root)?.is_some_and(|space| space.usable < 2 * len);
@@ -290,7 +291,7 @@ impl<S: Storage> Journal<S> {
             return Ok(false);
         }
         if files == 0 {
-            self.guard.set(&*self.storage, &self.root, true)?;
+            self.guard.set_journal_in_use(&*self.storage, &self.root, true)?;
             self.storage.create_dir(&self.dir)?;
             sync_dir_entries(&*self.storage, &self.root)?;
         }
@@ -379,7 +380,7 @@ impl<S: Storage> Journal<S> {
     /// The disk failed.
     #[deprecated(
         since = "0.1.2",
-        note = "no longer needed: a log ends its incarnations automatically"
+        note = "no longer needed: a log invalidates its own journal entries"
     )]
     pub fn leave(&self, dir: &Path) -> io::Result<()> {
         let _no_commit = self.state.lock();
@@ -394,7 +395,7 @@ impl<S: Storage> Journal<S> {
     /// The disk failed.
     #[deprecated(
         since = "0.1.2",
-        note = "no longer needed: a log ends its incarnations automatically"
+        note = "no longer needed: a log invalidates its own journal entries"
     )]
     #[expect(deprecated, reason = "both are deprecated")]
     pub fn forget(&self, dir: &Path) -> io::Result<()> {
@@ -407,12 +408,12 @@ impl<S: Storage> Journal<S> {
     /// The disk failed.
     pub fn close(&self) -> io::Result<()> {
         let state = &mut *self.state.lock();
-        if !self.guard.is_set() {
+        if !self.guard.is_journal_in_use() {
             return Ok(());
         }
         state.open = None;
-        remove(&*self.storage, &self.root)?;
-        self.guard.set(&*self.storage, &self.root, false)?;
+        remove_journal(&*self.storage, &self.root)?;
+        self.guard.set_journal_in_use(&*self.storage, &self.root, false)?;
         (state.full, state.spare) = (VecDeque::new(), Vec::new());
         Ok(())
     }
@@ -420,8 +421,8 @@ impl<S: Storage> Journal<S> {
 
 /// Deletes the journal's files and then its directory. The oldest file is deleted first, because in version 1 later
 /// files may invalidate entries of earlier ones.
-fn remove<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
-    let Some(files) = files(storage, root)? else { return Ok(()) };
+fn remove_journal<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
+    let Some(files) = list_journal_files(storage, root)? else { return Ok(()) };
     let dir = root.join(JOURNAL_DIR);
     for (_, path) in files {
         storage.remove_file(&path)?;
@@ -432,7 +433,10 @@ fn remove<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
 }
 
 /// Lists the journal's files with their numbers, oldest first; `None` if there is no journal.
-fn files<S: Storage>(storage: &S, root: &Path) -> io::Result<Option<Vec<(u64, PathBuf)>>> {
+fn list_journal_files<S: Storage>(
+    storage: &S,
+    root: &Path,
+) -> io::Result<Option<Vec<(u64, PathBuf)>>> {
     let Some(entries) = if_exists(storage.list(&root.join(JOURNAL_DIR)))? else { return Ok(None) };
     let mut files: Vec<_> = entries
         .into_iter()

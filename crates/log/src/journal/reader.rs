@@ -31,8 +31,8 @@ pub(super) fn for_each_entry<S: Storage>(
             next: 0,
         };
         while let Some(payload) = frames.next()? {
-            let entries =
-                parse_entries(payload).map_err(|error| frames.malformed(&error.to_string()))?;
+            let entries = parse_entries(payload)
+                .map_err(|error| frames.malformed_file_error(&error.to_string()))?;
             for entry in entries {
                 visit(number, entry)?;
                 number += 1;
@@ -59,7 +59,7 @@ impl<F: StorageFile> FrameReader<'_, F> {
     fn next(&mut self) -> Result<Option<Bytes>, DirectoryError> {
         let frame = self.read(self.position)?.filter(|(header, _)| header.frame == self.next);
         let Some((header, payload)) = frame else { return self.check_end().map(|()| None) };
-        self.check_origin(&header)?;
+        self.check_frame_origin(&header)?;
         self.first.get_or_insert(header);
         self.position += header.padded_len();
         self.next += 1;
@@ -88,19 +88,19 @@ impl<F: StorageFile> FrameReader<'_, F> {
             && (position == 0 || directory.is_none_or(|id| id == header.directory))
     }
 
-    fn check_origin(&self, header: &Header) -> Result<(), DirectoryError> {
+    fn check_frame_origin(&self, header: &Header) -> Result<(), DirectoryError> {
         let Header { version, directory, .. } = *header;
         if VERSION < version {
             let reason = format!(
                 "unsupported journal version {version}: start the newer release that wrote it"
             );
-            return Err(self.malformed(&reason));
+            return Err(self.malformed_file_error(&reason));
         }
         if self.id.is_some_and(|id| id != directory) {
             let reason = format!(
                 "the journal belongs to the log directory with id {directory}: move it back there"
             );
-            return Err(self.malformed(&reason));
+            return Err(self.malformed_file_error(&reason));
         }
         Ok(())
     }
@@ -118,14 +118,14 @@ impl<F: StorageFile> FrameReader<'_, F> {
                      move it away to start without them",
                     self.position
                 );
-                return Err(self.malformed(&reason));
+                return Err(self.malformed_file_error(&reason));
             }
             position += ALIGNMENT;
         }
         Ok(())
     }
 
-    fn malformed(&self, reason: &str) -> DirectoryError {
+    fn malformed_file_error(&self, reason: &str) -> DirectoryError {
         DirectoryError::Malformed { path: self.path.to_path_buf(), reason: reason.to_owned() }
     }
 }

@@ -15,7 +15,7 @@ use super::frame::{Entry, SegmentBytes};
 use super::incarnation::marker_path;
 use super::reader::for_each_entry;
 use super::restore::{ReplayTarget, RestoreOutcome};
-use super::{DowngradeGuard, files, remove};
+use super::{DowngradeGuard, list_journal_files, remove_journal};
 use crate::checkpoint::{Offsets, parse_topic_id};
 use crate::directory::DirectoryError;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, file_name, offset_in_name};
@@ -49,8 +49,8 @@ pub(crate) fn replay<S: Storage>(
     recovery_points: &Offsets,
 ) -> Result<Option<ReplayResult>, DirectoryError> {
     let disk_error = |source| DirectoryError::Disk { path: dir.to_path_buf(), source };
-    let Some(files) = files(storage, dir).map_err(disk_error)? else {
-        return guard.reset(storage, dir).map(|()| None).map_err(disk_error);
+    let Some(files) = list_journal_files(storage, dir).map_err(disk_error)? else {
+        return guard.restore_kafka_version(storage, dir).map(|()| None).map_err(disk_error);
     };
     // Find each partition's last `Void` entry. This pass also detects a corrupt journal before any segment is modified.
     let mut voided: HashMap<String, u64> = HashMap::new();
@@ -60,7 +60,7 @@ pub(crate) fn replay<S: Storage>(
         }
         Ok(())
     })?;
-    let mut replay = Replay::new(storage, dir, recovery_points);
+    let mut replay = JournalReplayer::new(storage, dir, recovery_points);
     let applied = for_each_entry(storage, &files, id, |at, entry| match entry {
         Entry::Bytes(entry) if voided.get(&entry.partition).is_none_or(|void| *void < at) => {
             let path = || segment_path(dir, &entry.partition, entry.base);
@@ -70,18 +70,18 @@ pub(crate) fn replay<S: Storage>(
     });
     let (replayed, markers) =
         applied.and_then(|()| replay.sync()).inspect_err(|_| replay.remove_quarantined())?;
-    remove(storage, dir).map_err(disk_error)?;
+    remove_journal(storage, dir).map_err(disk_error)?;
     for marker in markers {
         if_exists(storage.remove_file(&marker)).map_err(disk_error)?;
     }
-    guard.reset(storage, dir).map_err(disk_error)?;
+    guard.restore_kafka_version(storage, dir).map_err(disk_error)?;
     Ok(Some(replayed))
 }
 
 /// A partition's directory and a segment's base offset.
 type SegmentKey = (String, Offset);
 
-struct Replay<'a, S: Storage> {
+struct JournalReplayer<'a, S: Storage> {
     storage: &'a S,
     dir: &'a Path,
     recovery_points: &'a Offsets,
@@ -109,7 +109,7 @@ struct DirListing {
 /// Maximum number of segments that are kept open at once.
 const OPEN_MAX: usize = 32;
 
-impl<'a, S: Storage> Replay<'a, S> {
+impl<'a, S: Storage> JournalReplayer<'a, S> {
     fn new(storage: &'a S, dir: &'a Path, recovery_points: &'a Offsets) -> Self {
         let (listings, targets, open, markers, rejected) = Default::default();
         Self {
@@ -129,7 +129,7 @@ impl<'a, S: Storage> Replay<'a, S> {
         let SegmentBytes { partition, topic, base, incarnation, position, bytes } = entry;
         let dir = self.dir.join(partition);
         if !self.listings.contains_key(partition) {
-            self.listings.insert(partition.clone(), list(self.storage, &dir)?);
+            self.listings.insert(partition.clone(), list_partition_dir(self.storage, &dir)?);
         }
         let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
         // An entry without a topic id was written before the directory had a `partition.metadata`, and matches any
@@ -230,7 +230,7 @@ impl<'a, S: Storage> Replay<'a, S> {
     }
 }
 
-fn list<S: Storage>(storage: &S, dir: &Path) -> io::Result<DirListing> {
+fn list_partition_dir<S: Storage>(storage: &S, dir: &Path) -> io::Result<DirListing> {
     let Some(entries) = if_exists(storage.list(dir))? else {
         let Some(target) = storage.link_target(dir)? else { return Ok(DirListing::default()) };
         return Err(io::Error::other(format!(

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ottla_record::{Batch, Batches};
 use ottla_types::Offset;
 
+use crate::batch_scanner::{VerifyingScanner, find_batch_within};
 use crate::storage::{StorageFile, read_full};
-use crate::walk::{VerifyingScanner, find_batch_within};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestoreOutcome {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use ottla_codec::{Few, Reader};
+use ottla_codec::{InlineVec, Reader};
 use ottla_record::format::HEADER_LEN;
 use ottla_record::{Batch, BatchError, BatchHeader, ControlType, DecompressLimits, Patch};
 use ottla_types::{LeaderEpoch, Offset, ProducerId, Timestamp, WallTime};
@@ -10,7 +10,7 @@ use ottla_types::{LeaderEpoch, Offset, ProducerId, Timestamp, WallTime};
 use super::PartitionLog;
 use crate::error::{AppendError, ReadError};
 use crate::prepare::{AppendOrigin, PreparedAppend};
-use crate::producer::{BatchMetadata, Marker, TransactionGuard, TransactionalWrite};
+use crate::producer::{BatchMetadata, TransactionGuard, TransactionMarker, TransactionalWrite};
 use crate::recovery::remove_segment;
 use crate::segment::{OutgoingBatch, RollParams, Segment};
 use crate::storage::{Shortage, Storage, sync_dir_entries};
@@ -61,15 +61,18 @@ impl<S: Storage> PartitionLog<S> {
         mut run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
-    ) -> Few<Result<AppendInfo, AppendError>> {
-        let mut results = Few::with_capacity(run.len());
+    ) -> InlineVec<Result<AppendInfo, AppendError>> {
+        let mut results = InlineVec::with_capacity(run.len());
         while let Some(first) = run.first() {
-            let appended = match self.verify_log_end().and_then(|()| self.check_producer(first)) {
+            let appended = match self
+                .verify_log_end()
+                .and_then(|()| self.validate_producer_with_reload(first))
+            {
                 Err(error) => Err(error),
-                Ok(Some(original)) => Ok(Few::from_buf([self.duplicate_info(&original)])),
-                Ok(None) => self.append_prefix(run, epoch, now),
+                Ok(Some(original)) => Ok(InlineVec::from_buf([self.duplicate_info(&original)])),
+                Ok(None) => self.append_leading_batches(run, epoch, now),
             };
-            let count = appended.as_ref().map_or(1, Few::len);
+            let count = appended.as_ref().map_or(1, InlineVec::len);
             match appended {
                 Ok(infos) => results.extend(infos.into_iter().map(Ok)),
                 Err(error) => results.push(Err(error)),
@@ -86,17 +89,17 @@ impl<S: Storage> PartitionLog<S> {
         run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
-    ) -> Few<Result<AppendInfo, AppendError>> {
+    ) -> InlineVec<Result<AppendInfo, AppendError>> {
         self.append_batches(run, epoch, now)
     }
 
     /// Appends the first batch, which has been validated, and any following batches that can share its write.
-    fn append_prefix(
+    fn append_leading_batches(
         &mut self,
         run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
-    ) -> Result<Few<AppendInfo>, AppendError> {
+    ) -> Result<InlineVec<AppendInfo>, AppendError> {
         let count = self.single_write_batch_count(run, now);
         let together = run.get(..count).unwrap_or_default();
         match self.append_in_one_write(together, epoch, now) {
@@ -142,9 +145,9 @@ impl<S: Storage> PartitionLog<S> {
         run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
-    ) -> Result<Few<AppendInfo>, AppendError> {
+    ) -> Result<InlineVec<AppendInfo>, AppendError> {
         let mut next = self.end;
-        let mut assigned = Few::with_capacity(run.len());
+        let mut assigned = InlineVec::with_capacity(run.len());
         for prepared in run {
             let mut header = *prepared.batch.header();
             header.base_offset = next;
@@ -157,7 +160,7 @@ impl<S: Storage> PartitionLog<S> {
             next = header.next_offset();
             assigned.push((header, head, marker));
         }
-        let outgoing: Few<OutgoingBatch<'_>> = run
+        let outgoing: InlineVec<OutgoingBatch<'_>> = run
             .iter()
             .zip(&assigned)
             .map(|(prepared, (header, head, _))| {
@@ -186,7 +189,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Before the first write after a clean shutdown, verifies that the last batch ends at the recorded log end offset.
     /// Also returns an error if the log has failed.
     pub(super) fn verify_log_end(&mut self) -> Result<(), AppendError> {
-        if !self.health.is_open() {
+        if !self.health.is_writable() {
             return Err(AppendError::Failed);
         }
         if !self.end_unverified {
@@ -211,7 +214,7 @@ impl<S: Storage> PartitionLog<S> {
             Err(_) => AppendError::WrongEnd { end, found: active.base() },
         };
         match error {
-            AppendError::WrongEnd { .. } => self.health.set_wrong_end(),
+            AppendError::WrongEnd { .. } => self.health.set_end_offset_mismatch(),
             _ => self.health.fail(),
         }
         Err(error)
@@ -219,7 +222,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Validates a batch against the producer state; returns the original batch if it is a duplicate. A snapshot holds
     /// only each producer's last batch, so earlier ones are reloaded from the log before a sequence is rejected.
-    fn check_producer(
+    fn validate_producer_with_reload(
         &mut self,
         prepared: &PreparedAppend,
     ) -> Result<Option<BatchMetadata>, AppendError> {
@@ -236,7 +239,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Reloads a producer's recent batches from the log, once after startup; returns true if there were more than in
     /// the snapshot. If they cannot be read, a duplicate is rejected and the producer bumps its epoch.
     fn reload_producer_batches(&mut self, producer_id: ProducerId) -> bool {
-        if !self.producers.take_partial(producer_id) {
+        if !self.producers.take_partial_flag(producer_id) {
             return false;
         }
         let Self { segments, location, producers, .. } = self;
@@ -244,7 +247,7 @@ impl<S: Storage> PartitionLog<S> {
         let headers = segments
             .iter_mut()
             .skip(older)
-            .filter_map(|segment| segment.last_headers(location, PRODUCER_SCAN_BYTES).ok());
+            .filter_map(|segment| segment.read_tail_headers(location, PRODUCER_SCAN_BYTES).ok());
         producers.restore_batches(producer_id, &headers.flatten().collect::<Vec<_>>())
     }
 
@@ -257,7 +260,7 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         let original = match prepared.origin {
-            AppendOrigin::Client => self.producers.check(header)?,
+            AppendOrigin::Client => self.producers.check_sequence_and_epoch(header)?,
             AppendOrigin::Coordinator => {
                 self.producers.check_epoch(header)?;
                 None
@@ -331,11 +334,11 @@ impl<S: Storage> PartitionLog<S> {
         let active = segments.last_mut().expect("a log has at least one segment");
         let first = batches.first().map_or(at, |batch| batch.header.base_offset);
         let roll = active.should_roll(location, &params, bytes, last, newest, now);
-        if roll.map_err(|error| self.write_failed(at, error.into_io()))? {
+        if roll.map_err(|error| self.handle_write_error(at, error.into_io()))? {
             // If the batches start after an offset gap, still start the new segment at the log end offset, unless
             // relative offsets would overflow. Recovery treats a gap between segments as a lost write.
             let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
-            self.roll_at(base, now).map_err(|source| self.write_failed(at, source))?;
+            self.roll_at(base, now).map_err(|source| self.handle_write_error(at, source))?;
             (self.end, self.closed_at) = (base, None);
         }
         let interval = self.config.index_interval_bytes;
@@ -344,7 +347,7 @@ impl<S: Storage> PartitionLog<S> {
         let before = active.size();
         if self.config.preallocate {
             let reserved = active.preallocate(location, bytes, self.config.segment_bytes);
-            reserved.map_err(|source| self.write_failed(at, source))?;
+            reserved.map_err(|source| self.handle_write_error(at, source))?;
         }
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
@@ -356,14 +359,14 @@ impl<S: Storage> PartitionLog<S> {
                 self.check_invariants();
                 Ok(())
             }
-            Err(source) => Err(self.write_failed(at, source)),
+            Err(source) => Err(self.handle_write_error(at, source)),
         }
     }
 
     // After a resource shortage the log stays usable, provided that the partial batch can be truncated. After other
     // errors the log rejects all changes.
-    fn write_failed(&mut self, at: Offset, source: io::Error) -> AppendError {
-        let restored = match Shortage::of(&source).filter(|_| self.health.is_open()) {
+    fn handle_write_error(&mut self, at: Offset, source: io::Error) -> AppendError {
+        let restored = match Shortage::of(&source).filter(|_| self.health.is_writable()) {
             None => Err(source),
             Some(_) => self.discard_failed_write().map(|()| source),
         };
@@ -381,7 +384,7 @@ impl<S: Storage> PartitionLog<S> {
         let active = segments.last_mut().expect("a log has at least one segment");
         // A write leaves its file open, so nothing was written if the file is closed.
         if active.is_open() {
-            active.trim(location)?;
+            active.trim_to_last_batch(location)?;
             // Until the truncation is synced, a power failure can bring back complete batches of the failed write, and
             // journal replay would not overwrite them. This flag forces a flush instead of a journal commit.
             self.dir_unsynced = true;
@@ -389,11 +392,15 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    pub(super) fn update_producer_state(&mut self, header: &BatchHeader, marker: Option<Marker>) {
+    pub(super) fn update_producer_state(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<TransactionMarker>,
+    ) {
         match marker {
             Some(marker) => {
                 if let Some(aborted) = self.producers.apply_marker(header, marker) {
-                    self.active().append_aborted_txn(aborted);
+                    self.active_segment().append_aborted_txn(aborted);
                 }
             }
             None if !header.attributes.is_control() => self.producers.apply_batch(header),
@@ -415,14 +422,14 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed. After a [`Shortage`] nothing has changed.
     pub fn roll(&mut self, now: WallTime) -> Result<(), AppendError> {
-        if !self.health.is_open() {
+        if !self.health.is_writable() {
             return Err(AppendError::Failed);
         }
-        if self.active().size() == 0 {
+        if self.active_segment().size() == 0 {
             return Ok(());
         }
         let at = self.end;
-        self.roll_at(at, now).map_err(|source| self.write_failed(at, source))
+        self.roll_at(at, now).map_err(|source| self.handle_write_error(at, source))
     }
 
     pub(super) fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
@@ -486,7 +493,7 @@ pub(super) fn max_timestamp<'a>(headers: impl Iterator<Item = &'a BatchHeader>) 
 pub(crate) fn read_marker(
     batch: &Batch,
     limits: &DecompressLimits,
-) -> Result<Option<Marker>, BatchError> {
+) -> Result<Option<TransactionMarker>, BatchError> {
     if batch.header().producer_id.is_none() || !batch.header().attributes.is_control() {
         return Ok(None);
     }
@@ -500,5 +507,5 @@ pub(crate) fn read_marker(
     let mut value = Reader::new(record.value.unwrap_or_default());
     value.i16("marker version").map_err(BatchError::Control)?;
     let coordinator_epoch = value.i32("coordinator epoch").map_err(BatchError::Control)?;
-    Ok(Some(Marker { aborts, coordinator_epoch }))
+    Ok(Some(TransactionMarker { aborts, coordinator_epoch }))
 }

@@ -27,15 +27,15 @@ impl<S: Storage> PartitionLog<S> {
         if !self.is_unchanged_since_close() && !self.was_never_used() {
             let Self { segments, location, .. } = self;
             let active = segments.last_mut().expect("a log has at least one segment");
-            if active.size() > 0 || active.indexes_dirty() {
+            if active.size() > 0 || active.has_dirty_indexes() {
                 active.seal(location)?;
                 // Startup after a clean shutdown trusts the indexes, no matter when they were written.
                 active.set_unsynced(true);
                 self.dir_unsynced = true;
             }
             self.take_snapshot(true)?;
-            self.flush_with(true)?;
-            if self.epochs.is_changed() {
+            self.run_flush_job(true)?;
+            if self.epochs.is_checkpoint_stale() {
                 // The flush had no space for the leader epoch checkpoint, which startup after a clean shutdown trusts.
                 return Err(LogError::Disk(io::ErrorKind::StorageFull.into()));
             }
@@ -44,7 +44,7 @@ impl<S: Storage> PartitionLog<S> {
         self.remove_journal_markers_before(self.end.next())?;
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
-            segment.release(location)?;
+            segment.close_files(location)?;
         }
         Ok(())
     }
@@ -52,8 +52,9 @@ impl<S: Storage> PartitionLog<S> {
     // Whether the files have not been modified since the last close.
     fn is_unchanged_since_close(&self) -> bool {
         let all_synced = self.flushed == self.end && self.segments.iter().all(|s| !s.is_unsynced());
-        let changed =
-            self.dir_unsynced || self.is_new_dir || self.epochs.is_changed_before(self.end);
+        let changed = self.dir_unsynced
+            || self.is_new_dir
+            || self.epochs.is_checkpoint_stale_before(self.end);
         self.closed_at == Some(self.end) && all_synced && !changed
     }
 
@@ -69,14 +70,20 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The indexes could not be written; they stay in memory, and the log is unchanged.
-    pub fn release(&mut self) -> Result<(), LogError> {
+    pub fn release_files(&mut self) -> Result<(), LogError> {
         self.reject_if_failed()?;
         self.cursors.clear();
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
-            segment.release(location)?;
+            segment.close_files(location)?;
         }
         Ok(())
+    }
+
+    /// Deprecated alias of [`Self::release_files`].
+    #[deprecated(since = "0.1.2", note = "renamed to `release_files`")]
+    pub fn release(&mut self) -> Result<(), LogError> {
+        self.release_files()
     }
 
     /// Whether any file is kept open.

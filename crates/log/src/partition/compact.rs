@@ -16,8 +16,8 @@ use super::PartitionLog;
 use super::retention::DeletedFiles;
 use crate::compact::{
     Cleanable, CleanedSegment, CleanedSegments, CleaningParams, CompactionError, CompactionJob,
-    JobControl, JobParts, SEGMENT_SUFFIXES, SegmentSizes, SourceSegment, compaction_delay,
-    first_dirty, segments_in_range,
+    CompactionJobArgs, JobControl, SEGMENT_SUFFIXES, SegmentSizes, SourceSegment, compaction_delay,
+    first_dirty_offset, segments_in_range,
 };
 use crate::error::LogError;
 use crate::format::{CLEANED_SUFFIX, SWAP_SUFFIX, file_name};
@@ -38,7 +38,7 @@ impl<S: Storage> PartitionLog<S> {
         high_watermark: Offset,
         now: WallTime,
     ) -> Result<Cleanable, LogError> {
-        let (first_dirty, restarts) = first_dirty(cleaned_to, self.log_start, self.end);
+        let (first_dirty, restarts) = first_dirty_offset(cleaned_to, self.log_start, self.end);
         let bases: Vec<_> = self.segments.iter().map(Segment::base).collect();
         let (&active, sealed) = bases.split_last().expect("a log has at least one segment");
         let dirty = if first_dirty > active {
@@ -144,7 +144,7 @@ impl<S: Storage> PartitionLog<S> {
             delete_retention: self.config.delete_retention,
             limits: self.config.decompress_limits,
         };
-        Ok(Some(CompactionJob::new(JobParts {
+        Ok(Some(CompactionJob::new(CompactionJobArgs {
             location: self.location.clone(),
             control,
             config: Arc::clone(&self.config),
@@ -239,7 +239,8 @@ impl<S: Storage> PartitionLog<S> {
         sync_dir_entries(&*storage, &dir)?;
         let replaced = new.iter().map(|segment| {
             let CleanedSegment { base, size, index_bytes, modified } = *segment;
-            Segment::existing(base, size, index_bytes, modified).with_verified_times()
+            Segment::from_existing_files(base, size, index_bytes, modified)
+                .with_trusted_time_index()
         });
         self.segments.splice(old, replaced);
         self.cursors.clear();

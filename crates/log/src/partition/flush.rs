@@ -126,16 +126,13 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// A file cannot be opened, or the log failed earlier. After a [`Shortage`] the log is unchanged.
     pub fn try_prepare_flush(&mut self) -> Result<Option<FlushJob<S>>, LogError> {
-        self.prepare_flush_with(false)
+        self.create_flush_job(false)
     }
 
     // With `active_indexes`, the job also syncs the active segment's indexes, as a clean shutdown requires.
-    fn prepare_flush_with(
-        &mut self,
-        active_indexes: bool,
-    ) -> Result<Option<FlushJob<S>>, LogError> {
+    fn create_flush_job(&mut self, active_indexes: bool) -> Result<Option<FlushJob<S>>, LogError> {
         self.reject_if_failed()?;
-        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_changed();
+        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale();
         if self.flushed == self.end && !dir_entries && !self.journal_state.depends_on_journal {
             return Ok(None);
         }
@@ -158,9 +155,10 @@ impl<S: Storage> PartitionLog<S> {
                 snapshot.map(|snapshot| location.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
             );
         }
-        let epochs = self.epochs.is_changed().then(|| (self.epochs_path(), self.epochs.render()));
+        let epochs =
+            self.epochs.is_checkpoint_stale().then(|| (self.epochs_path(), self.epochs.render()));
         let work = self.take_unsynced(bases);
-        let end_position = (self.active_segment_base(), self.active().size());
+        let end_position = (self.active_segment_base(), self.active_segment().size());
         Ok(Some(FlushJob {
             storage: Arc::clone(&self.location.storage),
             dir: self.location.dir.clone(),
@@ -176,32 +174,32 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Transfers all unsynced state to a new job, which does not cover later changes.
     fn take_unsynced(&mut self, segments: Vec<Offset>) -> Arc<FlushWork> {
-        self.mark_unsynced(&segments, false);
+        self.set_segments_unsynced(&segments, false);
         let work = Arc::new(FlushWork {
             segments,
             dir_entries: std::mem::take(&mut self.dir_unsynced),
             is_new_dir: std::mem::take(&mut self.is_new_dir),
-            epochs: self.epochs.is_changed(),
+            epochs: self.epochs.is_checkpoint_stale(),
             depends_on_journal: std::mem::take(&mut self.journal_state.depends_on_journal),
             ..FlushWork::default()
         });
-        self.epochs.set_changed(false);
+        self.epochs.set_checkpoint_stale(false);
         self.flushing.reserve_exact(1);
         self.flushing.push(Arc::clone(&work));
         work
     }
 
     fn restore_unsynced(&mut self, work: &FlushWork) {
-        self.mark_unsynced(&work.segments, true);
+        self.set_segments_unsynced(&work.segments, true);
         self.dir_unsynced |= work.dir_entries;
         self.is_new_dir |= work.is_new_dir;
         self.journal_state.depends_on_journal |= work.depends_on_journal;
         if work.epochs {
-            self.epochs.set_changed(true);
+            self.epochs.set_checkpoint_stale(true);
         }
     }
 
-    fn mark_unsynced(&mut self, bases: &[Offset], unsynced: bool) {
+    fn set_segments_unsynced(&mut self, bases: &[Offset], unsynced: bool) {
         for base in bases {
             // Retention or compaction may have removed the segment.
             if let Ok(at) = self.segments.binary_search_by_key(base, |segment| segment.base()) {
@@ -228,7 +226,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Whether a directory entry or the leader epoch checkpoint is not durable yet. The journal covers neither.
     pub(super) fn has_unsynced_dir_entries(&self) -> bool {
         let running = self.flushing.iter().any(|work| work.syncs_dir_entries());
-        self.dir_unsynced || self.is_new_dir || self.epochs.is_changed() || running
+        self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale() || running
     }
 
     /// Handles the result of a job; returns the offset up to which the log is durable.
@@ -254,7 +252,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.reject_if_failed()?;
         if job.epochs_unwritten.load(Ordering::Acquire) {
-            self.epochs.set_changed(true);
+            self.epochs.set_checkpoint_stale(true);
             self.epochs_valid_to.get_or_insert(self.flushed);
         } else if job.work.epochs {
             self.epochs_valid_to = None;
@@ -275,7 +273,7 @@ impl<S: Storage> PartitionLog<S> {
         for base in job.work.segments.iter().filter(|base| **base < job.end_position.0) {
             let at = segments.binary_search_by_key(base, |segment| segment.base()).ok();
             if let Some(segment) = at.map(|at| &mut segments[at]).filter(|it| !it.is_unsynced()) {
-                segment.release(location)?;
+                segment.close_files(location)?;
             }
         }
         self.remove_journal_markers_before(job.end_position.0)
@@ -286,13 +284,13 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// See [`PartitionLog::complete_flush`].
     pub fn flush(&mut self) -> Result<Offset, LogError> {
-        self.flush_with(false)
+        self.run_flush_job(false)
     }
 
-    pub(super) fn flush_with(&mut self, active_indexes: bool) -> Result<Offset, LogError> {
+    pub(super) fn run_flush_job(&mut self, active_indexes: bool) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         self.revoke_flushes()?;
-        let Some(job) = self.prepare_flush_with(active_indexes)? else { return Ok(self.flushed) };
+        let Some(job) = self.create_flush_job(active_indexes)? else { return Ok(self.flushed) };
         let outcome = job.run();
         self.complete_flush(job, outcome)
     }

@@ -9,7 +9,7 @@ use ottla_types::{LeaderEpoch, WallTime};
 use super::PartitionLog;
 use super::append::{AppendInfo, max_timestamp, read_marker};
 use crate::error::AppendError;
-use crate::producer::Marker;
+use crate::producer::TransactionMarker;
 use crate::segment::OutgoingBatch;
 use crate::storage::Storage;
 
@@ -19,7 +19,7 @@ struct ReplicatedBatch {
     /// The header with the actual maximum timestamp, because an old leader may have stored a wrong one.
     header: BatchHeader,
     /// The parsed marker, if the batch is a transaction marker.
-    marker: Option<Marker>,
+    marker: Option<TransactionMarker>,
 }
 
 impl<S: Storage> PartitionLog<S> {
@@ -35,7 +35,7 @@ impl<S: Storage> PartitionLog<S> {
         epoch: LeaderEpoch,
         now: WallTime,
     ) -> Result<Option<AppendInfo>, AppendError> {
-        self.append_checked(records, Some(epoch), now)
+        self.validate_and_append_replicated(records, Some(epoch), now)
     }
 
     /// Appends batches with their existing offsets and epochs, from a committed log or from this log's copy in another
@@ -51,7 +51,7 @@ impl<S: Storage> PartitionLog<S> {
         records: Bytes,
         now: WallTime,
     ) -> Result<Option<AppendInfo>, AppendError> {
-        self.append_checked(records, None, now)
+        self.validate_and_append_replicated(records, None, now)
     }
 
     /// Deprecated alias of [`Self::append_with_offsets`].
@@ -64,7 +64,7 @@ impl<S: Storage> PartitionLog<S> {
         self.append_with_offsets(records, now)
     }
 
-    fn append_checked(
+    fn validate_and_append_replicated(
         &mut self,
         records: Bytes,
         max_epoch: Option<LeaderEpoch>,
@@ -87,7 +87,7 @@ impl<S: Storage> PartitionLog<S> {
         };
         let mut rest = replicated.as_slice();
         while !rest.is_empty() {
-            let (together, remaining) = rest.split_at(batches_in_one_segment(rest));
+            let (together, remaining) = rest.split_at(single_segment_batch_count(rest));
             self.write_replicated(together, now)?;
             rest = remaining;
         }
@@ -139,7 +139,7 @@ impl<S: Storage> PartitionLog<S> {
 
 /// The number of leading batches, at least one, whose offsets are within `i32::MAX` of the first: the range that one
 /// segment's indexes can hold.
-fn batches_in_one_segment(replicated: &[ReplicatedBatch]) -> usize {
+fn single_segment_batch_count(replicated: &[ReplicatedBatch]) -> usize {
     let Some(first) = replicated.first() else { return 0 };
     let base = first.header.base_offset;
     let in_index_range = |replicated: &&ReplicatedBatch| {

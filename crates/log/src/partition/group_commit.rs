@@ -91,21 +91,25 @@ impl<S: Storage> PartitionLog<S> {
         journal: &Arc<Journal<S>>,
         max_bytes: usize,
     ) -> SyncPlan<S> {
-        if !self.health.is_open() || (self.flushed == self.end && !self.has_unsynced_dir_entries())
+        if !self.health.is_writable()
+            || (self.flushed == self.end && !self.has_unsynced_dir_entries())
         {
             return SyncPlan::Nothing;
         }
-        let (base, size) = (self.active_segment_base(), self.active().size());
+        let (base, size) = (self.active_segment_base(), self.active_segment().size());
         let position =
             if self.journal_state.durable.0 == base { self.journal_state.durable.1 } else { 0 };
         let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
         // Another log directory's journal would not be replayed into this one.
-        let Some(len) = len.filter(|len| *len <= max_bytes && journal.covers(&self.location.dir))
+        let Some(len) = len
+            .filter(|len| *len <= max_bytes && journal.contains_partition_dir(&self.location.dir))
         else {
             return SyncPlan::Files;
         };
         // Create the journal marker before the check below, so that a flush that is due anyway also makes it durable.
-        let Some(incarnation) = self.incarnation(journal) else { return SyncPlan::Files };
+        let Some(incarnation) = self.get_or_create_incarnation(journal) else {
+            return SyncPlan::Files;
+        };
         if self.has_unsynced_dir_entries() || self.flushed < base {
             return SyncPlan::Files;
         }
@@ -120,9 +124,10 @@ impl<S: Storage> PartitionLog<S> {
 
     /// The active segment's incarnation, created if necessary. `None` if its marker cannot be created, in which case
     /// the log does not use the journal.
-    fn incarnation(&mut self, journal: &Journal<S>) -> Option<Arc<Incarnation>> {
+    fn get_or_create_incarnation(&mut self, journal: &Journal<S>) -> Option<Arc<Incarnation>> {
         let base = self.active_segment_base();
-        let current = |last: &&Arc<Incarnation>| last.segment == base && journal.accepts(last);
+        let current =
+            |last: &&Arc<Incarnation>| last.segment == base && journal.accepts_entries_for(last);
         if let Some(current) = self.journal_state.incarnations.last().filter(current) {
             return Some(Arc::clone(current));
         }
@@ -131,7 +136,7 @@ impl<S: Storage> PartitionLog<S> {
             return None;
         }
         let new = Arc::new(journal.new_incarnation(&self.location.dir, base)?);
-        self.location.storage.create(&new.marker(&self.location.dir)).ok()?;
+        self.location.storage.create(&new.marker_path_in(&self.location.dir)).ok()?;
         self.dir_unsynced = true;
         self.journal_state.incarnations.reserve_exact(1);
         self.journal_state.incarnations.push(Arc::clone(&new));
@@ -187,7 +192,7 @@ impl<S: Storage> PartitionLog<S> {
         while let Some(old) =
             self.journal_state.incarnations.first().filter(|old| old.segment < base)
         {
-            if_exists(self.location.storage.remove_file(&old.marker(&self.location.dir)))?;
+            if_exists(self.location.storage.remove_file(&old.marker_path_in(&self.location.dir)))?;
             self.journal_state.incarnations.remove(0);
         }
         Ok(())
@@ -201,7 +206,7 @@ impl<S: Storage> PartitionLog<S> {
         {
             let ended = sync_and_remove_marker(
                 &*self.location.storage,
-                &old.marker(&self.location.dir),
+                &old.marker_path_in(&self.location.dir),
                 old.segment,
             );
             ended.inspect_err(|error| self.health.fail_unless_shortage(error))?;

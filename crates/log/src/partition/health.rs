@@ -21,7 +21,7 @@ enum State {
 }
 
 impl LogHealth {
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_writable(&self) -> bool {
         self.0 == State::Open
     }
 
@@ -30,12 +30,12 @@ impl LogHealth {
         self.0 = State::Failed;
     }
 
-    /// Makes the log reject all changes until [`Self::clear_wrong_end`].
-    pub(super) fn set_wrong_end(&mut self) {
+    /// Makes the log reject all changes until [`Self::clear_end_offset_mismatch`].
+    pub(super) fn set_end_offset_mismatch(&mut self) {
         self.0 = State::WrongEnd;
     }
 
-    pub(super) fn clear_wrong_end(&mut self) {
+    pub(super) fn clear_end_offset_mismatch(&mut self) {
         if self.0 == State::WrongEnd {
             self.0 = State::Open;
         }
@@ -49,7 +49,7 @@ impl LogHealth {
     }
 
     pub(super) fn begin_truncation(&mut self) {
-        assert!(self.is_open(), "only an open log can be truncated");
+        assert!(self.is_writable(), "only an open log can be truncated");
         self.0 = State::Truncating;
     }
 

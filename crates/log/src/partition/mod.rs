@@ -16,7 +16,7 @@ mod read;
 mod relocate;
 mod retention;
 mod scrub;
-mod time;
+mod timestamp_lookup;
 mod truncate;
 
 use std::io;
@@ -49,9 +49,9 @@ use health::LogHealth;
 pub use read::FetchSlice;
 use read::ReadCursors;
 pub use relocate::{CopyJob, RelocateError, Relocation, future_dir_name};
-pub use retention::{DeletedFiles, Expired, Expiry, ExpiryReason};
+pub use retention::{DeletedFiles, Expired, ExpiryReason, PendingSegmentDeletion};
 pub use scrub::ScrubJob;
-pub use time::TimestampedOffset;
+pub use timestamp_lookup::TimestampedOffset;
 
 /// The log of one partition, after recovery.
 ///
@@ -224,14 +224,14 @@ impl<S: Storage> PartitionLog<S> {
 
     /// First offset of the oldest open transaction, whether or not the high watermark has reached it.
     pub fn first_open_transaction(&self) -> Option<Offset> {
-        self.producers.first_open()
+        self.producers.first_open_transaction_offset()
     }
 
     /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark yet.
     /// `read_committed` consumers must stop there. Transactions that completed below `high_watermark` are forgotten, so
     /// it must be the actual high watermark.
     pub fn first_unstable_offset(&mut self, high_watermark: Offset) -> Option<Offset> {
-        self.producers.first_unstable(high_watermark)
+        self.producers.first_unstable_offset(high_watermark)
     }
 
     /// Total size of all segments in bytes.
@@ -246,7 +246,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Base offset of the segment that would hold an offset; `None` before the log start offset.
     pub fn segment_base_of(&self, offset: Offset) -> Option<Offset> {
-        (self.log_start <= offset).then(|| self.segments[self.segment_of(offset)].base())
+        (self.log_start <= offset).then(|| self.segments[self.segment_index_of(offset)].base())
     }
 
     /// Base offset of the first segment, which may be before the log start offset.
@@ -261,7 +261,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Whether the log rejects all changes because of an earlier failure.
     pub fn is_failed(&self) -> bool {
-        !self.health.is_open()
+        !self.health.is_writable()
     }
 
     /// Epoch of the leader that wrote the newest records.
@@ -287,7 +287,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// The state of all producers.
     pub fn describe_producers(&self) -> Vec<ProducerView> {
-        self.producers.views()
+        self.producers.describe_producers()
     }
 
     /// Number of producers with state.
@@ -386,12 +386,12 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.iter().map(Segment::size).sum()
     }
 
-    fn active(&mut self) -> &mut Segment<S::File> {
+    fn active_segment(&mut self) -> &mut Segment<S::File> {
         self.segments.last_mut().expect("a log has at least one segment")
     }
 
     fn reject_if_failed(&self) -> Result<(), LogError> {
-        if self.health.is_open() { Ok(()) } else { Err(LogError::Failed) }
+        if self.health.is_writable() { Ok(()) } else { Err(LogError::Failed) }
     }
 
     fn check_invariants(&self) {
@@ -421,22 +421,22 @@ impl<S: Storage> PartitionLog<S> {
 }
 
 fn deleted_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
-    capped_dir_name(partition, unique, DELETE_DIR_SUFFIX)
+    truncated_dir_name(partition, unique, DELETE_DIR_SUFFIX)
 }
 
 /// The name for a deleted or stray directory, truncated to the file system's name limit as in Kafka.
-pub(crate) fn capped_dir_name(
+pub(crate) fn truncated_dir_name(
     partition: &TopicPartition,
     unique: Uuid,
     dir_suffix: &str,
 ) -> String {
     const NAME_MAX: usize = 255;
-    let suffix = format!("-{}.{}{dir_suffix}", partition.partition, hex(unique));
+    let suffix = format!("-{}.{}{dir_suffix}", partition.partition, uuid_to_hex(unique));
     let topic: &str = &partition.topic;
     let len = topic.len().min(NAME_MAX - suffix.len());
     format!("{}{suffix}", topic.get(..len).unwrap_or(topic))
 }
 
-fn hex(unique: Uuid) -> String {
+fn uuid_to_hex(unique: Uuid) -> String {
     unique.bytes().iter().map(|byte| format!("{byte:02x}")).collect()
 }

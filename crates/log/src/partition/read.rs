@@ -7,13 +7,13 @@ use ottla_codec::{FileRange, Part};
 use ottla_types::Offset;
 
 use super::PartitionLog;
+use crate::batch_scanner::{Boundary, LocatedBatch, read_range};
 use crate::error::ReadError;
 use crate::format::{LOG_SUFFIX, file_name};
+use crate::read_window::{ReadBuffer, ReadWindow};
 use crate::segment::Segment;
 use crate::storage::{Storage, StorageFile};
 use crate::txn_index::AbortedTransaction;
-use crate::walk::{Boundary, LocatedBatch, read_range};
-use crate::window::{ReadBuffer, ReadWindow};
 
 /// The result of a read: contiguous batches of one segment.
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ impl<S: Storage> PartitionLog<S> {
         };
         let records = match window.into_bytes(range.position, range.len) {
             Some(bytes) => Part::Bytes(bytes),
-            None => range_to_part(&range)?,
+            None => to_response_part(&range)?,
         };
         Ok(FetchSlice {
             records: Some(records),
@@ -168,7 +168,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn cold_range(
+    pub fn range_to_prefetch(
         &mut self,
         from: Offset,
         max_bytes: usize,
@@ -176,7 +176,7 @@ impl<S: Storage> PartitionLog<S> {
         if from < self.log_start || self.end <= from {
             return Ok(None);
         }
-        let index = self.segment_of(from);
+        let index = self.segment_index_of(from);
         let is_active = index + 1 == self.segments.len();
         let segment = &mut self.segments[index];
         let position = segment.lookup_position(&self.location, |entry| entry.offset <= from)?;
@@ -202,14 +202,14 @@ impl<S: Storage> PartitionLog<S> {
         }))
     }
 
-    /// Deprecated alias of [`Self::cold_range`].
+    /// Deprecated alias of [`Self::range_to_prefetch`].
     #[deprecated(since = "0.1.2", note = "renamed to `cold_range`")]
     pub fn far_range(
         &mut self,
         from: Offset,
         max_bytes: usize,
     ) -> Result<Option<FileRange>, ReadError> {
-        self.cold_range(from, max_bytes)
+        self.range_to_prefetch(from, max_bytes)
     }
 
     /// The position that the offset index returns for `offset`; for benchmarks.
@@ -218,7 +218,7 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed.
     #[cfg(feature = "test-support")]
     pub fn indexed_position(&mut self, offset: Offset) -> Result<usize, ReadError> {
-        let segment = self.segment_of(offset);
+        let segment = self.segment_index_of(offset);
         let position =
             self.segments[segment].lookup_position(&self.location, |e| e.offset <= offset)?;
         Ok(usize::try_from(position).unwrap_or(usize::MAX))
@@ -240,9 +240,9 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         // Hold the file open, so that the lookups below do not each reopen it.
-        let first_index = self.segment_of(from);
+        let first_index = self.segment_index_of(from);
         let opened = self.open_segment(first_index)?;
-        let Some((index, start)) = self.locate_start(from, window)? else { return Ok(None) };
+        let Some((index, start)) = self.locate_with_cursor(from, window)? else { return Ok(None) };
         let file = if index == first_index { opened } else { self.open_segment(index)? };
         if start.header.next_offset() > upper_bound {
             return Ok(None);
@@ -262,7 +262,7 @@ impl<S: Storage> PartitionLog<S> {
         if found.position <= limit {
             found.next_offset = found.next_offset.max(start.header.next_offset());
         } else {
-            found = match segment.boundary(location, &start, limit, window)? {
+            found = match segment.find_last_boundary(location, &start, limit, window)? {
                 Some(boundary) => boundary,
                 None if min_one_batch => Boundary::after(start),
                 None => return Ok(None),
@@ -288,10 +288,10 @@ impl<S: Storage> PartitionLog<S> {
         from: Offset,
         end: Offset,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
-        let first = self.segment_of(from);
+        let first = self.segment_index_of(from);
         let mut found = Vec::new();
         for segment in self.segments.iter_mut().skip(first) {
-            let aborted = segment.aborted(&self.location)?;
+            let aborted = segment.aborted_transactions(&self.location)?;
             found.extend(aborted.iter().filter(|txn| txn.overlaps(from, end)));
             if aborted.last().is_some_and(|last| end <= last.last_stable_offset) {
                 break;
@@ -313,13 +313,13 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     // Like `locate`, but faster if an earlier read ended at the batch.
-    pub(super) fn locate_start(
+    pub(super) fn locate_with_cursor(
         &mut self,
         from: Offset,
         window: &mut ReadWindow,
     ) -> Result<Option<(usize, LocatedBatch)>, ReadError> {
         if let Some(cursor) = self.cursors.take(from) {
-            let index = self.segment_of(cursor.segment);
+            let index = self.segment_index_of(cursor.segment);
             let segment = &mut self.segments[index];
             if segment.base() == cursor.segment && cursor.position < segment.size() {
                 let located = match cursor.next_batch {
@@ -343,7 +343,7 @@ impl<S: Storage> PartitionLog<S> {
         from: Offset,
         window: &mut ReadWindow,
     ) -> Result<Option<(usize, LocatedBatch)>, ReadError> {
-        let first = self.segment_of(from);
+        let first = self.segment_index_of(from);
         for (index, segment) in self.segments.iter_mut().enumerate().skip(first) {
             // A compacted segment may end before the next one begins.
             if let Some(located) = segment.locate(&self.location, from, window)? {
@@ -354,13 +354,13 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Index of the last segment that begins at or before `offset`.
-    pub(super) fn segment_of(&self, offset: Offset) -> usize {
+    pub(super) fn segment_index_of(&self, offset: Offset) -> usize {
         self.segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 }
 
 /// Returns the range as a file range if the storage supports that, or else reads it into memory.
-fn range_to_part<F: StorageFile>(range: &SegmentRange<F>) -> Result<Part, ReadError> {
+fn to_response_part<F: StorageFile>(range: &SegmentRange<F>) -> Result<Part, ReadError> {
     match StorageFile::lend(&range.file) {
         Some(file) => Ok(Part::File(FileRange { file, position: range.position, len: range.len })),
         None => read_range(&*range.file, range.position, range.len).map(Part::Bytes),

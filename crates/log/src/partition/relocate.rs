@@ -14,13 +14,13 @@ use ottla_record::{BatchError, Batches};
 use ottla_types::{Offset, TopicPartition, Uuid, WallTime};
 
 use super::read::SegmentRange;
-use super::{PartitionLog, deleted_dir_name, hex};
+use super::{PartitionLog, deleted_dir_name, uuid_to_hex};
+use crate::batch_scanner::read_range;
 use crate::error::{AppendError, LogError, ReadError};
 use crate::format::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX};
+use crate::read_window::ReadWindow;
 use crate::segment::Segment;
 use crate::storage::{Shortage, Storage, if_exists, ignore_shortage, sync_dir_entries};
-use crate::walk::read_range;
-use crate::window::ReadWindow;
 
 /// Why a move failed, and on which side.
 #[derive(Debug, thiserror::Error)]
@@ -186,7 +186,7 @@ impl<S: Storage> Relocation<S> {
     ///
     /// # Errors
     /// One of the logs cannot be used.
-    pub fn plan(
+    pub fn prepare_copy(
         &mut self,
         source: &mut PartitionLog<S>,
         max_bytes: usize,
@@ -213,11 +213,22 @@ impl<S: Storage> Relocation<S> {
         source.ensure_no_segment_is_skipped(from, range.as_ref()).map_err(source_read_error)?;
         let limit = match &range {
             Some(range) => source.offset_after(range).map_err(source_read_error)?,
-            None => source.ensure_no_batch_from(from).map_err(RelocateError::Source)?,
+            None => source.ensure_no_batch_remains(from).map_err(RelocateError::Source)?,
         };
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
         let (truncations, start) = (source.truncations, source.log_start);
         Ok(CopyJob { range, limit, truncations, start, reaches_end })
+    }
+
+    /// Deprecated alias of [`Self::prepare_copy`].
+    #[deprecated(since = "0.1.2", note = "renamed to `prepare_copy`")]
+    pub fn plan(
+        &mut self,
+        source: &mut PartitionLog<S>,
+        max_bytes: usize,
+        now: WallTime,
+    ) -> Result<CopyJob<S>, RelocateError> {
+        self.prepare_copy(source, max_bytes, now)
     }
 
     /// Appends the records of a job. If the current log was truncated in the meantime, they may be invalid; the next
@@ -279,7 +290,7 @@ impl<S: Storage> Relocation<S> {
     /// # Errors
     /// The move failed, and `source` is unchanged. If the disk failed between the two renames, `source` rejects all
     /// changes. After a [`Shortage`] the call can be retried.
-    pub fn take_over(
+    pub fn replace_current_log(
         mut self,
         source: &mut PartitionLog<S>,
         unique: Uuid,
@@ -289,6 +300,17 @@ impl<S: Storage> Relocation<S> {
             Ok(path) => Ok(path),
             Err(error) => Err((self, error)),
         }
+    }
+
+    /// Deprecated alias of [`Self::replace_current_log`].
+    #[deprecated(since = "0.1.2", note = "renamed to `replace_current_log`")]
+    pub fn take_over(
+        self,
+        source: &mut PartitionLog<S>,
+        unique: Uuid,
+        now: WallTime,
+    ) -> Result<PathBuf, (Self, RelocateError)> {
+        self.replace_current_log(source, unique, now)
     }
 
     fn catch_up_and_switch(
@@ -301,7 +323,7 @@ impl<S: Storage> Relocation<S> {
         while !self.is_caught_up(source) {
             // Planning alone makes progress if all remaining records have been deleted.
             let before = self.future.end;
-            let job = self.plan(source, COPY_MAX, now)?;
+            let job = self.prepare_copy(source, COPY_MAX, now)?;
             let records = job.read().map_err(source_read_error)?;
             self.append(&job, records, now)?;
             if job.is_empty() && self.future.end < source.end {
@@ -321,7 +343,7 @@ impl<S: Storage> Relocation<S> {
         // Copy what cannot be derived from the batches: expired producers, and epochs without records.
         self.future.producers = source.producers.clone();
         self.future.epochs = source.epochs.clone();
-        self.future.epochs.set_changed(true);
+        self.future.epochs.set_checkpoint_stale(true);
         self.future.requested_start = source.requested_start.min(self.future.log_start);
         self.flush()?;
         self.swap_logs(source, unique)
@@ -347,7 +369,7 @@ impl<S: Storage> Relocation<S> {
         // The old directory's rename must be durable first, so that there are never two current logs.
         source.rename_dir(deleted.clone()).and_then(|()| source.sync_parent_dir()).map_err(
             |error| {
-                source.restore_name(&current);
+                source.undo_rename_dir(&current);
                 source_disk_error(error)
             },
         )?;
@@ -357,9 +379,9 @@ impl<S: Storage> Relocation<S> {
             // Only the sync failed. The next flush repeats it, and after a crash, startup would finish the move.
             Err(error) if self.future.location.dir != future && Shortage::of(&error).is_some() => {}
             Err(error) => {
-                self.future.restore_name(&future);
+                self.future.undo_rename_dir(&future);
                 match self.future.location.dir == future {
-                    true => source.restore_name(&current),
+                    true => source.undo_rename_dir(&current),
                     // The partition has no usable directory until the next startup.
                     false => source.health.fail(),
                 }
@@ -400,7 +422,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Undoes [`PartitionLog::rename_dir`]; the log fails if that is not possible.
-    fn restore_name(&mut self, name: &Path) {
+    fn undo_rename_dir(&mut self, name: &Path) {
         if self.location.dir != name {
             let renamed = self.rename_dir(name.to_owned());
             if renamed.and_then(|()| ignore_shortage(self.sync_parent_dir())).is_err() {
@@ -450,7 +472,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Confirms that a read at `from` was empty because no batch is left, and returns the log end offset. A remaining
     /// batch is reported as corrupt: the read can only have omitted it because it ends after the log end offset.
-    fn ensure_no_batch_from(&mut self, from: Offset) -> Result<Offset, LogError> {
+    fn ensure_no_batch_remains(&mut self, from: Offset) -> Result<Offset, LogError> {
         if from < self.end
             && let Some((_, located)) = self.locate(from, &mut ReadWindow::default())?
         {
@@ -463,7 +485,7 @@ impl<S: Storage> PartitionLog<S> {
     fn corruption_error_at(&mut self, offset: Offset, source: BatchError) -> LogError {
         let located = self.locate(offset, &mut ReadWindow::default()).ok().flatten();
         let position = located.map_or(0, |(_, located)| located.position);
-        let index = located.map_or_else(|| self.segment_of(offset), |(index, _)| index);
+        let index = located.map_or_else(|| self.segment_index_of(offset), |(index, _)| index);
         let segment = self.segments.get(index).map_or(offset, Segment::base);
         LogError::Read(ReadError::Corrupt { segment, position, source })
     }
@@ -478,7 +500,7 @@ impl<S: Storage> PartitionLog<S> {
 
 /// Name of the directory of a future log, as in Kafka.
 pub fn future_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
-    format!("{partition}.{}{FUTURE_DIR_SUFFIX}", hex(unique))
+    format!("{partition}.{}{FUTURE_DIR_SUFFIX}", uuid_to_hex(unique))
 }
 
 fn source_read_error(error: ReadError) -> RelocateError {

@@ -46,7 +46,7 @@ pub struct Expired {
 /// checkpointed first ([`Checkpoint::LogStarts`](crate::Checkpoint)), so that it hides the leftovers.
 #[derive(Debug)]
 #[must_use = "the files use disk space until the segments are deleted"]
-pub struct Expiry {
+pub struct PendingSegmentDeletion {
     segments: Vec<Expired>,
     start: Offset,
 }
@@ -88,10 +88,10 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
         high_watermark: Offset,
     ) -> Result<Vec<Expired>, LogError> {
-        self.first_expired(now, high_watermark, usize::MAX)
+        self.oldest_expired_segments(now, high_watermark, usize::MAX)
     }
 
-    fn first_expired(
+    fn oldest_expired_segments(
         &mut self,
         now: WallTime,
         high_watermark: Offset,
@@ -142,7 +142,7 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         now: WallTime,
         high_watermark: Offset,
-    ) -> Result<Option<Expiry>, LogError> {
+    ) -> Result<Option<PendingSegmentDeletion>, LogError> {
         self.reject_if_failed()?;
         if self.is_compacting() {
             return Ok(None);
@@ -161,7 +161,7 @@ impl<S: Storage> PartitionLog<S> {
         let start = self.segments.get(segments.len()).map_or(self.end, Segment::base);
         self.set_log_start(self.log_start.max(start));
         self.check_invariants();
-        Ok(Some(Expiry { segments, start }))
+        Ok(Some(PendingSegmentDeletion { segments, start }))
     }
 
     /// Removes the segments of `expiry` from the log. Their files are renamed, and the caller deletes them later.
@@ -169,7 +169,10 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed: the log rejects all later changes.
-    pub fn delete_expired(&mut self, expiry: Expiry) -> Result<Option<DeletedFiles<S>>, LogError> {
+    pub fn delete_expired(
+        &mut self,
+        expiry: PendingSegmentDeletion,
+    ) -> Result<Option<DeletedFiles<S>>, LogError> {
         self.reject_if_failed()?;
         // The log may have been truncated since, and may now start earlier.
         let start = self.log_start.min(expiry.start);
@@ -208,10 +211,10 @@ impl<S: Storage> PartitionLog<S> {
         limit: usize,
     ) -> Result<Vec<Expired>, LogError> {
         self.reject_if_failed()?;
-        let mut expired = self.first_expired(now, high_watermark, limit)?;
+        let mut expired = self.oldest_expired_segments(now, high_watermark, limit)?;
         // Also purge the active segment if DeleteRecords has deleted all its records. Normally it stays until it rolls,
         // as in Kafka, but on a full disk it never rolls.
-        let (base_offset, bytes) = (self.active_segment_base(), self.active().size());
+        let (base_offset, bytes) = (self.active_segment_base(), self.active_segment().size());
         let active_is_next = expired.len() < limit && expired.len() + 1 == self.segments.len();
         if active_is_next && self.log_start == self.end && 0 < bytes {
             expired.push(Expired { base_offset, bytes, reason: ExpiryReason::BeforeStart });
@@ -220,14 +223,14 @@ impl<S: Storage> PartitionLog<S> {
             self.abort_compaction();
         }
         for _ in &expired {
-            let purged = self.purge_first(now);
+            let purged = self.purge_oldest_segment(now);
             purged.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
         self.check_invariants();
         Ok(expired)
     }
 
-    fn purge_first(&mut self, now: WallTime) -> io::Result<()> {
+    fn purge_oldest_segment(&mut self, now: WallTime) -> io::Result<()> {
         let was_active = self.segments.len() == 1;
         if was_active {
             self.roll_without_sealing(now)?;
@@ -267,7 +270,7 @@ impl<S: Storage> PartitionLog<S> {
     pub(super) fn roll_without_sealing(&mut self, now: WallTime) -> io::Result<()> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        active.trim(location)?;
+        active.trim_to_last_batch(location)?;
         sync_file(&*active.file(location)?)?;
         self.add_segment(self.end, now)?;
         sync_dir_entries(&*self.location.storage, &self.location.dir).or_else(|error| {

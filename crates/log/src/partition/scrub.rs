@@ -15,11 +15,11 @@ use crate::compact::ThrottleFn;
 use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, OpenError};
 use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name};
-use crate::index::Entry as _;
-use crate::recovery::{ProducerRebuild, SegmentCheck, read_epochs, rebuild_producers};
+use crate::index::IndexEntry as _;
+use crate::recovery::{ProducerRebuildArgs, SegmentCheck, read_epochs, rebuild_producers};
 use crate::segment::Segment;
 use crate::storage::Storage;
-use crate::verify::{Remedy, SegmentList, Verified, verify_segments};
+use crate::verify::{Remedy, SegmentList, VerificationReport, verify_segments};
 
 /// A job that verifies a log's closed and synced segments.
 #[derive(Debug)]
@@ -41,8 +41,8 @@ impl<S: Storage> ScrubJob<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn run(&self, pace: ThrottleFn<'_>) -> io::Result<Verified> {
-        let mut verified = Verified::default();
+    pub fn run(&self, pace: ThrottleFn<'_>) -> io::Result<VerificationReport> {
+        let mut verified = VerificationReport::default();
         let (next_base, epochs) = (Some(self.next_base), Some(&self.epochs));
         let all = SegmentList { files: &self.segments, next_base, epochs, recovery_point: None };
         verify_segments(&*self.storage, &self.dir, &all, &mut verified, pace)?;
@@ -54,7 +54,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Selects the segments to verify; `None` if no segment is closed and synced, or if the log has failed.
     pub fn prepare_scrub(&self) -> Option<ScrubJob<S>> {
         let segments: Vec<_> = self.scrubbable_segments().into_iter().collect();
-        if !self.health.is_open() || segments.is_empty() {
+        if !self.health.is_writable() || segments.is_empty() {
             return None;
         }
         let (storage, dir) = (Arc::clone(&self.location.storage), self.location.dir.clone());
@@ -72,7 +72,11 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Returns those of a job's findings that are still valid.
-    pub fn complete_scrub(&self, job: ScrubJob<S>, mut verified: Verified) -> Verified {
+    pub fn complete_scrub(
+        &self,
+        job: ScrubJob<S>,
+        mut verified: VerificationReport,
+    ) -> VerificationReport {
         let (current, bases) = (self.scrubbable_segments(), self.segment_bases());
         let next =
             |bases: &[Offset], base| bases.get(bases.partition_point(|it| *it <= base)).copied();
@@ -110,7 +114,7 @@ impl<S: Storage> PartitionLog<S> {
         self.reject_if_failed()?;
         self.epochs = read_epochs(&self.location, &mut self.segments)?;
         self.epochs.truncate_from_start(self.log_start);
-        self.epochs.set_changed(true);
+        self.epochs.set_checkpoint_stale(true);
         Ok(())
     }
 
@@ -125,7 +129,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn rebuild_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
+    pub fn rebuild_indexes(&mut self, verified: &VerificationReport) -> Result<usize, LogError> {
         self.reject_if_failed()?;
         let lost = verified.lost_from();
         let rebuildable =
@@ -150,7 +154,8 @@ impl<S: Storage> PartitionLog<S> {
             }
             let interval = self.config.index_interval_bytes;
             let old = self.segments.remove(at);
-            let unchanged = Segment::existing(base, old.size(), old.index_bytes(), old.modified());
+            let unchanged =
+                Segment::from_existing_files(base, old.size(), old.index_bytes(), old.modified());
             let (mut segment, checked) = SegmentCheck::new(&self.location, old, interval).finish();
             if checked.as_ref().is_ok_and(|checked| checked.corruption.is_some()) {
                 // Keep the old segment: the rebuilt one would hide everything after the corruption from reads and
@@ -160,7 +165,7 @@ impl<S: Storage> PartitionLog<S> {
             }
             let sealed = checked.map_err(OpenError::into_io).and_then(|_| {
                 segment.seal(&self.location)?;
-                segment.release(&self.location)
+                segment.close_files(&self.location)
             });
             self.segments.insert(at, segment);
             sealed.inspect_err(|_| self.health.fail())?;
@@ -184,9 +189,9 @@ impl<S: Storage> PartitionLog<S> {
         let (size, modified) = (old.size(), old.modified());
         let original = std::mem::replace(
             &mut segments[at],
-            Segment::existing(base, size, index_bytes, modified),
+            Segment::from_existing_files(base, size, index_bytes, modified),
         );
-        let rebuild = ProducerRebuild {
+        let rebuild = ProducerRebuildArgs {
             rebuild_txn_index_from: Some(base),
             without_producers: &[],
             end,
@@ -197,20 +202,23 @@ impl<S: Storage> PartitionLog<S> {
         let mut rebuilt = std::mem::replace(&mut segments[at], original);
         replayed?;
         let mut content = Vec::new();
-        rebuilt.aborted(location)?.iter().for_each(|txn| txn.encode(base, &mut content));
+        rebuilt
+            .aborted_transactions(location)?
+            .iter()
+            .for_each(|txn| txn.encode(base, &mut content));
         // Replace the file atomically, because recovery would trust a partly written index.
         let path = location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
         let replaced = location.storage.replace_small(&path, &content);
         // After an error, the file may have the old or the new content, so fail the log.
         replaced.inspect_err(|_| self.health.fail())?;
         index_bytes[2] = content.len() as u64;
-        self.segments[at] = Segment::existing(base, size, index_bytes, modified);
+        self.segments[at] = Segment::from_existing_files(base, size, index_bytes, modified);
         Ok(())
     }
 
     /// Deprecated alias of [`Self::rebuild_indexes`].
     #[deprecated(since = "0.1.2", note = "renamed to `rebuild_indexes`")]
-    pub fn mend_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
+    pub fn mend_indexes(&mut self, verified: &VerificationReport) -> Result<usize, LogError> {
         self.rebuild_indexes(verified)
     }
 

@@ -10,12 +10,12 @@ use super::PartitionLog;
 use crate::error::LogError;
 use crate::format::{LOG_SUFFIX, SNAPSHOT_SUFFIX, file_name};
 use crate::producer::ProducerStateManager;
+use crate::read_window::ReadWindow;
 use crate::recovery::{
-    ProducerRebuild, quarantine, quarantine_path, rebuild_producers, remove_segment,
+    ProducerRebuildArgs, quarantine, quarantine_path, rebuild_producers, remove_segment,
 };
 use crate::segment::Segment;
 use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
-use crate::window::ReadWindow;
 
 /// The segments that a truncation quarantines instead of deleting: base offset to `.quarantine` path.
 type QuarantinePaths = BTreeMap<Offset, PathBuf>;
@@ -35,7 +35,7 @@ impl<S: Storage> PartitionLog<S> {
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         if offset < self.log_start {
-            let modified = self.active().modified();
+            let modified = self.active_segment().modified();
             return self.truncate_fully(offset, modified).map(|()| self.end);
         }
         if offset >= self.end {
@@ -44,7 +44,7 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.truncate_from_end(self.end);
             return Ok(self.end);
         }
-        self.truncate_within(offset, &QuarantinePaths::new())
+        self.truncate_partially(offset, &QuarantinePaths::new())
     }
 
     /// Like [`Self::truncate_to`], but keeps the removed records in `.quarantine` files. An offset at or below the
@@ -56,24 +56,24 @@ impl<S: Storage> PartitionLog<S> {
     pub fn quarantine_from(&mut self, offset: Offset, now: WallTime) -> Result<Offset, LogError> {
         if offset <= self.log_start || offset < self.active_segment_base() {
             // This is safe even if the truncation fails: the next append verifies the log end offset again.
-            self.health.clear_wrong_end();
+            self.health.clear_end_offset_mismatch();
         }
         self.reject_if_failed()?;
         if offset <= self.log_start {
             let kept = self.quarantine_paths(0)?;
-            return self.restart_at(self.log_start, now, &kept).map(|()| self.end);
+            return self.truncate_fully_and_start_at(self.log_start, now, &kept).map(|()| self.end);
         }
         if offset >= self.end {
             return self.truncate_to(offset);
         }
-        let index = self.segment_of(offset);
+        let index = self.segment_index_of(offset);
         let kept = self.quarantine_paths(index + 1)?;
         let Self { segments, location, .. } = self;
         let segment = segments.get_mut(index).expect("a segment contains the offset");
         if let Some(first) = segment.locate(location, offset, &mut ReadWindow::default())? {
             quarantine(location, segment.base(), first.position, segment.size())?;
         }
-        self.truncate_within(offset, &kept)
+        self.truncate_partially(offset, &kept)
     }
 
     // Call this before the truncation begins: it needs file descriptors, and an error during truncation fails the log.
@@ -83,7 +83,7 @@ impl<S: Storage> PartitionLog<S> {
         segments.map(|it| Ok((it.base(), quarantine_path(storage, dir, it.base(), "0")?))).collect()
     }
 
-    fn truncate_within(
+    fn truncate_partially(
         &mut self,
         offset: Offset,
         kept: &QuarantinePaths,
@@ -112,16 +112,16 @@ impl<S: Storage> PartitionLog<S> {
         offset: Offset,
         kept: &QuarantinePaths,
     ) -> Result<(), LogError> {
-        let keep = self.segment_of(offset) + 1;
+        let keep = self.segment_index_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let first_removed = active.locate(location, offset, &mut ReadWindow::default())?;
         let mut end = match first_removed {
             Some(located) => located.header.base_offset,
-            None => active.end_on_disk(location)?,
+            None => active.read_end_offset(location)?,
         };
-        self.remove_all(&removed_segments, kept, |at| at > end)?;
+        self.remove_snapshots_and_segments(&removed_segments, kept, |at| at > end)?;
         if let Some(located) = first_removed {
             let Self { segments, location, .. } = self;
             let (active, older) =
@@ -132,7 +132,7 @@ impl<S: Storage> PartitionLog<S> {
             }
             active.truncate(location, located.position, end)?;
             // Compaction may have left a gap before the removed batch. End at the last batch, as recovery would.
-            end = active.end_on_disk(location)?;
+            end = active.read_end_offset(location)?;
             self.remove_snapshots(|at| at > end)?;
         }
         self.truncations += 1;
@@ -150,7 +150,7 @@ impl<S: Storage> PartitionLog<S> {
             &self.location,
             &mut self.segments,
             &mut self.snapshots,
-            ProducerRebuild {
+            ProducerRebuildArgs {
                 rebuild_txn_index_from: None,
                 without_producers: &[],
                 end,
@@ -162,7 +162,7 @@ impl<S: Storage> PartitionLog<S> {
 
     // Removes the snapshots that `snapshots` selects, and then the segments, newest first, so that a crash leaves no
     // gap.
-    fn remove_all(
+    fn remove_snapshots_and_segments(
         &mut self,
         removed_segments: &[Segment<S::File>],
         kept: &QuarantinePaths,
@@ -187,10 +187,10 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
-        self.restart_at(start, now, &QuarantinePaths::new())
+        self.truncate_fully_and_start_at(start, now, &QuarantinePaths::new())
     }
 
-    fn restart_at(
+    fn truncate_fully_and_start_at(
         &mut self,
         start: Offset,
         now: WallTime,
@@ -232,7 +232,7 @@ impl<S: Storage> PartitionLog<S> {
             }
         } else {
             let removed_segments = std::mem::take(&mut self.segments);
-            let removed = self.remove_all(&removed_segments, kept, |_| true);
+            let removed = self.remove_snapshots_and_segments(&removed_segments, kept, |_| true);
             self.segments = removed_segments;
             removed?;
             self.segments = vec![Segment::create(&self.location, start, now)?];

@@ -14,12 +14,12 @@ use std::time::Duration;
 use ottla_record::BatchHeader;
 use ottla_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, WallTime};
 
-use crate::compact::LastRecord;
+use crate::compact::ProducerLastRecord;
 use crate::error::AppendError;
 use crate::txn_index::AbortedTransaction;
 
 pub(crate) use snapshot::{decode, encode};
-use verification::Verifications;
+use verification::PendingVerifications;
 pub use verification::{TransactionGuard, TransactionalWrite};
 
 /// Number of batches retained per producer for duplicate detection: as many as a client may have in flight.
@@ -124,11 +124,11 @@ pub(crate) struct ProducerStateManager {
     ongoing_transactions: BTreeMap<Offset, ProducerId>,
     /// First and last offsets of completed transactions whose markers may not be below the high watermark yet.
     unreplicated_transactions: VecDeque<(Offset, Offset)>,
-    verifications: Verifications,
+    verifications: PendingVerifications,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marker {
+pub(crate) struct TransactionMarker {
     pub(crate) aborts: bool,
     pub(crate) coordinator_epoch: i32,
 }
@@ -154,7 +154,10 @@ impl ProducerStateManager {
     /// Validates a client's batch against the producer's previous batches.
     ///
     /// Returns the original batch if this one is a duplicate.
-    pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<BatchMetadata>, AppendError> {
+    pub(crate) fn check_sequence_and_epoch(
+        &self,
+        header: &BatchHeader,
+    ) -> Result<Option<BatchMetadata>, AppendError> {
         let Some((producer_id, epoch, first)) = producer_fields(header) else { return Ok(None) };
         let Some(entry) = self.entries.get(&producer_id) else {
             // The producer is new, or its state was lost through retention or expiration. Any sequence is then valid
@@ -258,7 +261,7 @@ impl ProducerStateManager {
     pub(crate) fn check_marker(
         &self,
         header: &BatchHeader,
-        marker: Marker,
+        marker: TransactionMarker,
         bumps_epochs: bool,
     ) -> Result<(), AppendError> {
         let Some((producer_id, epoch)) = header.producer_id.zip(header.producer_epoch) else {
@@ -302,7 +305,7 @@ impl ProducerStateManager {
     pub(crate) fn apply_marker(
         &mut self,
         header: &BatchHeader,
-        marker: Marker,
+        marker: TransactionMarker,
     ) -> Option<AbortedTransaction> {
         let producer_id = header.producer_id?;
         self.verifications.on_transaction_end(producer_id, header.producer_epoch);
@@ -314,14 +317,15 @@ impl ProducerStateManager {
         self.ongoing_transactions.remove(&first_offset);
         let last_offset = header.last_offset();
         self.unreplicated_transactions.push_back((first_offset, last_offset));
-        let last_stable_offset = self.first_open().unwrap_or_else(|| last_offset.next());
+        let last_stable_offset =
+            self.first_open_transaction_offset().unwrap_or_else(|| last_offset.next());
         let aborted =
             AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
         marker.aborts.then_some(aborted)
     }
 
     /// Last offsets of the producers whose last batch has no valid timestamp.
-    pub(crate) fn missing_timestamps(&self) -> Vec<(ProducerId, Offset)> {
+    pub(crate) fn producers_without_timestamp(&self) -> Vec<(ProducerId, Offset)> {
         let untimed = self.entries.iter().filter(|(_, entry)| entry.last_timestamp.0 <= 0);
         untimed.filter_map(|(id, entry)| Some((*id, entry.batches.back()?.last_offset))).collect()
     }
@@ -335,7 +339,7 @@ impl ProducerStateManager {
     }
 
     /// Clears and returns the producer's [`ProducerEntry::partial`] flag, so that the log is searched only once.
-    pub(crate) fn take_partial(&mut self, producer_id: ProducerId) -> bool {
+    pub(crate) fn take_partial_flag(&mut self, producer_id: ProducerId) -> bool {
         self.entries.get_mut(&producer_id).is_some_and(|entry| std::mem::take(&mut entry.partial))
     }
 
@@ -363,20 +367,20 @@ impl ProducerStateManager {
     }
 
     /// First offset of the oldest open transaction.
-    pub(crate) fn first_open(&self) -> Option<Offset> {
+    pub(crate) fn first_open_transaction_offset(&self) -> Option<Offset> {
         self.ongoing_transactions.keys().next().copied()
     }
 
     /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark and may
     /// therefore be missing on a new leader. Forgets transactions that completed below the high watermark.
-    pub(crate) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
+    pub(crate) fn first_unstable_offset(&mut self, high_watermark: Offset) -> Option<Offset> {
         while self.unreplicated_transactions.front().is_some_and(|(_, last)| *last < high_watermark)
         {
             self.unreplicated_transactions.pop_front();
         }
         let unreplicated_transactions =
             self.unreplicated_transactions.iter().map(|(first, _)| *first).min();
-        self.first_open().into_iter().chain(unreplicated_transactions).min()
+        self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()
     }
 
     /// Removes producers that have been idle for `expiration` and have no open transaction.
@@ -391,7 +395,7 @@ impl ProducerStateManager {
     }
 
     /// All producers, sorted by id.
-    pub(crate) fn views(&self) -> Vec<ProducerView> {
+    pub(crate) fn describe_producers(&self) -> Vec<ProducerView> {
         let mut views: Vec<_> = self
             .entries
             .iter()
@@ -409,8 +413,8 @@ impl ProducerStateManager {
     }
 
     /// Each producer's last record, for compaction.
-    pub(crate) fn last_records(&self) -> HashMap<ProducerId, LastRecord> {
-        let last = |entry: &ProducerEntry| LastRecord {
+    pub(crate) fn last_records(&self) -> HashMap<ProducerId, ProducerLastRecord> {
+        let last = |entry: &ProducerEntry| ProducerLastRecord {
             offset: entry.batches.back().map(|batch| batch.last_offset),
             epoch: entry.epoch,
         };

@@ -22,8 +22,8 @@ fn batch(id: u64, epoch: u16, first: u32, count: u32, at: u64) -> BatchHeader {
     }
 }
 
-fn outcome(producers: &mut ProducerStateManager, header: &BatchHeader) -> String {
-    match producers.check(header) {
+fn check_and_apply_batch(producers: &mut ProducerStateManager, header: &BatchHeader) -> String {
+    match producers.check_sequence_and_epoch(header) {
         Ok(None) => {
             producers.apply_batch(header);
             "new".to_owned()
@@ -60,7 +60,7 @@ fn detects_duplicates_gaps_and_fenced_epochs() {
     ];
     for ((epoch, first, count), expected) in cases {
         let header = batch(7, epoch, first, count, offset);
-        let got = outcome(&mut producers, &header);
+        let got = check_and_apply_batch(&mut producers, &header);
         assert_eq!(got, expected, "epoch {epoch}, sequence {first}");
         if got == "new" {
             offset += u64::from(count);
@@ -74,12 +74,18 @@ fn five_batches_are_retained_and_sequences_wrap() {
     let start = i32::MAX.unsigned_abs() - 2;
     for step in 0..6_u32 {
         let first = Sequence(start).plus(step).0;
-        assert_eq!(outcome(&mut producers, &batch(1, 0, first, 1, step.into())), "new");
+        assert_eq!(
+            check_and_apply_batch(&mut producers, &batch(1, 0, first, 1, step.into())),
+            "new"
+        );
     }
-    assert_eq!(outcome(&mut producers, &batch(1, 0, 0, 1, 99)), "duplicate of 3..3");
-    assert_eq!(outcome(&mut producers, &batch(1, 0, start + 1, 1, 99)), "duplicate of 1..1");
+    assert_eq!(check_and_apply_batch(&mut producers, &batch(1, 0, 0, 1, 99)), "duplicate of 3..3");
     assert_eq!(
-        outcome(&mut producers, &batch(1, 0, start, 1, 99)),
+        check_and_apply_batch(&mut producers, &batch(1, 0, start + 1, 1, 99)),
+        "duplicate of 1..1"
+    );
+    assert_eq!(
+        check_and_apply_batch(&mut producers, &batch(1, 0, start, 1, 99)),
         format!("{start} does not follow Some(2)"),
         "only the last five batches are retained"
     );
@@ -92,15 +98,15 @@ fn idle_producers_expire_unless_in_a_transaction() {
     let mut open = batch(2, 0, 0, 1, 1);
     open.attributes.0 |= format::TRANSACTIONAL_BIT;
     producers.apply_batch(&open);
-    assert_eq!(producers.first_open(), Some(Offset(1)));
+    assert_eq!(producers.first_open_transaction_offset(), Some(Offset(1)));
     let later = WallTime::from_millis(1000 + 60_000);
     assert_eq!(producers.expire(later, Duration::from_secs(61)), 0);
     assert_eq!(producers.expire(later, Duration::from_secs(60)), 1);
     let mut marker = batch(2, 0, 0, 1, 2);
     marker.attributes.0 |= format::TRANSACTIONAL_BIT | format::CONTROL_BIT;
-    producers.apply_marker(&marker, Marker { aborts: false, coordinator_epoch: 4 });
-    assert_eq!(producers.first_open(), None);
-    assert_eq!(producers.views()[0].coordinator_epoch, Some(4));
+    producers.apply_marker(&marker, TransactionMarker { aborts: false, coordinator_epoch: 4 });
+    assert_eq!(producers.first_open_transaction_offset(), None);
+    assert_eq!(producers.describe_producers()[0].coordinator_epoch, Some(4));
     assert_eq!(producers.expire(later, Duration::from_secs(60)), 1);
 }
 
@@ -123,7 +129,7 @@ fn snapshot_matches_kafka_format() {
         &[0xff; 8],                   // no transaction
     ];
     assert_eq!(file, expected.concat());
-    assert_eq!(decode(file.clone()).unwrap(), as_stored(producers));
+    assert_eq!(decode(file.clone()).unwrap(), trim_to_snapshot_state(producers));
     for at in 0..file.len() {
         let mut bad = file.to_vec();
         bad[at] ^= 1;
@@ -133,7 +139,7 @@ fn snapshot_matches_kafka_format() {
 }
 
 /// The state as loaded from a snapshot, which holds only each producer's last batch, as in Kafka.
-fn as_stored(mut producers: ProducerStateManager) -> ProducerStateManager {
+fn trim_to_snapshot_state(mut producers: ProducerStateManager) -> ProducerStateManager {
     for entry in producers.entries.values_mut() {
         entry.partial = true;
         while entry.batches.len() > 1 {
@@ -150,6 +156,6 @@ proptest! {
         for (at, (id, epoch, first)) in batches.into_iter().enumerate() {
             producers.apply_batch(&batch(id, epoch, first, 1, at as u64));
         }
-        prop_assert_eq!(decode(encode(&producers)).unwrap(), as_stored(producers));
+        prop_assert_eq!(decode(encode(&producers)).unwrap(), trim_to_snapshot_state(producers));
     }
 }

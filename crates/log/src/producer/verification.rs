@@ -46,12 +46,12 @@ struct VerificationEntry {
 
 /// Pending verifications, at most one per producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verifications {
+pub(crate) struct PendingVerifications {
     entries: HashMap<ProducerId, VerificationEntry>,
     last_guard_id: u64,
 }
 
-impl Verifications {
+impl PendingVerifications {
     /// Creates a guard for a producer that begins a transaction with this batch.
     pub(crate) fn start(
         &mut self,
@@ -133,7 +133,7 @@ mod tests {
     const PRODUCER: ProducerId = ProducerId(1);
 
     fn start(
-        verifications: &mut Verifications,
+        verifications: &mut PendingVerifications,
         epoch: u16,
         first: u32,
         bumps: bool,
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn marker_during_verification_invalidates_the_guard() {
         for (bumps, marker, stays_valid) in [(false, 1, false), (true, 1, true), (true, 0, false)] {
-            let mut verifications = Verifications::default();
+            let mut verifications = PendingVerifications::default();
             let guard = start(&mut verifications, 1, 0, bumps);
             verifications.on_transaction_end(PRODUCER, Some(ProducerEpoch(marker)));
             assert_eq!(
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn batches_awaiting_verification_stay_in_order() {
-        let mut verifications = Verifications::default();
+        let mut verifications = PendingVerifications::default();
         assert_eq!(start(&mut verifications, 0, 5, false), start(&mut verifications, 0, 3, false));
         assert!(!verifications.allows_sequence(PRODUCER, Sequence(5), true));
         assert!(verifications.allows_sequence(PRODUCER, Sequence(3), true));
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn pending_verifications_expire() {
-        let mut verifications = Verifications::default();
+        let mut verifications = PendingVerifications::default();
         let guard = start(&mut verifications, 0, 0, false);
         verifications.expire(WallTime::from_millis(1500), Duration::from_secs(1));
         assert!(verifications.is_guard_valid(PRODUCER, Some(guard)));

@@ -9,11 +9,11 @@ use ottla_record::BatchError;
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::disk_error;
+use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros};
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{VerifyingScanner, written_end};
 
 /// A segment that recovery must check.
 ///
@@ -99,7 +99,7 @@ impl<S: Storage> SegmentCheck<S> {
         };
         let (position, next) = (walk.position(), walk.next_offset());
         let written = match corruption {
-            Some(_) => written_end(&*file, position, len)?,
+            Some(_) => end_without_trailing_zeros(&*file, position, len)?,
             None => len,
         };
         Ok(CheckResult { epochs, has_producers, position, next, corruption, len, written })

@@ -1,11 +1,11 @@
 //! Rebuilds a log's leader epochs when their checkpoint file cannot be used.
 
+use crate::batch_scanner::HeaderScanner;
 use crate::epochs::LeaderEpochs;
 use crate::error::ReadError;
+use crate::read_window::ReadWindow;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::HeaderScanner;
-use crate::window::ReadWindow;
 
 /// Reads the leader epochs from the headers of all batches.
 pub(crate) fn read_epochs<S: Storage>(

@@ -91,7 +91,7 @@ pub(super) fn classify_files<S: Storage>(
             rebuild_txn_index_from = rebuild_txn_index_from.or(Some(*base));
         }
         let lens = [index, time, txn].map(|entry| entry.map_or(0, |entry| entry.len));
-        let mut segment = Segment::existing(*base, log.len, lens, log.modified);
+        let mut segment = Segment::from_existing_files(*base, log.len, lens, log.modified);
         segment.use_swap_names([index, time, txn].map(|entry| entry.is_some_and(|e| is_swap(e))));
         if is_swap(log) {
             let file = location.storage.open(&log.path).map_err(|e| disk_error(&log.path, e))?;

@@ -148,7 +148,7 @@ fn write_indexes<S: Storage>(
     if at + 1 == segments.len() {
         ignore_shortage(segments[at].persist_indexes(location)).map(drop)
     } else {
-        segments[at].release(location)
+        segments[at].close_files(location)
     }
 }
 

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use ottla_record::DecompressLimits;
 use ottla_types::Offset;
 
+use crate::batch_scanner::{HeaderScanner, read_batch, read_corrected_header};
 use crate::error::ReadError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::partition::read_marker;
 use crate::producer::{ProducerStateManager, decode};
+use crate::read_window::ReadWindow;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{HeaderScanner, read_batch, read_corrected_header};
-use crate::window::ReadWindow;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProducerRebuild<'a> {
+pub(crate) struct ProducerRebuildArgs<'a> {
     /// The first segment whose transaction index must be rebuilt; so must those of all later segments.
     pub(crate) rebuild_txn_index_from: Option<Offset>,
     /// Segments that have no batches with a producer id, in order.
@@ -32,13 +32,13 @@ pub(crate) fn rebuild_producers<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
     snapshots: &mut Vec<Offset>,
-    rebuild: ProducerRebuild<'_>,
+    rebuild: ProducerRebuildArgs<'_>,
 ) -> Result<ProducerStateManager, ReadError> {
     // A snapshot from before the first segment would contain state for deleted records.
     let first = segments.first().map_or(Offset::ZERO, Segment::base);
     snapshots.retain(|at| first <= *at);
     let (mut producers, from) =
-        newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?;
+        load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?;
     fix_missing_timestamps(location, segments, &mut producers)?;
     if rebuild.end <= from && rebuild.rebuild_txn_index_from.is_none() {
         return Ok(producers);
@@ -49,7 +49,7 @@ pub(crate) fn rebuild_producers<S: Storage>(
             .rebuild_txn_index_from
             .is_some_and(|rebuild_txn_index| rebuild_txn_index <= segment.base());
         if rebuild_txn_index {
-            segment.reset_aborted();
+            segment.clear_txn_index();
         }
         if segment.size() > 0 && rebuild.without_producers.binary_search(&segment.base()).is_err() {
             replay_segment(
@@ -74,7 +74,7 @@ fn fix_missing_timestamps<S: Storage>(
     segments: &mut [Segment<S::File>],
     producers: &mut ProducerStateManager,
 ) -> Result<(), ReadError> {
-    for (producer, last) in producers.missing_timestamps() {
+    for (producer, last) in producers.producers_without_timestamp() {
         let at = segments.partition_point(|segment| segment.base() <= last);
         let segment = at.checked_sub(1).and_then(|at| segments.get_mut(at));
         let Some(segment) = segment.filter(|segment| segment.size() > 0) else { continue };
@@ -88,7 +88,7 @@ fn fix_missing_timestamps<S: Storage>(
     Ok(())
 }
 
-fn newest_snapshot<S: Storage>(
+fn load_newest_snapshot<S: Storage>(
     location: &LogLocation<S>,
     snapshots: &mut Vec<Offset>,
     at_most: Option<Offset>,

@@ -10,15 +10,15 @@ use ottla_types::Offset;
 
 use super::plan::RecoveryStep;
 use super::{disk_error, read_error};
+use crate::batch_scanner::HeaderScanner;
 use crate::error::OpenError;
 use crate::format::{
     CLEANED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, SNAPSHOT_SUFFIX, SWAP_SUFFIX, TIME_INDEX_SUFFIX,
     TXN_INDEX_SUFFIX, offset_in_name,
 };
+use crate::read_window::ReadWindow;
 use crate::segment::LogLocation;
 use crate::storage::{DirEntry, Storage};
-use crate::walk::HeaderScanner;
-use crate::window::ReadWindow;
 
 const SUFFIXES: [&str; 5] =
     [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX];

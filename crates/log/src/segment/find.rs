@@ -7,11 +7,11 @@ use ottla_record::BatchHeader;
 use ottla_types::{Offset, Timestamp};
 
 use super::{LogLocation, Segment};
+use crate::batch_scanner::{Boundary, HeaderScanner, LocatedBatch};
 use crate::error::ReadError;
 use crate::index::{OffsetEntry, TimeEntry};
+use crate::read_window::ReadWindow;
 use crate::storage::{Storage, StorageFile};
-use crate::walk::{Boundary, HeaderScanner, LocatedBatch};
-use crate::window::ReadWindow;
 
 impl<F: StorageFile> Segment<F> {
     /// The first batch whose last offset is at least `target`.
@@ -32,7 +32,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// The last batch boundary at or before file position `limit`; `None` if that is not after `start`.
-    pub(crate) fn boundary<S: Storage<File = F>>(
+    pub(crate) fn find_last_boundary<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
         start: &LocatedBatch,
@@ -41,17 +41,17 @@ impl<F: StorageFile> Segment<F> {
     ) -> Result<Option<Boundary>, ReadError> {
         let hint = self.lookup_position(location, |e| u64::from(e.position) <= limit)?;
         if hint > start.position
-            && let Ok(Some(found)) = self.boundary_from(location, hint, limit, window)
+            && let Ok(Some(found)) = self.scan_for_last_boundary(location, hint, limit, window)
             && found.next_offset >= start.header.next_offset()
         {
             return Ok(Some(found));
         }
-        let found = self.boundary_from(location, start.position, limit, window)?;
+        let found = self.scan_for_last_boundary(location, start.position, limit, window)?;
         Ok(found.filter(|found| found.position > start.position))
     }
 
     /// The headers of the batches in the last `bytes` of the segment, starting from the preceding index entry.
-    pub(crate) fn last_headers<S: Storage<File = F>>(
+    pub(crate) fn read_tail_headers<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
         bytes: u64,
@@ -68,7 +68,7 @@ impl<F: StorageFile> Segment<F> {
         Ok(headers)
     }
 
-    fn boundary_from<S: Storage<File = F>>(
+    fn scan_for_last_boundary<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
         from: u64,
@@ -106,8 +106,7 @@ impl<F: StorageFile> Segment<F> {
         from: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
         let earlier = |e: &TimeEntry| e.timestamp <= target;
-        let start_offset =
-            self.time_index.last_where(&*location.storage, &location.dir, earlier)?;
+        let start_offset = self.time_index.find_last(&*location.storage, &location.dir, earlier)?;
         let start_offset = start_offset.map_or(from, |entry| entry.offset.max(from));
         let hint = self.lookup_position(location, |e| e.offset <= start_offset)?;
         self.search(
@@ -129,7 +128,7 @@ impl<F: StorageFile> Segment<F> {
         location: &LogLocation<S>,
         predicate: impl Fn(&OffsetEntry) -> bool,
     ) -> io::Result<u64> {
-        let entry = self.index.last_where(&*location.storage, &location.dir, predicate)?;
+        let entry = self.index.find_last(&*location.storage, &location.dir, predicate)?;
         Ok(entry.map_or(0, |entry| u64::from(entry.position)).min(self.size))
     }
 
@@ -164,7 +163,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// The offset after the last batch, or the base offset if there is none.
-    pub(crate) fn end_on_disk<S: Storage<File = F>>(
+    pub(crate) fn read_end_offset<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
     ) -> Result<Offset, ReadError> {

@@ -19,7 +19,8 @@ use ottla_types::WallTime;
 use parking_lot::Mutex;
 
 use super::{
-    DirEntry, DiskSpace, IndexFile, Shortage, Storage, StorageFile, fill_with_noise, if_exists,
+    DirEntry, DiskSpace, IndexFile, Shortage, Storage, StorageFile, fill_with_random_bytes,
+    if_exists,
 };
 
 /// The operating system's file system. Clones share the cache of mapped index files and of files kept open for reads.
@@ -72,7 +73,7 @@ impl FsStorage {
     }
 
     /// Runs a call that needs a file descriptor. If none is available, closes the files cached for reads and retries.
-    fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn retry_if_out_of_descriptors<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => {
                 drop(std::mem::take(&mut *self.read_files.lock()));
@@ -92,7 +93,7 @@ fn is_within(path: &Path, parent: &Path) -> bool {
 
 /// Whether a file contains metadata records, which include SCRAM credentials and passwords in dynamic configs. Other
 /// users get no access to such a file, regardless of the umask.
-fn holds_secrets(path: &Path) -> bool {
+fn may_contain_secrets(path: &Path) -> bool {
     let starts = |path: &Path, prefix: &str| {
         path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
     };
@@ -106,23 +107,23 @@ impl Storage for FsStorage {
     type Lock = File;
 
     fn open(&self, path: &Path) -> io::Result<File> {
-        self.with_descriptor(|| {
-            ottla_sys::open_for_reads(OpenOptions::new().read(true).write(true), path)
+        self.retry_if_out_of_descriptors(|| {
+            ottla_sys::open_without_atime(OpenOptions::new().read(true).write(true), path)
         })
     }
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<File> {
-        self.with_descriptor(|| {
-            ottla_sys::open_for_blocks(OpenOptions::new().read(true).write(true), path)
+        self.retry_if_out_of_descriptors(|| {
+            ottla_sys::open_for_direct_io(OpenOptions::new().read(true).write(true), path)
         })
     }
 
     fn create(&self, path: &Path) -> io::Result<File> {
-        self.with_descriptor(|| {
+        self.retry_if_out_of_descriptors(|| {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(true);
-            options.mode(if holds_secrets(path) { 0o660 } else { 0o666 });
-            ottla_sys::open_for_reads(&mut options, path)
+            options.mode(if may_contain_secrets(path) { 0o660 } else { 0o666 });
+            ottla_sys::open_without_atime(&mut options, path)
         })
     }
 
@@ -132,7 +133,7 @@ impl Storage for FsStorage {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in self.with_descriptor(|| fs::read_dir(path))? {
+        for entry in self.retry_if_out_of_descriptors(|| fs::read_dir(path))? {
             let entry = entry?;
             // The file may have been removed since the directory was listed, for example a `.deleted` one.
             let Some(mut metadata) = if_exists(entry.metadata())? else { continue };
@@ -165,12 +166,12 @@ impl Storage for FsStorage {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.evict(path);
-        self.with_descriptor(|| fs::remove_dir_all(path))
+        self.retry_if_out_of_descriptors(|| fs::remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         apply_sync_delay();
-        self.with_descriptor(|| File::open(path))?.sync_all()
+        self.retry_if_out_of_descriptors(|| File::open(path))?.sync_all()
     }
 
     fn link_target(&self, path: &Path) -> io::Result<Option<PathBuf>> {
@@ -186,13 +187,13 @@ impl Storage for FsStorage {
     }
 
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {
-        let file = self.with_descriptor(|| File::open(path))?;
+        let file = self.retry_if_out_of_descriptors(|| File::open(path))?;
         let len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         let index = match ottla_sys::MappedFile::map(&file, len)? {
             Some(mapped) => Arc::new(IndexFile::mapped(mapped)),
             None => {
                 let content = self.read_small(path)?.ok_or(io::ErrorKind::NotFound)?;
-                return Ok(Arc::new(IndexFile::read(content)));
+                return Ok(Arc::new(IndexFile::from_bytes(content)));
             }
         };
         let mut cached = self.indexes.lock();
@@ -242,7 +243,7 @@ impl StorageFile for File {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if ottla_sys::allocate(self, len)? { Ok(()) } else { fill_with_noise(self, len) }
+        if ottla_sys::allocate(self, len)? { Ok(()) } else { fill_with_random_bytes(self, len) }
     }
 
     fn len(&self) -> io::Result<u64> {

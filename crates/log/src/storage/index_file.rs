@@ -20,8 +20,14 @@ impl IndexFile {
     }
 
     /// Wraps contents that were read into memory.
-    pub fn read(content: Vec<u8>) -> Self {
+    pub fn from_bytes(content: Vec<u8>) -> Self {
         Self(Content::Read(content))
+    }
+
+    /// Deprecated alias of [`Self::from_bytes`].
+    #[deprecated(since = "0.1.2", note = "renamed to `from_bytes`")]
+    pub fn read(content: Vec<u8>) -> Self {
+        Self::from_bytes(content)
     }
 
     /// Copies the bytes at a position; returns false if there are not enough.

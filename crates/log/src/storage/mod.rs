@@ -21,7 +21,7 @@ pub use index_file::IndexFile;
 pub use ottla_sys::DiskSpace;
 pub use shortage::Shortage;
 #[cfg(feature = "test-support")]
-pub use sim::{CorruptionKind, CrashMode, Fault, Operation, SimFile, SimStorage, Site};
+pub use sim::{CallSite, CorruptionKind, CrashMode, Fault, Operation, SimFile, SimStorage};
 
 /// Maps a "not found" error to `None`.
 ///
@@ -110,7 +110,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
     /// cache; the default implementation reads it each time.
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {
         let content = self.read_small(path)?.ok_or(io::ErrorKind::NotFound)?;
-        Ok(Arc::new(IndexFile::read(content)))
+        Ok(Arc::new(IndexFile::from_bytes(content)))
     }
 
     /// Hints that a file that was opened for a read is likely to be read again. If opening files is expensive, an
@@ -173,7 +173,7 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Extends the file to `len` bytes, all of which occupy space on the disk. The new content is unspecified.
     fn allocate(&self, len: u64) -> io::Result<()> {
-        fill_with_noise(self, len)
+        fill_with_random_bytes(self, len)
     }
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
@@ -193,7 +193,7 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
 }
 
 /// Extends a file with incompressible bytes, so that they occupy space even on a compressing file system.
-fn fill_with_noise<F: StorageFile + ?Sized>(file: &F, len: u64) -> io::Result<()> {
+fn fill_with_random_bytes<F: StorageFile + ?Sized>(file: &F, len: u64) -> io::Result<()> {
     const CHUNK: u64 = 64 << 10;
     let mut position = file.len()?;
     while position < len {

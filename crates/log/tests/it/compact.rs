@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::common::compacted::{ScriptedLog, compaction_config, run_cleaner};
-use crate::common::{apply_retention, at, file_names, reopen, try_open};
+use crate::common::scripted_log::{ScriptedLog, compaction_config, run_cleaner};
+use crate::common::{apply_retention, file_names, reopen, try_open, wall_time};
 use ottla_log::{CompactionError, LogConfig, MapSettings, OpenError};
 use ottla_record::Compression;
 use ottla_types::Offset;
 
 /// Runs the script and compares the segments with `expected`.
-fn check(script: &str, expected: &str) {
+fn assert_script_result(script: &str, expected: &str) {
     let mut scripted = ScriptedLog::new(compaction_config());
     scripted.run_script(script);
     assert_eq!(scripted.dump(), normalize_dump(expected), "{script}");
@@ -39,7 +39,7 @@ fn normalize_dump(text: &str) -> String {
 
 #[test]
 fn latest_record_of_each_key_is_retained() {
-    check(
+    assert_script_result(
         "a=1 b=1
          a=2
          c=1
@@ -59,7 +59,7 @@ fn latest_record_of_each_key_is_retained() {
 
 #[test]
 fn partly_cleaned_batch_keeps_its_offset_range() {
-    check(
+    assert_script_result(
         "a=1 b=1 a=2 c=1 b=2
          roll
          x=1
@@ -73,7 +73,7 @@ fn partly_cleaned_batch_keeps_its_offset_range() {
 
 #[test]
 fn active_segment_is_not_compacted() {
-    check(
+    assert_script_result(
         "a=1 a=2
          compact 10",
         "segment 0
@@ -83,7 +83,7 @@ fn active_segment_is_not_compacted() {
 
 #[test]
 fn records_without_a_key_are_removed() {
-    check(
+    assert_script_result(
         "a=1 ?x
          ?y
          b=1
@@ -100,7 +100,7 @@ fn records_without_a_key_are_removed() {
 
 #[test]
 fn last_batch_of_a_pass_is_retained_even_if_empty() {
-    check(
+    assert_script_result(
         "a=1
          ?y
          roll
@@ -122,7 +122,7 @@ fn tombstones_are_removed_after_the_delete_horizon() {
          x=1
          roll
          compact 1000";
-    check(
+    assert_script_result(
         script,
         "segment 0
            0..1 b=1
@@ -131,7 +131,7 @@ fn tombstones_are_removed_after_the_delete_horizon() {
          segment 5",
     );
     // Nothing is dirty, so this pass changes nothing.
-    check(
+    assert_script_result(
         &format!("{script}\ncompact 5000"),
         "segment 0
            0..1 b=1
@@ -139,7 +139,7 @@ fn tombstones_are_removed_after_the_delete_horizon() {
            4..4 x=1
          segment 5",
     );
-    check(
+    assert_script_result(
         &format!("{script}\ny=1\nroll\ncompact 1099"),
         "segment 0
            0..1 b=1
@@ -148,7 +148,7 @@ fn tombstones_are_removed_after_the_delete_horizon() {
            5..5 y=1
          segment 6",
     );
-    check(
+    assert_script_result(
         &format!("{script}\ny=1\nroll\ncompact 1100"),
         "segment 0
            0..1 b=1
@@ -167,7 +167,7 @@ fn records_beyond_a_full_offset_map_are_retained() {
          a=3 b=3
          roll
          compact 10 map=2";
-    check(
+    assert_script_result(
         script,
         "segment 0
            0..1 a=1 b=1
@@ -176,7 +176,7 @@ fn records_beyond_a_full_offset_map_are_retained() {
            4..5 a=3 b=3
          segment 6",
     );
-    check(
+    assert_script_result(
         &format!("{script}\ncompact 20 map=2"),
         "segment 0
            0..1 b=1
@@ -185,7 +185,7 @@ fn records_beyond_a_full_offset_map_are_retained() {
            4..5 a=3 b=3
          segment 6",
     );
-    check(
+    assert_script_result(
         &format!("{script}\ncompact 20 map=2\ncompact 30 map=10"),
         "segment 0
            2..3 c=1
@@ -196,7 +196,7 @@ fn records_beyond_a_full_offset_map_are_retained() {
 
 #[test]
 fn last_batch_of_a_producer_is_retained_even_if_empty() {
-    check(
+    assert_script_result(
         "#1 a=1
          #1 a=2
          #2 b=1
@@ -225,7 +225,7 @@ fn aborted_records_are_removed_before_their_markers() {
          roll
          compact 1000";
     // The last batch of each producer is kept.
-    check(
+    assert_script_result(
         script,
         "segment 0
            0..0 a=1
@@ -239,7 +239,7 @@ fn aborted_records_are_removed_before_their_markers() {
     );
     // The pass at 2000 removes the transactions' last batches, so the next one sets a delete horizon on their markers.
     let script = format!("{script}\n#1 y=1\n#2 c=3\nroll\ncompact 2000\nz=1\nroll");
-    check(
+    assert_script_result(
         &format!("{script}\ncompact 2100"),
         "segment 0
            0..0 a=1
@@ -251,7 +251,7 @@ fn aborted_records_are_removed_before_their_markers() {
            9..9 z=1
          segment 10",
     );
-    check(
+    assert_script_result(
         &format!("{script}\ncompact 2100\nz=2\nroll\ncompact 2200"),
         "segment 0
            0..0 a=1
@@ -265,7 +265,7 @@ fn aborted_records_are_removed_before_their_markers() {
 
 #[test]
 fn compaction_stops_at_an_open_transaction() {
-    check(
+    assert_script_result(
         "a=1
          a=2
          roll
@@ -288,7 +288,7 @@ fn compaction_stops_at_an_open_transaction() {
 
 #[test]
 fn abort_marker_after_the_cleaned_range_is_honored() {
-    check(
+    assert_script_result(
         "a=1
          t1 a=2
          roll
@@ -327,7 +327,7 @@ fn segments_are_merged_up_to_segment_bytes() {
     assert_eq!(scripted.dump(), normalize_dump(expected));
     assert_eq!(scripted.log.segment_count(), 3);
     let offsets: Vec<_> =
-        crate::common::records(&mut scripted.log).iter().map(|r| r.offset.0).collect();
+        crate::common::read_records(&mut scripted.log).iter().map(|r| r.offset.0).collect();
     assert_eq!(offsets, [1, 2, 3, 4, 5], "reads skip offset gaps");
     let stats = scripted.stats.last().expect("a pass has run");
     assert_eq!((stats.read_records, stats.written_records, stats.indexed_records), (5, 4, 5));
@@ -344,7 +344,7 @@ fn truncation_or_abort_cancels_a_running_pass() {
         ("truncated", |log| {
             log.truncate_to(Offset(1)).expect("truncates");
         }),
-        ("emptied", |log| log.truncate_fully(Offset(9), at(1)).expect("empties")),
+        ("emptied", |log| log.truncate_fully(Offset(9), wall_time(1)).expect("empties")),
         ("ended", crate::common::Log::abort_compaction),
     ];
     for (label, change) in changes {
@@ -352,16 +352,16 @@ fn truncation_or_abort_cancels_a_running_pass() {
         scripted.run_script("a=1 a=2\nroll\na=3\nroll\nb=1");
         scripted.log.flush().expect("flushes");
         let end = scripted.log.end_offset();
-        let cleanable = scripted.log.cleanable(None, end, at(5)).expect("decides");
+        let cleanable = scripted.log.cleanable(None, end, wall_time(5)).expect("decides");
         let mut job =
-            scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
+            scripted.log.prepare_compaction(cleanable, wall_time(5)).expect("fine").expect("dirty");
         assert!(
-            scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").is_none(),
+            scripted.log.prepare_compaction(cleanable, wall_time(5)).expect("fine").is_none(),
             "only one compaction job at a time"
         );
         let mut map = job.offset_map(MapSettings { memory: 2400, load: 0.9, seed: 0 });
         let mut pace = |_| std::ops::ControlFlow::Continue(());
-        job.index(&mut map, &mut pace).expect("indexes");
+        job.build_offset_map(&mut map, &mut pace).expect("indexes");
         let cleaned =
             job.clean_next(&map, &mut pace).expect("cleans").expect("at least one segment group");
         change(&mut scripted.log);
@@ -386,7 +386,7 @@ fn unflushed_or_uncommitted_segments_are_not_cleanable() {
     scripted.run_script("a=1\na=2\nroll\nb=1\nroll\nb=2");
     let end = scripted.log.end_offset();
     let until = |scripted: &mut ScriptedLog, high_watermark| {
-        scripted.log.cleanable(None, high_watermark, at(5)).expect("decides").until
+        scripted.log.cleanable(None, high_watermark, wall_time(5)).expect("decides").until
     };
     assert_eq!(until(&mut scripted, end), Offset(0), "nothing is flushed");
     scripted.log.flush().expect("flushes");
@@ -411,7 +411,7 @@ fn min_lag_delays_and_max_lag_forces_compaction() {
         scripted
     };
     let cleanable = |mut scripted: ScriptedLog, now| {
-        scripted.log.cleanable(None, Offset(5), at(now)).expect("decides")
+        scripted.log.cleanable(None, Offset(5), wall_time(now)).expect("decides")
     };
     assert_eq!(cleanable(scripted(10, None), 11).until, Offset(0));
     assert_eq!(cleanable(scripted(10, None), 12).until, Offset(2));
@@ -449,8 +449,9 @@ fn retention_is_paused_during_compaction() {
     scripted.run_script("a=1\nroll\nb=1\nroll\nc=1");
     scripted.log.flush().expect("flushes");
     let end = scripted.log.end_offset();
-    let cleanable = scripted.log.cleanable(None, end, at(5)).expect("decides");
-    let job = scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
+    let cleanable = scripted.log.cleanable(None, end, wall_time(5)).expect("decides");
+    let job =
+        scripted.log.prepare_compaction(cleanable, wall_time(5)).expect("fine").expect("dirty");
     assert!(apply_retention(&mut scripted.log, 1000, end).is_none());
     drop(job);
     let deleted = apply_retention(&mut scripted.log, 1000, end).expect("expired");

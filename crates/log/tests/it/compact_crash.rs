@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::compacted::{ScriptedLog, compaction_config, data_records, run_cleaner};
+use crate::common::scripted_log::{ScriptedLog, compaction_config, data_records, run_cleaner};
 use crate::common::{DIR, file_names, try_open};
 use ottla_log::storage::{CrashMode, Fault, SimStorage, StorageFile as _};
 use ottla_log::{LogConfig, Storage};
@@ -65,7 +65,7 @@ fn latest_values(records: &Records) -> BTreeMap<String, String> {
     latest_values
 }
 
-fn check(disk: &SimStorage, before: &Records, end: Offset, context: &str) {
+fn check_after_crash(disk: &SimStorage, before: &Records, end: Offset, context: &str) {
     let log_config = Arc::new(config());
     let (mut log, _) = try_open(disk, &log_config, false, end.0, false)
         .unwrap_or_else(|error| panic!("{error}: {context}"));
@@ -88,7 +88,7 @@ fn check(disk: &SimStorage, before: &Records, end: Offset, context: &str) {
         |name: &String| [".cleaned", ".swap", ".deleted"].iter().any(|s| name.ends_with(s));
     assert!(!file_names(disk).iter().any(is_temporary), "{:?}: {context}", file_names(disk));
     let read: Vec<_> =
-        crate::common::records(&mut log).iter().map(|record| record.offset).collect();
+        crate::common::read_records(&mut log).iter().map(|record| record.offset).collect();
     assert!(read.is_sorted(), "{read:?}: {context}");
     assert_eq!(log.describe_producers().len(), 3, "producers: {context}");
     // The recovered log can be used, and recovered again.
@@ -122,7 +122,12 @@ fn crash_during_compaction_loses_no_value() {
             .chain((0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }));
         for mode in modes {
             let found = scripted.storage.crash(mode);
-            check(&found, &before, end, &format!("power lost at sync {number}, {mode:?}"));
+            check_after_crash(
+                &found,
+                &before,
+                end,
+                &format!("power lost at sync {number}, {mode:?}"),
+            );
             images += 1;
         }
         if done {
@@ -157,7 +162,7 @@ fn power_loss_in_the_pass_after_a_recovered_swap_loses_no_value() {
             disk.lose_power_at_sync(disk.syncs() + sync);
             assert!(run_cleaner(&mut log, None, end, 3000, 100, &mut Vec::new()).is_err());
             for mode in (0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }) {
-                check(
+                check_after_crash(
                     &disk.crash(mode),
                     &before,
                     end,
@@ -180,7 +185,7 @@ fn compaction_survives_any_io_error() {
             let mut scripted = scripted_log();
             scripted.storage.record_sites();
             let fault = Fault::any().nth(call);
-            scripted.storage.inject(if full { fault.full() } else { fault });
+            scripted.storage.inject(if full { fault.disk_full() } else { fault });
             let _ = compact(&mut scripted, end);
             let sites = scripted.storage.sites();
             let Some(failed_site) = sites.iter().find_map(|(site, hit)| hit.then_some(*site))
@@ -192,7 +197,12 @@ fn compaction_survives_any_io_error() {
             for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)]
             {
                 let found = scripted.storage.crash(mode);
-                check(&found, &before, end, &format!("call {call}, {failed_site:?}, {mode:?}"));
+                check_after_crash(
+                    &found,
+                    &before,
+                    end,
+                    &format!("call {call}, {failed_site:?}, {mode:?}"),
+                );
                 images += 1;
             }
         }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::compacted::{RETENTION_MS, ScriptedLog, compaction_config, data_records};
 use crate::common::reopen;
+use crate::common::scripted_log::{RETENTION_MS, ScriptedLog, compaction_config, data_records};
 use ottla_log::LogConfig;
 use ottla_log::storage::CrashMode;
 use proptest::prelude::*;
@@ -97,7 +97,7 @@ impl Model {
         let cleanable = scripted.log.cleanable(
             scripted.cleaned_to,
             scripted.log.end_offset(),
-            crate::common::at(self.now),
+            crate::common::wall_time(self.now),
         );
         let cleanable = cleanable.expect("decides");
         if cleanable.dirty_bytes > 0 {

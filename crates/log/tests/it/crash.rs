@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_log::storage::{CrashMode, Fault, SimStorage, Site};
-use ottla_testkit::{Random, cases, seed};
+use ottla_log::storage::{CallSite, CrashMode, Fault, SimStorage};
+use ottla_testkit::{Random, case_count, seed};
 
 use verify::CrashStats;
 use workload::{Step, WorkloadRunner};
@@ -48,7 +48,7 @@ fn crash_at_every_step(steps: &[Step], seed: u64) -> CrashStats {
         .expect("the workload completes without a power cut");
     drop(context);
     let mut stats = CrashStats::default();
-    for point in 1..=baseline.steps() {
+    for point in 1..=baseline.crash_point_count() {
         let disk = SimStorage::new();
         disk.lose_power_at_step(point);
         let mut run = WorkloadRunner::new(disk.clone());
@@ -59,7 +59,7 @@ fn crash_at_every_step(steps: &[Step], seed: u64) -> CrashStats {
         let crash_seed = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
         for mode in crash_modes(crash_seed) {
             let context = CrashContext { seed, point, mode };
-            stats.add(verify::check(&disk.crash(mode), &run.model, mode, crash_seed));
+            stats.add(verify::check_crash_image(&disk.crash(mode), &run.model, mode, crash_seed));
             drop(context);
         }
     }
@@ -85,13 +85,13 @@ impl Drop for CrashContext {
 
 /// Fails each I/O call of a workload in turn, with a full disk or a device error. The process then exits, and in some
 /// cases the power fails too.
-fn fail_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<Site>) {
+fn inject_fault_at_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<CallSite>) {
     let (mut stats, mut failed) = (CrashStats::default(), BTreeSet::new());
     for call in 1.. {
         let disk = SimStorage::new();
         disk.record_sites();
         let fault = Fault::any().nth(call);
-        disk.inject(if full { fault.full() } else { fault });
+        disk.inject(if full { fault.disk_full() } else { fault });
         let mut run = WorkloadRunner::new(disk.clone());
         run.run(steps);
         let sites = disk.sites();
@@ -101,7 +101,7 @@ fn fail_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<Site>) {
         disk.clear_faults();
         for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)] {
             let context = FaultContext { site, call, mode };
-            stats.add(verify::check(&disk.crash(mode), &run.model, mode, call as u64));
+            stats.add(verify::check_crash_image(&disk.crash(mode), &run.model, mode, call as u64));
             drop(context);
         }
     }
@@ -110,7 +110,7 @@ fn fail_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<Site>) {
 
 /// On a panic, prints which I/O call had the injected fault.
 struct FaultContext {
-    site: Site,
+    site: CallSite,
     call: usize,
     mode: CrashMode,
 }
@@ -127,7 +127,7 @@ impl Drop for FaultContext {
 #[test]
 fn scripted_workload_survives_any_io_error() {
     for full in [false, true] {
-        let (stats, failed) = fail_every_call(&workload::script(), full);
+        let (stats, failed) = inject_fault_at_every_call(&workload::scripted_workload(), full);
         eprintln!("{} fault sites, {stats:?}", failed.len());
         assert!(
             stats.images > 1000 && failed.len() > 40,
@@ -139,13 +139,13 @@ fn scripted_workload_survives_any_io_error() {
 
 #[test]
 fn scripted_workload_survives_power_loss_at_every_step() {
-    let stats = crash_at_every_step(&workload::script(), 0);
+    let stats = crash_at_every_step(&workload::scripted_workload(), 0);
     assert!(stats.images > 5000, "too few images: {stats:?}");
 }
 
 #[test]
 fn random_workloads_survive_power_loss_at_every_step() {
-    let target_images = cases(100_000);
+    let target_images = case_count(100_000);
     let first = seed(1);
     let (next, total) = (AtomicU64::new(first), Mutex::new(CrashStats::default()));
     let work = || loop {

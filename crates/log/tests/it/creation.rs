@@ -10,16 +10,24 @@ use ottla_log::{
 };
 use ottla_types::{LeaderEpoch, Offset, TopicId, Uuid};
 
-use crate::common::{DIR, Log, PARENT, at, client_batch, config, partition, values};
+use crate::common::{DIR, Log, PARENT, client_batch, config, partition, read_values, wall_time};
 
 fn create(storage: &Arc<SimStorage>, id: u8) -> Result<Log, OpenError> {
     let (storage, id) = (Arc::clone(storage), Some(TopicId(Uuid([id; 16]))));
     let config = Arc::new(config());
-    PartitionLog::create(storage, Path::new(PARENT), partition(), id, Offset(0), config, at(0))
+    PartitionLog::create(
+        storage,
+        Path::new(PARENT),
+        partition(),
+        id,
+        Offset(0),
+        config,
+        wall_time(0),
+    )
 }
 
 fn append(log: &mut Log, value: &str) {
-    log.append(&client_batch(log, &[value]), LeaderEpoch(7), at(1)).unwrap();
+    log.append(&client_batch(log, &[value]), LeaderEpoch(7), wall_time(1)).unwrap();
 }
 
 fn open(storage: &Arc<SimStorage>, log_start: u64) -> UnrecoveredLog<SimStorage> {
@@ -31,7 +39,7 @@ fn open(storage: &Arc<SimStorage>, log_start: u64) -> UnrecoveredLog<SimStorage>
         log_start: Offset(log_start),
         config: Arc::new(config()),
         accept_damage: false,
-        now: at(0),
+        now: wall_time(0),
     };
     UnrecoveredLog::open(Arc::clone(storage), DIR.into(), info).unwrap()
 }
@@ -47,14 +55,14 @@ fn creation_rejects_a_directory_with_records_or_another_topic_id() {
     storage.remove_file(&Path::new(DIR).join("partition.metadata")).unwrap();
     assert!(matches!(create(&storage, 2), Err(OpenError::Exists { .. })));
     assert!(!open(&storage, 0).is_blank().unwrap());
-    assert_eq!(values(&mut open(&storage, 0).recover().unwrap().0), ["kept"]);
+    assert_eq!(read_values(&mut open(&storage, 0).recover().unwrap().0), ["kept"]);
 }
 
 #[test]
 fn creation_can_be_retried_after_disk_full_at_any_call() {
     for call in 1..12 {
         let storage = Arc::new(SimStorage::new());
-        storage.inject(Fault::any().nth(call).full().after_bytes(15));
+        storage.inject(Fault::any().nth(call).disk_full().after_bytes(15));
         drop(create(&storage, 1));
         storage.clear_faults();
         append(&mut create(&storage, 1).unwrap(), "first");
@@ -76,7 +84,7 @@ fn log_start_derived_from_first_segment_is_not_checkpointed() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage, 1).unwrap();
     append(&mut log, "tiered");
-    log.roll(at(1)).unwrap();
+    log.roll(wall_time(1)).unwrap();
     append(&mut log, "local");
     log.close().unwrap();
     storage.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
@@ -110,5 +118,5 @@ fn torn_tail_too_large_to_quarantine_is_discarded_only_on_request() {
     let error = open(&storage, 0).recover().unwrap_err();
     assert_eq!(Shortage::of(&error), Some(Shortage::Space));
     let (mut log, report) = open(&storage, 0).discarding_torn_tail().recover().unwrap();
-    assert_eq!((values(&mut log), report.quarantined.len()), (vec!["whole".to_owned()], 0));
+    assert_eq!((read_values(&mut log), report.quarantined.len()), (vec!["whole".to_owned()], 0));
 }

@@ -113,11 +113,11 @@ fn partition_dirs_are_classified_by_name() {
     // A stray directory's name keeps the partition number, without which Kafka refuses to start.
     let path = directory.partition_path(&partition("a-0"));
     let unique = Uuid([0xab; 16]);
-    let stray = directory.set_stray(&partition("a-0"), &path, unique).unwrap();
+    let stray = directory.rename_to_stray(&partition("a-0"), &path, unique).unwrap();
     assert_eq!(stray, scratch.0.join(format!("a-0.{}-stray", "ab".repeat(16))));
     assert!(stray.is_dir());
     std::fs::create_dir(&path).unwrap();
-    let second = directory.set_stray(&partition("a-0"), &path, Uuid([1; 16])).unwrap();
+    let second = directory.rename_to_stray(&partition("a-0"), &path, Uuid([1; 16])).unwrap();
     assert!(second.is_dir() && stray.is_dir(), "a stray directory never replaces another");
 }
 
@@ -151,7 +151,7 @@ fn log_on_real_files_returns_file_ranges_and_reopens() {
     log.close().unwrap();
     drop(log);
     assert_eq!(
-        listing(&directory.partition_path(&name)),
+        list_file_names(&directory.partition_path(&name)),
         [
             "00000000000000000005.index",
             "00000000000000000005.log",
@@ -176,7 +176,7 @@ fn log_on_real_files_returns_file_ranges_and_reopens() {
     assert_eq!(log.read_bytes(Offset(5), 1 << 20, Offset(6)).unwrap().len(), prepared.size());
 }
 
-fn listing(path: &Path) -> Vec<String> {
+fn list_file_names(path: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(path).expect("lists");
     let mut names: Vec<_> = entries
         .map(|entry| entry.expect("directory entry").file_name().to_string_lossy().into_owned())

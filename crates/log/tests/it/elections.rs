@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::common::{
-    DIR, Log, apply_retention, at, client_batch, config, create, partition, truncation_offset,
+    DIR, Log, apply_retention, client_batch, config, create, partition, truncation_offset,
+    wall_time,
 };
 use bytes::Bytes;
 use ottla_log::storage::{CrashMode, SimStorage};
@@ -18,7 +19,7 @@ use ottla_log::{
     AppendError, CorruptDetail, EpochEnd, LogConfig, OpenError, OpenInfo, UnrecoveredLog,
 };
 use ottla_record::Batches;
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 use ottla_types::{LeaderEpoch, Offset};
 
 const REPLICAS: usize = 3;
@@ -89,7 +90,7 @@ impl Replica {
 
     fn truncate_fully(&mut self, start: Offset) {
         self.recovery_point = Offset(0);
-        self.log.truncate_fully(start, at(5)).expect("truncates fully");
+        self.log.truncate_fully(start, wall_time(5)).expect("truncates fully");
     }
 
     fn apply_response(&mut self, response: FetchResponse, epoch: LeaderEpoch) {
@@ -100,7 +101,7 @@ impl Replica {
             }
             FetchResponse::OutOfRange { start, .. } => self.truncate_fully(start),
             FetchResponse::Records { records, start, high_watermark } => {
-                let appended = self.log.append_as_follower(records.clone(), epoch, at(5));
+                let appended = self.log.append_as_follower(records.clone(), epoch, wall_time(5));
                 if let Err(AppendError::UnexpectedOffset { first, .. }) = appended {
                     let empty = self.log.log_start_offset() == self.log.end_offset();
                     assert!(
@@ -109,7 +110,7 @@ impl Replica {
                     );
                     self.truncate_fully(first);
                     self.log
-                        .append_as_follower(records, epoch, at(5))
+                        .append_as_follower(records, epoch, wall_time(5))
                         .expect("appends after full truncation");
                 } else {
                     appended.expect("appends");
@@ -138,7 +139,7 @@ impl Replica {
                 log_start: self.log_start,
                 config: Arc::clone(self.log.config()),
                 accept_damage: accept_corruption,
-                now: at(0),
+                now: wall_time(0),
             };
             let log = UnrecoveredLog::open(Arc::clone(&disk), PathBuf::from(DIR), info)?;
             Ok(log.recover()?.0)
@@ -231,7 +232,8 @@ impl Cluster {
         let values: Vec<_> = values.iter().map(String::as_str).collect();
         self.serial += 1;
         let log = &mut self.replicas[self.leader].log;
-        log.append(&client_batch(log, &values), LeaderEpoch(self.epoch), at(5)).expect("appends");
+        log.append(&client_batch(log, &values), LeaderEpoch(self.epoch), wall_time(5))
+            .expect("appends");
     }
 
     fn fetch(&mut self, follower: usize, max_bytes: usize) {
@@ -270,7 +272,7 @@ impl Cluster {
     }
 
     /// Removes a replica from the ISR, electing another leader if necessary. Returns false for the last ISR member.
-    fn stop(&mut self, replica: usize, random: &mut Random) -> bool {
+    fn remove_from_isr(&mut self, replica: usize, random: &mut Random) -> bool {
         let others: Vec<_> = self.isr.iter().copied().filter(|one| *one != replica).collect();
         if others.is_empty() {
             return false;
@@ -290,9 +292,12 @@ impl Cluster {
             5..=12 => self.fetch(replica, 1 + random.index(400)),
             13 | 14 if self.isr.contains(&replica) => self.elect(replica),
             15 => self.replicas[replica].checkpoint(),
-            16 if self.stop(replica, random) => {
-                let modes =
-                    [CrashMode::Nothing, CrashMode::Everything, CrashMode::Prefix(random.bits())];
+            16 if self.remove_from_isr(replica, random) => {
+                let modes = [
+                    CrashMode::Nothing,
+                    CrashMode::Everything,
+                    CrashMode::Prefix(random.next_u64()),
+                ];
                 self.replicas[replica].lose_power(*random.choose(&modes));
             }
             17 => {
@@ -347,7 +352,7 @@ impl Cluster {
 fn caught_up_replicas_have_identical_logs() {
     let first = seed(1);
     let mut committed = 0;
-    for seed in first..first + cases(400) {
+    for seed in first..first + case_count(400) {
         let replay =
             format!("OTTLA_CASES=1 OTTLA_SEED={seed} cargo test -p ottla-log --test it elections");
         let replay = ReplayHint::new(replay);

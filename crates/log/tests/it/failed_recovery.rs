@@ -7,7 +7,7 @@ use ottla_log::storage::{DirEntry, SimStorage};
 use ottla_log::{LogConfig, OpenError, OpenInfo, Storage, StorageFile, UnrecoveredLog};
 use ottla_types::{LeaderEpoch, Offset, TopicId, Uuid};
 
-use crate::common::{DIR, at, client_batch, config, create, partition};
+use crate::common::{DIR, client_batch, config, create, partition, wall_time};
 
 /// Number of single-record batches; each segment holds several.
 const BATCHES: u64 = 40;
@@ -26,7 +26,7 @@ fn log_needing_recovery() -> (SimStorage, Vec<u64>) {
     let (storage, mut log) = create(LogConfig { segment_bytes: 500, ..config() });
     for number in 0..BATCHES {
         let epoch = LeaderEpoch(u32::try_from(number / 10).expect("small"));
-        log.append(&client_batch(&log, &["value"]), epoch, at(5)).expect("appends");
+        log.append(&client_batch(&log, &["value"]), epoch, wall_time(5)).expect("appends");
     }
     log.close().expect("closes");
     let bases: Vec<u64> = storage
@@ -61,7 +61,7 @@ fn open(storage: &SimStorage, clean: bool, recovery_point: u64) -> Result<Offset
         log_start: Offset(0),
         config: Arc::new(config()),
         accept_damage: false,
-        now: at(9),
+        now: wall_time(9),
     };
     let log = UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)?;
     Ok(log.recover()?.0.end_offset())

@@ -9,7 +9,7 @@ use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::common::{DIR, at, config, create};
+use crate::common::{DIR, config, create, wall_time};
 
 use FieldEncoding::{Bytes, Int, Text, Varint};
 
@@ -24,8 +24,9 @@ fn documented_examples_match_the_written_files() {
     let mut batch = batch.producer(ProducerId(1000), ProducerEpoch(0), Sequence(0));
     batch.push_pair(Timestamp(1_000_000), Some(b"k1"), Some(b"one"));
     let bytes = batch.build().expect("builds");
-    let prepared = log.config().prepare(bytes, AppendOrigin::Client, at(1_000_000));
-    log.append(&prepared.expect("acceptable"), LeaderEpoch(3), at(1_000_000)).expect("appends");
+    let prepared = log.config().prepare(bytes, AppendOrigin::Client, wall_time(1_000_000));
+    log.append(&prepared.expect("acceptable"), LeaderEpoch(3), wall_time(1_000_000))
+        .expect("appends");
     log.close().expect("closes");
 
     let fields = [

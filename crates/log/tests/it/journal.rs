@@ -7,7 +7,7 @@ mod replay;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{PARENT, at, client_batch, config, values};
+use crate::common::{PARENT, client_batch, config, read_values, wall_time};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     Checkpoint, Commit, DirectoryError, Journal, LogDirectory, MetaProperties, OpenInfo,
@@ -45,8 +45,15 @@ impl TestDisk {
     fn create(&self, name: &str) -> Log {
         let (storage, parent) = (Arc::clone(&self.storage), Path::new(PARENT));
         let (partition, config) = (TopicPartition::parse(name).unwrap(), Arc::new(config()));
-        let created =
-            PartitionLog::create(storage, parent, partition, Some(TOPIC), Offset(0), config, at(1));
+        let created = PartitionLog::create(
+            storage,
+            parent,
+            partition,
+            Some(TOPIC),
+            Offset(0),
+            config,
+            wall_time(1),
+        );
         let mut log = created.unwrap();
         append(&mut log, "first");
         log.flush().unwrap();
@@ -85,7 +92,7 @@ fn open(storage: &Arc<SimStorage>) -> Result<LogDirectory<SimStorage>, Directory
 }
 
 fn append(log: &mut Log, value: &str) {
-    log.append(&client_batch(log, &[value]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(log, &[value]), LeaderEpoch(0), wall_time(1)).unwrap();
 }
 
 fn flush(logs: &mut [Log]) {
@@ -118,10 +125,10 @@ fn recovered_values(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
         log_start: Offset(0),
         config: Arc::new(config()),
         accept_damage: false,
-        now: at(2),
+        now: wall_time(2),
     };
     let opened = UnrecoveredLog::open(Arc::clone(storage), Path::new(PARENT).join(name), info);
-    values(&mut opened.unwrap().recover().unwrap().0)
+    read_values(&mut opened.unwrap().recover().unwrap().0)
 }
 
 #[test]
@@ -132,9 +139,9 @@ fn one_sync_makes_many_partitions_durable() {
     logs.iter_mut().for_each(|log| append(log, "second"));
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
     logs.iter_mut().for_each(|log| append(log, "third"));
-    let before = disk.storage.steps();
+    let before = disk.storage.crash_point_count();
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-    assert_eq!(disk.storage.steps() - before, 2, "one write and one sync");
+    assert_eq!(disk.storage.crash_point_count() - before, 2, "one write and one sync");
     let after = disk.crash();
     let summary = open(&after).unwrap().replay_summary().unwrap();
     assert_eq!(summary.segments, 5);
@@ -253,7 +260,7 @@ fn a_suspended_journal_frees_its_files_once_their_segments_are_synced() {
 }
 
 /// A disk with records that are only in the journal, in two frames.
-fn crashed_with_two_frames() -> (Arc<SimStorage>, PathBuf) {
+fn crashed_disk_with_two_frames() -> (Arc<SimStorage>, PathBuf) {
     let disk = TestDisk::new();
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
     for value in ["second", "third"] {
@@ -273,7 +280,7 @@ fn overwrite(storage: &SimStorage, path: &Path, at: u64, bytes: &[u8]) {
 
 #[test]
 fn corrupt_journal_is_rejected_but_torn_last_frame_is_accepted() {
-    let (storage, file) = crashed_with_two_frames();
+    let (storage, file) = crashed_disk_with_two_frames();
     overwrite(&storage, &file, 70, &[0xff]);
     let error = open(&storage).unwrap_err().to_string();
     assert!(error.contains("corrupt at byte 0"), "{error}");
@@ -282,7 +289,7 @@ fn corrupt_journal_is_rejected_but_torn_last_frame_is_accepted() {
     open(&storage).unwrap();
     assert_eq!(recovered_values(&storage, "t-0"), ["first"]);
 
-    let (storage, file) = crashed_with_two_frames();
+    let (storage, file) = crashed_disk_with_two_frames();
     overwrite(&storage, &file, 4096 + 70, &[0xff]);
     open(&storage).unwrap();
     assert_eq!(recovered_values(&storage, "t-0"), ["first", "second"]);
@@ -290,7 +297,7 @@ fn corrupt_journal_is_rejected_but_torn_last_frame_is_accepted() {
 
 #[test]
 fn journal_of_another_directory_or_newer_release_is_rejected() {
-    let (storage, file) = crashed_with_two_frames();
+    let (storage, file) = crashed_disk_with_two_frames();
     let meta = Path::new(PARENT).join("meta.properties");
     let text = String::from_utf8(storage.read_small(&meta).unwrap().unwrap()).unwrap();
     let directory_id = Uuid([7; 16]).to_string();

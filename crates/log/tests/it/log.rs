@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{
-    DIR, PARENT, apply_retention, at, batch, client_batch, config, create, file_names, offsets,
-    reopen, values,
+    DIR, PARENT, apply_retention, batch, client_batch, config, create, file_names, read_offsets,
+    read_values, reopen, wall_time,
 };
 use ottla_log::storage::{CrashMode, Fault, SimStorage};
 use ottla_log::{
@@ -21,10 +21,10 @@ use ottla_types::{
 #[test]
 fn append_assigns_offsets_and_epochs() {
     let (_, mut log) = create(config());
-    let info = log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(3), at(5)).unwrap();
+    let info = log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(3), wall_time(5)).unwrap();
     assert_eq!((info.base_offset, info.last_offset), (Offset(0), Offset(1)));
-    log.append(&client_batch(&log, &["c"]), LeaderEpoch(4), at(6)).unwrap();
-    assert_eq!(values(&mut log), ["a", "b", "c"]);
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(4), wall_time(6)).unwrap();
+    assert_eq!(read_values(&mut log), ["a", "b", "c"]);
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(4)));
     let end = |epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)).map(|end| end.end_offset.0);
     assert_eq!([end(2), end(3), end(4), end(5)], [Some(0), Some(2), Some(3), None]);
@@ -34,7 +34,7 @@ fn append_assigns_offsets_and_epochs() {
 fn read_returns_complete_batches_within_limits() {
     let (_, mut log) = create(config());
     for text in ["a", "b", "c", "d"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(5)).unwrap();
     }
     let batch_len = client_batch(&log, &["a"]).size();
     let mut read = |from: u64, max: usize, upper: u64, min_one: bool| {
@@ -55,8 +55,8 @@ fn read_returns_complete_batches_within_limits() {
 #[test]
 fn a_batch_is_never_split_by_the_upper_bound() {
     let (_, mut log) = create(config());
-    log.append(&client_batch(&log, &["a", "b", "c"]), LeaderEpoch(0), at(5)).unwrap();
-    log.append(&client_batch(&log, &["d", "e"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["a", "b", "c"]), LeaderEpoch(0), wall_time(5)).unwrap();
+    log.append(&client_batch(&log, &["d", "e"]), LeaderEpoch(0), wall_time(5)).unwrap();
     let mut next = |from: u64, upper: u64| {
         log.read(Offset(from), 1 << 20, Offset(upper), true).unwrap().next_offset.0
     };
@@ -68,19 +68,21 @@ fn segments_roll_by_size_and_by_the_age_of_their_first_batch() {
     let small = LogConfig { segment_bytes: 300, ..config() };
     let (storage, mut log) = create(small);
     for round in 0..6 {
-        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), at(round)).unwrap();
+        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), wall_time(round)).unwrap();
     }
     assert_eq!(log.segment_count(), 2, "{:?}", file_names(&storage));
-    assert_eq!(values(&mut log).len(), 6);
+    assert_eq!(read_values(&mut log).len(), 6);
 
     let old = LogConfig { segment_age_max: Duration::from_millis(10), ..config() };
     let (_, mut log) = create(old);
     let mut append_at = |millis: i64| {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push_pair(Timestamp(millis), None, Some(b"x"));
-        let prepared =
-            log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, at(9)).unwrap();
-        log.append(&prepared, LeaderEpoch(0), at(9)).unwrap();
+        let prepared = log
+            .config()
+            .prepare(builder.build().unwrap(), AppendOrigin::Client, wall_time(9))
+            .unwrap();
+        log.append(&prepared, LeaderEpoch(0), wall_time(9)).unwrap();
         log.segment_count()
     };
     assert_eq!([append_at(100), append_at(110), append_at(111)], [1, 1, 2]);
@@ -90,7 +92,7 @@ fn segments_roll_by_size_and_by_the_age_of_their_first_batch() {
 fn open_after_clean_shutdown_reads_no_batches() {
     let (storage, mut log) = create(LogConfig { segment_bytes: 200, ..config() });
     for text in ["aaaaaaaaaa", "bbbbbbbbbb", "cccccccccc", "dddddddddd"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(1), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(1), wall_time(5)).unwrap();
     }
     log.close().unwrap();
     let after = storage.crash(CrashMode::Nothing);
@@ -98,34 +100,34 @@ fn open_after_clean_shutdown_reads_no_batches() {
     assert_eq!(report.checked_bytes, 0);
     assert_eq!((log.end_offset(), log.flushed_to()), (Offset(4), Offset(4)));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
-    assert_eq!(values(&mut log).len(), 4);
-    log.append(&client_batch(&log, &["e"]), LeaderEpoch(1), at(6)).unwrap();
-    assert_eq!(offsets(&mut log), [0, 1, 2, 3, 4]);
+    assert_eq!(read_values(&mut log).len(), 4);
+    log.append(&client_batch(&log, &["e"]), LeaderEpoch(1), wall_time(6)).unwrap();
+    assert_eq!(read_offsets(&mut log), [0, 1, 2, 3, 4]);
 }
 
 #[test]
 fn torn_tail_is_truncated_and_quarantined() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(5)).unwrap();
     }
     let size = log.size_bytes();
     let path = Path::new(DIR).join("00000000000000000000.log");
     storage.open(&path).unwrap().set_len(size as u64 - 5).unwrap();
     let (mut log, report) = reopen(&storage, log.config(), false, 0);
-    assert_eq!(values(&mut log), ["a", "b"]);
+    assert_eq!(read_values(&mut log), ["a", "b"]);
     assert_eq!(report.truncated_bytes, size as u64 / 3 - 5);
     let quarantined = storage.read_small(&report.quarantined[0]).unwrap().unwrap();
     assert_eq!(quarantined.len() as u64, report.truncated_bytes);
-    log.append(&client_batch(&log, &["d"]), LeaderEpoch(0), at(6)).unwrap();
-    assert_eq!(offsets(&mut log), [0, 1, 2]);
+    log.append(&client_batch(&log, &["d"]), LeaderEpoch(0), wall_time(6)).unwrap();
+    assert_eq!(read_offsets(&mut log), [0, 1, 2]);
 }
 
 #[test]
 fn corruption_other_than_a_torn_tail_keeps_the_log_offline() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(5)).unwrap();
     }
     let batch_len = log.size_bytes() as u64 / 3;
     let config = Arc::clone(log.config());
@@ -137,7 +139,7 @@ fn corruption_other_than_a_torn_tail_keeps_the_log_offline() {
     };
     let open = |storage: &SimStorage, recovery_point: u64, accept: bool| {
         crate::common::try_open(storage, &config, false, recovery_point, accept)
-            .map(|(mut log, _)| values(&mut log))
+            .map(|(mut log, _)| read_values(&mut log))
             .map_err(|error| error.to_string())
     };
     let middle = corrupt_at(batch_len + 61);
@@ -164,8 +166,9 @@ fn duplicate_batch_returns_the_original_offsets() {
             Sequence(first),
         );
         builder.push_pair(Timestamp(1), None, Some(b"x"));
-        let prepared = log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, at(5));
-        log.append(&prepared.unwrap(), LeaderEpoch(0), at(5))
+        let prepared =
+            log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, wall_time(5));
+        log.append(&prepared.unwrap(), LeaderEpoch(0), wall_time(5))
     };
     assert_eq!(send(&mut log, 0, 0).unwrap().base_offset, Offset(0));
     assert_eq!(send(&mut log, 0, 1).unwrap().base_offset, Offset(1));
@@ -190,12 +193,16 @@ fn retention_deletes_old_segments_only_below_the_high_watermark() {
         LogConfig { segment_bytes: 100, retention: Some(Duration::from_millis(100)), ..config() };
     let (storage, mut log) = create(short);
     for millis in [1000, 1010, 1500] {
-        log.append(&crate::common::timestamped_batch(&log, millis), LeaderEpoch(0), at(millis))
-            .unwrap();
+        log.append(
+            &crate::common::timestamped_batch(&log, millis),
+            LeaderEpoch(0),
+            wall_time(millis),
+        )
+        .unwrap();
     }
     assert_eq!(log.segment_count(), 3);
     let mut expired = |now: i64, high_watermark: u64| {
-        let expired = log.expired_segments(at(now), Offset(high_watermark)).unwrap();
+        let expired = log.expired_segments(wall_time(now), Offset(high_watermark)).unwrap();
         expired.iter().map(|segment| segment.base_offset.0).collect::<Vec<_>>()
     };
     assert_eq!(expired(1100, 3), [0; 0]);
@@ -209,8 +216,9 @@ fn retention_deletes_old_segments_only_below_the_high_watermark() {
     assert!(file_names(&storage).iter().any(|name| name == "00000000000000000000.log.deleted"));
     deleted.remove().unwrap();
     assert!(!file_names(&storage).iter().any(|name| name.ends_with(".deleted")));
-    log.append(&crate::common::timestamped_batch(&log, 9999), LeaderEpoch(0), at(9999)).unwrap();
-    assert_eq!(offsets(&mut log), [3]);
+    log.append(&crate::common::timestamped_batch(&log, 9999), LeaderEpoch(0), wall_time(9999))
+        .unwrap();
+    assert_eq!(read_offsets(&mut log), [3]);
 }
 
 #[test]
@@ -218,10 +226,10 @@ fn size_retention_keeps_at_least_retention_bytes() {
     let small = LogConfig { segment_bytes: 100, retention_bytes: Some(150), ..config() };
     let (_, mut log) = create(small);
     for _ in 0..4 {
-        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     let size = log.size_bytes() / 4;
-    let expired = log.expired_segments(at(1), Offset(4)).unwrap();
+    let expired = log.expired_segments(wall_time(1), Offset(4)).unwrap();
     assert!(expired.iter().all(|segment| segment.reason == ExpiryReason::Size));
     let left = 4 - expired.len();
     assert!(left * size >= 150 && (left - 1) * size < 150, "{left} segments of {size} left");
@@ -231,7 +239,7 @@ fn size_retention_keeps_at_least_retention_bytes() {
 fn deleted_records_are_out_of_range_and_their_segments_expire() {
     let (_, mut log) = create(LogConfig { segment_bytes: 100, ..config() });
     for _ in 0..4 {
-        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     let result = log.delete_records(Offset(4), Offset(3)).unwrap_err();
     assert!(matches!(result, LogError::OutOfRange { limit: Offset(3), .. }));
@@ -241,15 +249,19 @@ fn deleted_records_are_out_of_range_and_their_segments_expire() {
     let deleted = apply_retention(&mut log, 1, Offset(3)).unwrap();
     assert_eq!(deleted.segments.len(), 2);
     assert_eq!(deleted.segments[0].reason, ExpiryReason::BeforeStart);
-    assert_eq!(offsets(&mut log), [2, 3]);
+    assert_eq!(read_offsets(&mut log), [2, 3]);
 }
 
 #[test]
 fn offsets_are_found_by_timestamp() {
     let (_, mut log) = create(LogConfig { segment_bytes: 300, ..config() });
     for millis in [100, 300, 200, 400, 350] {
-        log.append(&crate::common::timestamped_batch(&log, millis), LeaderEpoch(7), at(millis))
-            .unwrap();
+        log.append(
+            &crate::common::timestamped_batch(&log, millis),
+            LeaderEpoch(7),
+            wall_time(millis),
+        )
+        .unwrap();
     }
     assert!(log.segment_count() > 1);
     let mut find = |millis: i64| {
@@ -270,7 +282,7 @@ fn offsets_are_found_by_timestamp() {
 fn log_append_time_is_set_and_crc_stays_valid() {
     let (_, mut log) =
         create(LogConfig { timestamp_type: TimestampType::LogAppendTime, ..config() });
-    let info = log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(777)).unwrap();
+    let info = log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(777)).unwrap();
     assert_eq!(info.log_append_time, Some(Timestamp(5)), "the time is assigned in prepare");
     let bytes = log.read_bytes(Offset(0), 1 << 20, Offset(1)).unwrap();
     let batch = Batches::new(bytes).next().unwrap().unwrap();
@@ -282,11 +294,11 @@ fn log_append_time_is_set_and_crc_stays_valid() {
 fn batch_is_recompressed_with_the_topic_codec() {
     let zstd = LogConfig { compression: Some(Compression::Zstd.into()), ..config() };
     let (_, mut log) = create(zstd);
-    log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(0), wall_time(5)).unwrap();
     let bytes = log.read_bytes(Offset(0), 1 << 20, Offset(2)).unwrap();
     let batch = Batches::new(bytes).next().unwrap().unwrap();
     assert_eq!(batch.header().compression(), Ok(Compression::Zstd));
-    assert_eq!(values(&mut log), ["a", "b"]);
+    assert_eq!(read_values(&mut log), ["a", "b"]);
 }
 
 #[test]
@@ -297,16 +309,18 @@ fn recompression_reassigns_offset_deltas() {
     bytes_with_bad_delta[64] = 10;
     let crc = ottla_record::crc32c(&bytes_with_bad_delta[21..]);
     bytes_with_bad_delta[17..21].copy_from_slice(&crc.to_be_bytes());
-    let prepared =
-        log.config().prepare(bytes_with_bad_delta.into(), AppendOrigin::Client, at(5)).unwrap();
-    log.append(&prepared, LeaderEpoch(0), at(5)).unwrap();
-    assert_eq!(offsets(&mut log), [0, 1]);
+    let prepared = log
+        .config()
+        .prepare(bytes_with_bad_delta.into(), AppendOrigin::Client, wall_time(5))
+        .unwrap();
+    log.append(&prepared, LeaderEpoch(0), wall_time(5)).unwrap();
+    assert_eq!(read_offsets(&mut log), [0, 1]);
 }
 
 #[test]
 fn invalid_batches_are_rejected_with_specific_errors() {
     let (_, log) = create(LogConfig { max_message_bytes: 100, ..config() });
-    let prepare = |bytes| log.config().prepare(bytes, AppendOrigin::Client, at(5));
+    let prepare = |bytes| log.config().prepare(bytes, AppendOrigin::Client, wall_time(5));
     let big = batch(&["0123456789012345678901234567890123456789"]);
     assert!(matches!(prepare(big), Err(AppendError::TooLarge { max: 100, .. })));
     assert!(matches!(prepare(bytes::Bytes::new()), Err(AppendError::BatchCount(0))));
@@ -325,10 +339,10 @@ fn invalid_batches_are_rejected_with_specific_errors() {
     let got = prepare(shifted.into());
     assert!(matches!(got, Err(AppendError::Batch(BatchError::ClientBaseOffset(1)))));
     let tiny = LogConfig { segment_bytes: 60, ..config() };
-    let got = tiny.prepare(batch(&["a"]), AppendOrigin::Client, at(5));
+    let got = tiny.prepare(batch(&["a"]), AppendOrigin::Client, wall_time(5));
     assert!(matches!(got, Err(AppendError::LargerThanSegment { max: 60, .. })));
     let keyed = LogConfig { compact: true, ..config() };
-    let got = keyed.prepare(batch(&["a"]), AppendOrigin::Client, at(5));
+    let got = keyed.prepare(batch(&["a"]), AppendOrigin::Client, wall_time(5));
     assert!(matches!(got, Err(AppendError::Records(_))));
 }
 
@@ -344,13 +358,13 @@ fn preassigned_offsets_are_kept_and_must_increase() {
     };
     let both = [batch_at(0, 1), batch_at(5, 2)].concat();
     let with_partial_batch = [&both[..], &both[..20]].concat();
-    let info = log.append_with_offsets(with_partial_batch.into(), at(1)).unwrap().unwrap();
+    let info = log.append_with_offsets(with_partial_batch.into(), wall_time(1)).unwrap().unwrap();
     assert_eq!((info.base_offset, info.last_offset), (Offset(0), Offset(5)));
-    let error = log.append_with_offsets(batch_at(5, 2), at(1)).unwrap_err();
+    let error = log.append_with_offsets(batch_at(5, 2), wall_time(1)).unwrap_err();
     assert!(matches!(error, AppendError::UnexpectedOffset { first: Offset(5), end: Offset(6) }));
-    assert!(log.append_with_offsets(bytes::Bytes::new(), at(1)).unwrap().is_none());
+    assert!(log.append_with_offsets(bytes::Bytes::new(), wall_time(1)).unwrap().is_none());
     assert_eq!(log.epoch_at(Offset(5)), Some(LeaderEpoch(2)));
-    assert_eq!(offsets(&mut log), [0, 5]);
+    assert_eq!(read_offsets(&mut log), [0, 5]);
 }
 
 #[test]
@@ -363,9 +377,11 @@ fn truncation_removes_records_epochs_and_producer_state() {
             Sequence(round),
         );
         builder.push_pair(Timestamp(1), None, Some(b"0123456789"));
-        let prepared =
-            log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, at(5)).unwrap();
-        log.append(&prepared, LeaderEpoch(round), at(5)).unwrap();
+        let prepared = log
+            .config()
+            .prepare(builder.build().unwrap(), AppendOrigin::Client, wall_time(5))
+            .unwrap();
+        log.append(&prepared, LeaderEpoch(round), wall_time(5)).unwrap();
     }
     log.flush().unwrap();
     let segments = log.segment_count();
@@ -374,11 +390,11 @@ fn truncation_removes_records_epochs_and_producer_state() {
     assert!(log.segment_count() < segments);
     assert_eq!((log.flushed_to(), log.latest_epoch()), (Offset(3), Some(LeaderEpoch(2))));
     assert_eq!(log.describe_producers()[0].last_sequence, Some(Sequence(2)));
-    log.append(&client_batch(&log, &["new"]), LeaderEpoch(9), at(6)).unwrap();
-    assert_eq!(offsets(&mut log), [0, 1, 2, 3]);
+    log.append(&client_batch(&log, &["new"]), LeaderEpoch(9), wall_time(6)).unwrap();
+    assert_eq!(read_offsets(&mut log), [0, 1, 2, 3]);
     let (mut log, _) = reopen(&storage, log.config(), false, 0);
-    assert_eq!(offsets(&mut log), [0, 1, 2, 3]);
-    log.truncate_fully(Offset(50), at(7)).unwrap();
+    assert_eq!(read_offsets(&mut log), [0, 1, 2, 3]);
+    log.truncate_fully(Offset(50), wall_time(7)).unwrap();
     assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(50), Offset(50)));
     assert_eq!(log.producer_count(), 0);
 }
@@ -386,11 +402,11 @@ fn truncation_removes_records_epochs_and_producer_state() {
 #[test]
 fn flush_started_before_truncation_does_not_advance_flushed_offset() {
     let (_, mut log) = create(config());
-    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
-    log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(1)).unwrap();
+    log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), wall_time(1)).unwrap();
     let job = log.prepare_flush().unwrap();
     log.truncate_to(Offset(1)).unwrap();
-    log.append(&client_batch(&log, &["c"]), LeaderEpoch(1), at(1)).unwrap();
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(1), wall_time(1)).unwrap();
     let outcome = job.run();
     assert_eq!(log.complete_flush(job, outcome).unwrap(), Offset(0));
     assert_eq!(log.flush().unwrap(), Offset(2));
@@ -400,16 +416,16 @@ fn flush_started_before_truncation_does_not_advance_flushed_offset() {
 #[test]
 fn full_disk_rejects_appends_until_space_is_freed() {
     let (storage, mut log) = create(config());
-    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(1)).unwrap();
     storage.set_capacity(Some(log.size_bytes() + 10));
-    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1));
+    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), wall_time(1));
     assert!(matches!(result, Err(AppendError::NoSpace { at: Offset(1), .. })));
-    assert_eq!(values(&mut log), ["a"]);
+    assert_eq!(read_values(&mut log), ["a"]);
     let file = storage.open(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     assert_eq!(file.len().unwrap(), log.size_bytes() as u64, "no partial batch remains");
     storage.set_capacity(None);
-    log.append(&client_batch(&log, &["c"]), LeaderEpoch(0), at(1)).unwrap();
-    assert_eq!(values(&mut log), ["a", "c"]);
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(0), wall_time(1)).unwrap();
+    assert_eq!(read_values(&mut log), ["a", "c"]);
 }
 
 #[test]
@@ -420,20 +436,21 @@ fn disk_full_during_roll_loses_no_records() {
         let (storage, mut log) = create(log_config);
         let mut expected = vec!["a", &large];
         for text in &expected {
-            log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+            log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(1)).unwrap();
         }
         // This batch does not fit into the rest of the segment, but the next one does.
-        storage.inject(Fault::any().full().nth(call));
-        let rolled = log.append(&client_batch(&log, &[&large]), LeaderEpoch(0), at(1)).is_ok();
+        storage.inject(Fault::any().disk_full().nth(call));
+        let rolled =
+            log.append(&client_batch(&log, &[&large]), LeaderEpoch(0), wall_time(1)).is_ok();
         storage.clear_faults();
         if rolled {
             expected.push(&large);
         }
-        if log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1)).is_err() {
+        if log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), wall_time(1)).is_err() {
             // After a failed sync the log rejects all changes, whatever the error.
             let disk = storage.crash(CrashMode::Everything);
             let (mut log, _) = reopen(&disk, log.config(), false, 0);
-            assert_eq!(values(&mut log), expected, "fault at call {call}");
+            assert_eq!(read_values(&mut log), expected, "fault at call {call}");
             continue;
         }
         expected.push("b");
@@ -441,7 +458,7 @@ fn disk_full_during_roll_loses_no_records() {
         let recovery_point = log.flushed_to().0;
         for disk in [storage.crash(CrashMode::Nothing), storage.crash(CrashMode::Everything)] {
             let (mut log, _) = reopen(&disk, log.config(), false, recovery_point);
-            assert_eq!(values(&mut log), expected, "fault at call {call}");
+            assert_eq!(read_values(&mut log), expected, "fault at call {call}");
         }
         if rolled {
             assert!(call > 5, "a roll makes several I/O calls");
@@ -454,22 +471,22 @@ fn disk_full_during_roll_loses_no_records() {
 fn empty_overlapping_segment_hides_no_records() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     log.flush().unwrap();
     storage.create(&Path::new(DIR).join("00000000000000000001.log")).unwrap();
     let (mut log, _) = reopen(&storage, log.config(), false, 3);
-    assert_eq!(values(&mut log), ["a", "b", "c"]);
+    assert_eq!(read_values(&mut log), ["a", "b", "c"]);
 }
 
 #[test]
 fn failed_sync_makes_the_log_unusable() {
     let (storage, mut log) = create(config());
-    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(1)).unwrap();
     storage.lose_power_at_sync(storage.syncs() + 1);
     assert!(matches!(log.flush(), Err(LogError::Disk(_))));
     assert!(log.is_failed());
-    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1));
+    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), wall_time(1));
     assert!(matches!(result, Err(AppendError::Failed)));
     assert!(matches!(log.close(), Err(LogError::Failed)));
     assert!(log.prepare_flush().is_none());
@@ -478,13 +495,13 @@ fn failed_sync_makes_the_log_unusable() {
 #[test]
 fn unsynced_records_of_a_killed_process_are_not_reported_durable() {
     let (storage, mut log) = create(config());
-    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(1)).unwrap();
     // The process dies but the machine does not: the record is only in the page cache.
     let (mut log, _) = reopen(&storage, log.config(), false, 0);
     assert_eq!((log.end_offset(), log.flushed_to()), (Offset(1), Offset(0)));
     assert_eq!(log.flush().unwrap(), Offset(1));
     let (mut log, _) = reopen(&storage.crash(CrashMode::Nothing), log.config(), false, 1);
-    assert_eq!(values(&mut log), ["a"]);
+    assert_eq!(read_values(&mut log), ["a"]);
 }
 
 #[test]
@@ -492,7 +509,7 @@ fn missing_indexes_are_rebuilt_and_orphans_removed() {
     let (storage, mut log) =
         create(LogConfig { segment_bytes: 200, index_interval_bytes: 0, ..config() });
     for _ in 0..5 {
-        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     log.close().unwrap();
     let dir = Path::new(DIR);
@@ -500,7 +517,7 @@ fn missing_indexes_are_rebuilt_and_orphans_removed() {
     storage.create(&dir.join("00000000000000000099.timeindex")).unwrap();
     let (mut log, report) = reopen(&storage, log.config(), true, 0);
     assert_eq!((report.rebuilt_segments, report.removed_files), (1, 1));
-    assert_eq!(values(&mut log).len(), 5);
+    assert_eq!(read_values(&mut log).len(), 5);
     assert!(file_names(&storage).contains(&"00000000000000000000.index".to_owned()));
 }
 
@@ -508,7 +525,7 @@ fn missing_indexes_are_rebuilt_and_orphans_removed() {
 fn reads_stay_correct_with_a_corrupt_index() {
     let (storage, mut log) = create(LogConfig { index_interval_bytes: 0, ..config() });
     for text in ["a", "b", "c", "d", "e"] {
-        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     log.close().unwrap();
     let path = Path::new(DIR).join("00000000000000000000.index");
@@ -517,7 +534,7 @@ fn reads_stay_correct_with_a_corrupt_index() {
     for garbage in [[0_u8; 32], [0x7f; 32], [1; 32]] {
         storage.open(&path).unwrap().write_at(&[&garbage], 0).unwrap();
         let (mut log, _) = reopen(&storage, log.config(), true, 0);
-        assert_eq!(values(&mut log), ["a", "b", "c", "d", "e"]);
+        assert_eq!(read_values(&mut log), ["a", "b", "c", "d", "e"]);
         for from in 0..5 {
             let slice = log.read(Offset(from), 1 << 20, Offset(5), true).unwrap();
             assert_eq!((slice.first_offset, slice.next_offset), (Offset(from), Offset(5)));
@@ -538,7 +555,7 @@ fn open_with_another_topic_id_is_rejected() {
         Some(id(1)),
         Offset(0),
         Arc::clone(&config),
-        at(0),
+        wall_time(0),
     )
     .unwrap();
     let text = storage.read_small(&Path::new(DIR).join("partition.metadata")).unwrap().unwrap();
@@ -559,8 +576,16 @@ fn partly_written_topic_id_is_treated_as_missing() {
     let (partition, start) = (crate::common::partition(), Offset(0));
     let parent = Path::new(PARENT);
     let log_storage = Arc::clone(&storage);
-    PartitionLog::create(log_storage, parent, partition, id, start, Arc::clone(&config), at(0))
-        .unwrap();
+    PartitionLog::create(
+        log_storage,
+        parent,
+        partition,
+        id,
+        start,
+        Arc::clone(&config),
+        wall_time(0),
+    )
+    .unwrap();
     let file = storage.open(&Path::new(DIR).join("partition.metadata")).unwrap();
     let len = file.len().unwrap();
     for valid_len in (0..len).rev() {
@@ -587,8 +612,8 @@ fn transactional_batch_without_a_transaction_is_rejected() {
         .transactional();
     builder.push_pair(Timestamp(1), None, Some(b"x"));
     let prepared =
-        log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, at(5)).unwrap();
-    let result = log.append(&prepared, LeaderEpoch(0), at(5));
+        log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, wall_time(5)).unwrap();
+    let result = log.append(&prepared, LeaderEpoch(0), wall_time(5));
     assert!(matches!(result, Err(AppendError::NoTransaction(ProducerId(1)))));
 }
 
@@ -596,7 +621,7 @@ fn transactional_batch_without_a_transaction_is_rejected() {
 fn missing_batches_below_the_recovery_point_are_reported() {
     let (storage, mut log) = create(config());
     for value in ["a", "b", "c"] {
-        log.append(&client_batch(&log, &[value]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[value]), LeaderEpoch(0), wall_time(1)).unwrap();
     }
     let size = log.size_bytes() as u64;
     let durable = log.flush().unwrap();

@@ -2,36 +2,36 @@
 //!
 //! Tests that count allocations are separate test binaries next to this one.
 
-mod append_run;
-mod arbitrary;
+mod append_batches;
+mod arbitrary_files;
 mod common;
 mod compact;
 mod compact_crash;
 mod compact_model;
 mod crash;
+mod crash_regressions;
 mod creation;
 mod directory;
 mod elections;
 mod examples;
 mod failed_recovery;
 mod formats;
-mod guards;
 mod idle;
 mod journal;
-mod kafka;
+mod kafka_compatibility;
 mod log;
 mod model;
-mod moves;
-mod power;
 mod power_cuts;
 mod preallocate;
 mod reads;
 mod relocate;
+mod relocate_model;
 mod replicas;
 mod reserve;
 mod shortages;
 mod sizes;
 mod timestamps;
+mod transaction_verification;
 mod transactions;
 mod truncated_indexes;
 mod verify;

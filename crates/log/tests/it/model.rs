@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Log, apply_retention, at, config, create, records, reopen};
+use crate::common::{Log, apply_retention, config, create, read_records, reopen, wall_time};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{AppendOrigin, LogConfig};
 use ottla_record::{BatchBuilder, Compression};
@@ -84,7 +84,7 @@ impl ModelRunner {
                 let end = Offset(self.model.end());
                 assert_eq!(self.log.flush().expect("flushes"), end);
             }
-            Op::Roll => self.log.roll(at(self.model.clock)).expect("rolls"),
+            Op::Roll => self.log.roll(wall_time(self.model.clock)).expect("rolls"),
             Op::NextEpoch => self.model.epoch += 1,
             Op::Truncate(fraction) => self.truncate(fraction),
             Op::DeleteRecords(fraction) => {
@@ -101,7 +101,7 @@ impl ModelRunner {
                 self.model.start = self.log.log_start_offset().0;
             }
             Op::Release => {
-                self.log.release().expect("releases");
+                self.log.release_files().expect("releases");
             }
             Op::ReopenClean => {
                 self.log.close().expect("closes");
@@ -129,7 +129,7 @@ impl ModelRunner {
             builder.push_pair(Timestamp(timestamp), None, Some(&value));
             model.records.push((timestamp, value));
         }
-        let now = at(model.clock);
+        let now = wall_time(model.clock);
         let bytes = builder.build().expect("builds");
         let prepared = self.log.config().prepare(bytes, AppendOrigin::Client, now);
         let info = self.log.append(&prepared.expect("fine"), LeaderEpoch(self.model.epoch), now);
@@ -175,7 +175,7 @@ impl ModelRunner {
         let model = &self.model;
         assert_eq!(self.log.end_offset(), Offset(model.end()));
         assert_eq!(self.log.log_start_offset(), Offset(model.start));
-        let got = records(&mut self.log);
+        let got = read_records(&mut self.log);
         let got: Vec<_> = got
             .into_iter()
             .map(|record| (record.offset.0, record.timestamp.0, record.value.unwrap_or_default()))

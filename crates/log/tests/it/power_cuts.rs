@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "the test spawns a thread and reads the clock")]
 #![allow(clippy::print_stderr, reason = "reports progress and skipped file systems")]
 
-mod many;
+mod many_partitions;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -69,7 +69,7 @@ fn run_power_cuts(disk: &PowerCutDisk, file_system: PowerCutFileSystem, cuts: u6
             std::fs::remove_dir_all(old).expect("removes");
         }
         let ends = run_until_cut(disk, &dir, &mut random);
-        disk.restore().expect("mounts");
+        disk.restore_power().expect("mounts");
         check_after_power_cut(&dir, ends, &mut stats);
         if (cut + 1) % 100 == 0 {
             eprintln!("{file_system:?}: {} of {cuts} cuts, seed {seed}: {stats:?}", cut + 1);
@@ -86,13 +86,13 @@ fn run_until_cut(disk: &PowerCutDisk, dir: &Path, random: &mut Random) -> [Offse
     let writer_seed = random.below(1 << 30);
     let write = |started| append_until_it_fails(dir, writer_seed, &ends, started);
     // Records acknowledged during the cut are ignored, because no client would have received the response.
-    let acked = cut_while(disk, random, write, || ends[0].load(Ordering::Acquire));
+    let acked = cut_power_during_write(disk, random, write, || ends[0].load(Ordering::Acquire));
     [acked, ends[1].load(Ordering::Acquire)].map(Offset)
 }
 
 /// Runs `write` on a thread, and cuts the power shortly after it signals that it has started. Returns the result of
 /// `read_acked`, which is called just before the cut.
-fn cut_while<T>(
+fn cut_power_during_write<T>(
     disk: &PowerCutDisk,
     random: &mut Random,
     write: impl FnOnce(mpsc::Sender<()>) + Send,

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, at, client_batch, config, create, file_names, reopen, values};
+use crate::common::{
+    DIR, Log, client_batch, config, create, file_names, read_values, reopen, wall_time,
+};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{LogConfig, OpenError, Storage, StorageFile, verify};
 use ottla_types::{LeaderEpoch, Offset};
@@ -16,7 +18,7 @@ fn preallocated_log() -> (Arc<SimStorage>, Log) {
 
 fn append_each(log: &mut Log, record_values: &[&str]) {
     for text in record_values {
-        log.append(&client_batch(log, &[text]), LeaderEpoch(1), at(5)).expect("appends");
+        log.append(&client_batch(log, &[text]), LeaderEpoch(1), wall_time(5)).expect("appends");
     }
 }
 
@@ -35,7 +37,7 @@ fn file_stays_at_segment_bytes_until_roll_or_close() {
     append_each(&mut log, &["a", "b"]);
     let size = log.size_bytes();
     assert_eq!(file_len(&storage), 1000);
-    log.roll(at(6)).unwrap();
+    log.roll(wall_time(6)).unwrap();
     assert_eq!(file_len(&storage), size);
 
     let (storage, mut log) = preallocated_log();
@@ -47,7 +49,7 @@ fn file_stays_at_segment_bytes_until_roll_or_close() {
     log.close().unwrap();
     assert_eq!(file_len(&storage), size);
     let (mut log, _) = reopen(&storage, log.config(), true, 2);
-    assert_eq!(values(&mut log), ["a", "c"]);
+    assert_eq!(read_values(&mut log), ["a", "c"]);
 }
 
 #[test]
@@ -70,7 +72,7 @@ fn preallocated_zeros_after_a_crash_are_not_corruption() {
     let verified = verified.unwrap();
     assert_eq!((verified.findings.len(), verified.reserved), (0, 1000 - log.size_bytes() as u64));
     let (mut reopened, report) = reopen(&found, log.config(), false, 2);
-    assert_eq!(values(&mut reopened), ["a", "b"]);
+    assert_eq!(read_values(&mut reopened), ["a", "b"]);
     assert_eq!((report.truncated_bytes, has_quarantine_file(&found)), (0, false));
     assert_eq!(file_len(&found), log.size_bytes());
 }
@@ -81,14 +83,14 @@ fn untrimmed_rolled_segment_is_not_corruption() {
     append_each(&mut log, &["a"]);
     log.flush().unwrap();
     let preallocated_len = file_len(&storage) - log.size_bytes();
-    log.roll(at(6)).unwrap();
+    log.roll(wall_time(6)).unwrap();
     append_each(&mut log, &["b"]);
     let found = storage.crash(CrashMode::Everything);
     let file = found.open(&Path::new(DIR).join(FIRST_SEGMENT)).unwrap();
     file.set_len(file.len().unwrap() + preallocated_len as u64).unwrap();
     let (mut log, _) = reopen(&found, log.config(), false, 1);
     assert_eq!(
-        (values(&mut log), has_quarantine_file(&found)),
+        (read_values(&mut log), has_quarantine_file(&found)),
         (vec!["a".into(), "b".into()], false)
     );
 }
@@ -114,9 +116,9 @@ fn append_succeeds_without_space_to_preallocate() {
     storage.set_capacity(Some(batch * 3 / 2));
     append_each(&mut log, &["a"]);
     assert_eq!((file_len(&storage), log.size_bytes()), (batch, batch));
-    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(1), at(5));
+    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(1), wall_time(5));
     assert!(result.is_err());
     storage.set_capacity(None);
     append_each(&mut log, &["b"]);
-    assert_eq!((values(&mut log), file_len(&storage)), (vec!["a".into(), "b".into()], 1000));
+    assert_eq!((read_values(&mut log), file_len(&storage)), (vec!["a".into(), "b".into()], 1000));
 }

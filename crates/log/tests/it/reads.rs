@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::common::{at, config, create};
+use crate::common::{config, create, wall_time};
 use ottla_codec::Part;
 use ottla_log::{AppendOrigin, FetchSlice, LogConfig, ReadBuffers};
 use ottla_record::{BatchBuilder, Compression};
@@ -21,8 +21,8 @@ fn buffered_read_matches_plain_read() {
         builder.push_pair(Timestamp(9), None, Some(&value));
         builder.push_pair(Timestamp(9), None, Some(b"second"));
         let records = builder.build().unwrap();
-        let prepared = log.config().prepare(records, AppendOrigin::Client, at(9)).unwrap();
-        log.append(&prepared, LeaderEpoch(0), at(9)).unwrap();
+        let prepared = log.config().prepare(records, AppendOrigin::Client, wall_time(9)).unwrap();
+        log.append(&prepared, LeaderEpoch(0), wall_time(9)).unwrap();
     }
     assert!(log.segment_count() > 2);
     let buffers = Arc::new(ReadBuffers::new(1));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{Log, at, client_batch, config, partition, records, values};
+use crate::common::{Log, client_batch, config, partition, read_records, read_values, wall_time};
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{
     LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
@@ -23,36 +23,44 @@ fn log_config() -> Arc<LogConfig> {
 
 fn create(storage: &Arc<SimStorage>) -> Option<Log> {
     let (parent, start) = (Path::new("a"), Offset(0));
-    PartitionLog::create(storage.clone(), parent, partition(), None, start, log_config(), at(0))
-        .ok()
+    PartitionLog::create(
+        storage.clone(),
+        parent,
+        partition(),
+        None,
+        start,
+        log_config(),
+        wall_time(0),
+    )
+    .ok()
 }
 
 fn append(log: &mut Log, count: u64) -> Option<()> {
     for _ in 0..count {
         let next = log.end_offset().0.to_string();
         let prepared = client_batch(log, &[&next, "second"]);
-        log.append(&prepared, LeaderEpoch(1), at(5)).ok()?;
+        log.append(&prepared, LeaderEpoch(1), wall_time(5)).ok()?;
     }
     Some(())
 }
 
-fn begin(log: &mut Log, storage: &Arc<SimStorage>) -> Option<Relocation<SimStorage>> {
-    Relocation::begin(log, storage.clone(), Path::new("b"), FUTURE_ID, at(5)).ok()
+fn start_relocation(log: &mut Log, storage: &Arc<SimStorage>) -> Option<Relocation<SimStorage>> {
+    Relocation::begin(log, storage.clone(), Path::new("b"), FUTURE_ID, wall_time(5)).ok()
 }
 
 fn copy_step(relocation: &mut Relocation<SimStorage>, log: &mut Log, bytes: usize) -> Option<()> {
-    let job = relocation.plan(log, bytes, at(5)).ok()?;
+    let job = relocation.prepare_copy(log, bytes, wall_time(5)).ok()?;
     let records = job.read().ok()?;
-    relocation.append(&job, records, at(5)).ok()
+    relocation.append(&job, records, wall_time(5)).ok()
 }
 
 /// Appends, moves the log in small steps between more appends, and appends again. Stores the durable offset in
 /// `durable`.
-fn workload(storage: &Arc<SimStorage>, durable: &mut u64) -> Option<()> {
+fn run_workload(storage: &Arc<SimStorage>, durable: &mut u64) -> Option<()> {
     let mut log = create(storage)?;
     append(&mut log, 12)?;
     *durable = log.flush().ok()?.0;
-    let mut relocation = begin(&mut log, storage)?;
+    let mut relocation = start_relocation(&mut log, storage)?;
     for round in 0..6 {
         copy_step(&mut relocation, &mut log, 300)?;
         append(&mut log, 1)?;
@@ -61,7 +69,7 @@ fn workload(storage: &Arc<SimStorage>, durable: &mut u64) -> Option<()> {
             relocation.flush().ok()?;
         }
     }
-    relocation.take_over(&mut log, Uuid([9; 16]), at(5)).ok()?;
+    relocation.replace_current_log(&mut log, Uuid([9; 16]), wall_time(5)).ok()?;
     *durable = log.flush().ok()?.0;
     append(&mut log, 3)?;
     *durable = log.flush().ok()?.0;
@@ -77,7 +85,7 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
         log_start: Offset(0),
         config: log_config(),
         accept_damage: true,
-        now: at(0),
+        now: wall_time(0),
     };
     let log = UnrecoveredLog::open(Arc::new(storage.clone()), dir, info).expect("opens");
     log.recover().expect("recovers").0
@@ -107,10 +115,13 @@ fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
         let mut log = open(storage, OLD_DIR.into());
         let mut relocation = match has_future {
             true => Relocation::resume(open(storage, future), &log).expect("resumes"),
-            false => begin(&mut log, &Arc::new(storage.clone())).expect("begins"),
+            false => start_relocation(&mut log, &Arc::new(storage.clone())).expect("begins"),
         };
         copy_step(&mut relocation, &mut log, 300).expect("copies");
-        relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1).expect("moves");
+        relocation
+            .replace_current_log(&mut log, Uuid([9; 16]), wall_time(5))
+            .map_err(|e| e.1)
+            .expect("moves");
         return Some(log);
     }
     if has_future {
@@ -124,7 +135,7 @@ fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
 #[test]
 fn move_survives_power_loss_at_every_sync() {
     let storage = Arc::new(SimStorage::new());
-    workload(&storage, &mut 0).expect("the workload completes without a power cut");
+    run_workload(&storage, &mut 0).expect("the workload completes without a power cut");
     let syncs = storage.syncs();
     assert!(syncs > 15, "too few syncs for a meaningful test: {syncs}");
     let mut states = 0;
@@ -132,7 +143,7 @@ fn move_survives_power_loss_at_every_sync() {
         let storage = Arc::new(SimStorage::new());
         storage.lose_power_at_sync(sync);
         let mut durable = 0;
-        workload(&storage, &mut durable);
+        run_workload(&storage, &mut durable);
         let mut modes = vec![CrashMode::Nothing, CrashMode::Everything];
         modes.extend((0..20).map(|seed| CrashMode::Prefix(seed * 7919 + sync as u64)));
         for mode in modes {
@@ -151,9 +162,9 @@ fn move_survives_any_io_error() {
             let storage = Arc::new(SimStorage::new());
             storage.record_sites();
             let fault = Fault::any().nth(call);
-            storage.inject(if full { fault.full() } else { fault });
+            storage.inject(if full { fault.disk_full() } else { fault });
             let mut durable = 0;
-            workload(&storage, &mut durable);
+            run_workload(&storage, &mut durable);
             let sites = storage.sites();
             let Some(failed_site) = sites.iter().find_map(|(site, hit)| hit.then_some(*site))
             else {
@@ -187,9 +198,9 @@ fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
         let storage = Arc::new(SimStorage::new());
         let mut log = create(&storage).unwrap();
         append(&mut log, 3).unwrap();
-        let relocation = begin(&mut log, &storage).unwrap();
-        storage.inject(Fault::any().out_of_descriptors().nth(nth).from_then_on());
-        if relocation.take_over(&mut log, Uuid([9; 16]), at(5)).is_ok() {
+        let relocation = start_relocation(&mut log, &storage).unwrap();
+        storage.inject(Fault::any().out_of_descriptors().nth(nth).persistent());
+        if relocation.replace_current_log(&mut log, Uuid([9; 16]), wall_time(5)).is_ok() {
             assert!(5 < nth);
             break;
         }
@@ -214,7 +225,7 @@ fn check_after_crash(disk: &SimStorage, durable: u64, context: &str) -> u64 {
         "durable records are missing: {context}, end {}",
         log.end_offset()
     );
-    for (number, record) in records(&mut log).iter().enumerate() {
+    for (number, record) in read_records(&mut log).iter().enumerate() {
         let text = if number % 2 == 0 { number.to_string() } else { "second".to_owned() };
         assert_eq!(record.value.as_deref(), Some(text.as_bytes()), "{context}");
     }
@@ -234,7 +245,7 @@ fn move_follows_record_deletion_and_keeps_the_leader_epoch() {
     let end = log.end_offset();
     // The log starts in the middle of a batch, so the entire batch is copied.
     log.delete_records(Offset(3), end).expect("deletes");
-    let mut relocation = begin(&mut log, &storage).expect("begins");
+    let mut relocation = start_relocation(&mut log, &storage).expect("begins");
     copy_step(&mut relocation, &mut log, 1).expect("copies one batch");
     assert_eq!(relocation.future().end_offset(), Offset(4));
     assert_eq!(relocation.future().log_start_offset(), Offset(3));
@@ -243,13 +254,14 @@ fn move_follows_record_deletion_and_keeps_the_leader_epoch() {
     copy_step(&mut relocation, &mut log, 1).expect("copies the next batch");
     assert_eq!(relocation.future().log_start_offset(), Offset(12));
     log.start_epoch(LeaderEpoch(4));
-    let old = relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1);
+    let old =
+        relocation.replace_current_log(&mut log, Uuid([9; 16]), wall_time(5)).map_err(|e| e.1);
     assert_eq!(old.expect("moves").to_string_lossy(), format!("a/t-0.{}-delete", "09".repeat(16)));
     assert_eq!(log.dir(), Path::new(NEW_DIR));
     assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(12), end));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(4)));
     assert_eq!(log.flushed_to(), end);
-    assert_eq!(values(&mut log).len(), 8);
+    assert_eq!(read_values(&mut log).len(), 8);
 }
 
 #[test]
@@ -257,20 +269,23 @@ fn move_follows_truncation_of_the_current_log() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage).expect("created");
     append(&mut log, 10).expect("appends");
-    let mut relocation = begin(&mut log, &storage).expect("begins");
+    let mut relocation = start_relocation(&mut log, &storage).expect("begins");
     copy_step(&mut relocation, &mut log, 300).expect("copies");
     // A new leader replaces the last records after the copy is planned but before they are read.
-    let job = relocation.plan(&mut log, 1 << 20, at(5)).expect("plans");
+    let job = relocation.prepare_copy(&mut log, 1 << 20, wall_time(5)).expect("plans");
     log.truncate_to(Offset(6)).expect("truncates");
     for value in ["new", "newer"] {
         let prepared = client_batch(&log, &[value]);
-        log.append(&prepared, LeaderEpoch(2), at(5)).expect("appends");
+        log.append(&prepared, LeaderEpoch(2), wall_time(5)).expect("appends");
     }
     relocation
-        .append(&job, job.read().expect("reads"), at(5))
+        .append(&job, job.read().expect("reads"), wall_time(5))
         .expect("appends the records that remain");
-    let expected = values(&mut log);
-    relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1).expect("moves");
-    assert_eq!(values(&mut log), expected);
+    let expected = read_values(&mut log);
+    relocation
+        .replace_current_log(&mut log, Uuid([9; 16]), wall_time(5))
+        .map_err(|e| e.1)
+        .expect("moves");
+    assert_eq!(read_values(&mut log), expected);
     assert_eq!(log.epoch_at(Offset(6)), Some(LeaderEpoch(2)));
 }

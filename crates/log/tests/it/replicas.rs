@@ -2,7 +2,8 @@
 //! equal again (KIP-101, KIP-279, KIP-320).
 
 use crate::common::{
-    Log, at, client_batch, config, create, offsets, reopen, truncation_offset, values,
+    Log, client_batch, config, create, read_offsets, read_values, reopen, truncation_offset,
+    wall_time,
 };
 use ottla_log::{AppendError, EpochEnd, LogConfig};
 use ottla_record::{BatchBuilder, Compression};
@@ -11,7 +12,8 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 fn append_as_leader(log: &mut Log, epoch: u32, values: &[&str]) {
     log.start_epoch(LeaderEpoch(epoch));
     for value in values {
-        log.append(&client_batch(log, &[value]), LeaderEpoch(epoch), at(5)).expect("appends");
+        log.append(&client_batch(log, &[value]), LeaderEpoch(epoch), wall_time(5))
+            .expect("appends");
     }
 }
 
@@ -27,7 +29,7 @@ fn truncation_removes_an_epoch_without_records() {
     let (_, mut new) = create(config());
     append_as_leader(&mut new, 1, &["a", "b"]);
     let both = fetch_from(&mut new, 0);
-    old.append_as_follower(both, LeaderEpoch(1), at(5)).unwrap();
+    old.append_as_follower(both, LeaderEpoch(1), wall_time(5)).unwrap();
     // The old leader begins epoch 2 but appends nothing; the new leader has more records of epoch 1.
     old.start_epoch(LeaderEpoch(2));
     append_as_leader(&mut new, 1, &["c"]);
@@ -37,9 +39,9 @@ fn truncation_removes_an_epoch_without_records() {
     assert_eq!(truncation_offset(&old, epoch_end), Offset(2));
     assert_eq!(old.truncate_to(epoch_end.end_offset).unwrap(), Offset(2));
     assert_eq!(old.latest_epoch(), Some(LeaderEpoch(1)), "KAFKA-10706");
-    old.append_as_follower(fetch_from(&mut new, 2), LeaderEpoch(3), at(5)).unwrap();
+    old.append_as_follower(fetch_from(&mut new, 2), LeaderEpoch(3), wall_time(5)).unwrap();
     assert_eq!(old.epoch_at(Offset(2)), Some(LeaderEpoch(1)));
-    assert_eq!(values(&mut old), ["a", "b", "c"]);
+    assert_eq!(read_values(&mut old), ["a", "b", "c"]);
 }
 
 #[test]
@@ -50,29 +52,33 @@ fn follower_skips_batches_above_its_current_leader_epoch() {
     append_as_leader(&mut leader, 2, &["c"]);
     // The response to a fetch in epoch 1 was read after the next epoch had begun (KAFKA-18723).
     let late = fetch_from(&mut leader, 0);
-    let info = follower.append_as_follower(late.clone(), LeaderEpoch(1), at(5)).unwrap().unwrap();
+    let info =
+        follower.append_as_follower(late.clone(), LeaderEpoch(1), wall_time(5)).unwrap().unwrap();
     assert_eq!((info.last_offset, follower.latest_epoch()), (Offset(1), Some(LeaderEpoch(1))));
     let rest = late.slice(info.bytes..);
-    assert_eq!(follower.append_as_follower(rest.clone(), LeaderEpoch(1), at(5)).unwrap(), None);
-    follower.append_as_follower(rest, LeaderEpoch(2), at(5)).unwrap();
-    assert_eq!(values(&mut follower), ["a", "b", "c"]);
+    assert_eq!(
+        follower.append_as_follower(rest.clone(), LeaderEpoch(1), wall_time(5)).unwrap(),
+        None
+    );
+    follower.append_as_follower(rest, LeaderEpoch(2), wall_time(5)).unwrap();
+    assert_eq!(read_values(&mut follower), ["a", "b", "c"]);
 }
 
 #[test]
 fn follower_replicates_a_log_that_starts_mid_batch() {
     let (_, mut leader) = create(config());
-    leader.append(&client_batch(&leader, &["a", "b", "c"]), LeaderEpoch(1), at(5)).unwrap();
+    leader.append(&client_batch(&leader, &["a", "b", "c"]), LeaderEpoch(1), wall_time(5)).unwrap();
     leader.delete_records(Offset(1), Offset(3)).unwrap();
     let (_, mut follower) = create(config());
-    follower.truncate_fully(leader.log_start_offset(), at(5)).unwrap();
+    follower.truncate_fully(leader.log_start_offset(), wall_time(5)).unwrap();
     let batch = fetch_from(&mut leader, 1);
-    let result = follower.append_as_follower(batch.clone(), LeaderEpoch(1), at(5));
+    let result = follower.append_as_follower(batch.clone(), LeaderEpoch(1), wall_time(5));
     let Err(AppendError::UnexpectedOffset { first, end }) = result else { panic!("{result:?}") };
     assert_eq!((first, end), (Offset(0), Offset(1)));
-    follower.truncate_fully(first, at(5)).unwrap();
-    follower.append_as_follower(batch, LeaderEpoch(1), at(5)).unwrap();
+    follower.truncate_fully(first, wall_time(5)).unwrap();
+    follower.append_as_follower(batch, LeaderEpoch(1), wall_time(5)).unwrap();
     follower.delete_records(leader.log_start_offset(), Offset(3)).unwrap();
-    assert_eq!(offsets(&mut follower), [1, 2]);
+    assert_eq!(read_offsets(&mut follower), [1, 2]);
     assert_eq!(follower.epoch_at(Offset(1)), Some(LeaderEpoch(1)));
 }
 
@@ -87,7 +93,7 @@ fn truncation_below_the_log_start_truncates_fully() {
     append_as_leader(&mut log, 2, &["e"]);
     log.flush().unwrap();
     let (mut log, _) = reopen(&storage, log.config(), false, 2);
-    assert_eq!(offsets(&mut log), [2]);
+    assert_eq!(read_offsets(&mut log), [2]);
 }
 
 #[test]
@@ -100,12 +106,12 @@ fn relative_offset_overflow_rolls_a_new_segment() {
         batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
         batch.build().unwrap()
     });
-    log.append_as_follower(distant_batches.concat().into(), LeaderEpoch(1), at(5)).unwrap();
+    log.append_as_follower(distant_batches.concat().into(), LeaderEpoch(1), wall_time(5)).unwrap();
     assert_eq!(log.segment_count(), 2);
-    assert_eq!(offsets(&mut log), [0, 3 << 31, (3 << 31) + 1]);
+    assert_eq!(read_offsets(&mut log), [0, 3 << 31, (3 << 31) + 1]);
     log.flush().unwrap();
     let (mut log, _) = reopen(&storage, log.config(), false, 1);
-    assert_eq!(offsets(&mut log).len(), 3);
+    assert_eq!(read_offsets(&mut log).len(), 3);
 }
 
 #[test]
@@ -119,7 +125,7 @@ fn truncation_in_a_compacted_log_ends_where_recovery_does() {
             batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
             batch.build().unwrap()
         });
-        log.append_as_follower(batches.concat().into(), LeaderEpoch(1), at(5)).unwrap();
+        log.append_as_follower(batches.concat().into(), LeaderEpoch(1), wall_time(5)).unwrap();
         log.flush().unwrap();
         let end = log.truncate_to(Offset(to)).unwrap();
         assert!(end <= Offset(to), "{end} is after {to}");

@@ -33,14 +33,14 @@ fn checkpoints_are_written_on_a_full_disk_until_space_returns() {
     let (storage, directory) = directory();
     let reserve = directory.reserve();
     reserve.allocate_at_startup().unwrap();
-    assert_eq!((reserve.remaining(), reserve.is_full()), (RESERVE, false));
+    assert_eq!((reserve.remaining(), reserve.is_disk_full()), (RESERVE, false));
     fill_disk(&storage);
     directory.write_checkpoint(Checkpoint::LogStarts, &[(partition(), Offset(5))].into()).unwrap();
-    assert!(reserve.is_full() && RESERVE - reserve.remaining() <= 1024);
+    assert!(reserve.is_disk_full() && RESERVE - reserve.remaining() <= 1024);
     assert!(!reserve.replenish().unwrap());
     storage.remove_file(Path::new("ballast")).unwrap();
     assert!(reserve.replenish().unwrap());
-    assert_eq!((reserve.remaining(), reserve.is_full()), (RESERVE, false));
+    assert_eq!((reserve.remaining(), reserve.is_disk_full()), (RESERVE, false));
     assert!(storage.used() < usize::try_from(RESERVE).unwrap() + 4096, "the probe file is removed");
 }
 
@@ -72,6 +72,6 @@ fn reserve_takes_at_most_half_of_a_nearly_full_disk() {
     let (storage, directory) = directory();
     storage.create(Path::new("ballast")).unwrap().allocate(CAPACITY as u64 - 20_480).unwrap();
     directory.reserve().allocate_at_startup().unwrap();
-    assert!(directory.reserve().is_full());
+    assert!(directory.reserve().is_disk_full());
     assert!((8192..=10_240).contains(&directory.reserve().remaining()));
 }

@@ -13,7 +13,7 @@ use ottla_log::{AppendError, AppendOrigin, LogConfig, Storage, StorageFile, veri
 use ottla_record::{Batch, BatchBuilder, Compression, crc32c, format};
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::common::{DIR, Log, at, config, create, offsets, reopen};
+use crate::common::{DIR, Log, config, create, read_offsets, reopen, wall_time};
 
 const HOUR: i64 = 3600 * 1000;
 const DAY: i64 = 24 * HOUR;
@@ -43,14 +43,14 @@ fn batch(codec: Compression, times: &[i64], header_max: i64, offset: u64) -> Byt
 }
 
 fn append(log: &mut Log, batch: Bytes) -> Result<Timestamp, AppendError> {
-    let prepared = log.config().prepare(batch, AppendOrigin::Client, at(NOW))?;
-    log.append(&prepared, EPOCH, at(NOW)).map(|info| info.max_timestamp)
+    let prepared = log.config().prepare(batch, AppendOrigin::Client, wall_time(NOW))?;
+    log.append(&prepared, EPOCH, wall_time(NOW)).map(|info| info.max_timestamp)
 }
 
 /// Returns (whether retention keeps every segment, the offset of the record with the max timestamp, the offset of the
 /// first record with a timestamp of `NOW` or later).
-fn timestamp_results(log: &mut Log) -> (bool, Option<u64>, Option<u64>) {
-    let kept = log.expired_segments(at(NOW), log.end_offset()).expect("decides").is_empty();
+fn query_retention_and_timestamps(log: &mut Log) -> (bool, Option<u64>, Option<u64>) {
+    let kept = log.expired_segments(wall_time(NOW), log.end_offset()).expect("decides").is_empty();
     let max_timestamp_offset =
         log.max_timestamp_offset().expect("reads").map(|found| found.offset.0);
     let found = log.offset_for_timestamp(Timestamp(NOW)).expect("reads");
@@ -73,13 +73,13 @@ fn max_timestamp_is_computed_from_the_records() {
                 "consumers see the corrected header"
             );
             assert_eq!(
-                timestamp_results(&mut log),
+                query_retention_and_timestamps(&mut log),
                 (true, Some(1), Some(0)),
                 "{codec:?}, {header_max}"
             );
             // The producer's state expires after a day, and not earlier.
-            assert_eq!(log.expire_producers(at(NOW + DAY)), 0);
-            assert_eq!(log.expire_producers(at(NOW + 7 + DAY)), 1);
+            assert_eq!(log.expire_producers(wall_time(NOW + DAY)), 0);
+            assert_eq!(log.expire_producers(wall_time(NOW + 7 + DAY)), 1);
         }
     }
 }
@@ -114,12 +114,12 @@ fn log_with_wrong_headers(codec: Compression, clean: bool) -> (SimStorage, Arc<L
     let (storage, mut log) = create(config);
     let headers = [(NOW - 9 * HOUR, NOW - 9 * HOUR), (NOW, 0), (NOW + 1, -1)];
     for (offset, (time, header_max)) in (0..).zip(headers) {
-        log.append_with_offsets(batch(codec, &[time], header_max, offset), at(NOW))
+        log.append_with_offsets(batch(codec, &[time], header_max, offset), wall_time(NOW))
             .expect("appends");
     }
     assert_eq!(log.segment_count(), 3);
     assert_eq!(
-        timestamp_results(&mut log),
+        query_retention_and_timestamps(&mut log),
         (false, Some(2), Some(1)),
         "a follower also uses the record timestamps"
     );
@@ -158,21 +158,26 @@ fn log_with_wrong_header_timestamps_is_repaired_on_open() {
     for (codec, clean) in CODECS.into_iter().flat_map(|codec| [(codec, true), (codec, false)]) {
         let (storage, config) = log_with_wrong_headers(codec, clean);
         let (mut log, _) = reopen(&storage, &config, clean, if clean { 3 } else { 1 });
-        let expired = log.expired_segments(at(NOW), Offset(3)).expect("decides");
+        let expired = log.expired_segments(wall_time(NOW), Offset(3)).expect("decides");
         assert_eq!(
             expired.iter().map(|one| one.base_offset.0).collect::<Vec<_>>(),
             [0],
             "{codec:?}"
         );
-        assert_eq!(timestamp_results(&mut log), (false, Some(2), Some(1)), "{codec:?}, {clean}");
+        assert_eq!(
+            query_retention_and_timestamps(&mut log),
+            (false, Some(2), Some(1)),
+            "{codec:?}, {clean}"
+        );
         // The producer of the old record has been idle for nine hours.
-        assert_eq!(log.expire_producers(at(NOW + DAY - HOUR)), 1, "{codec:?}, {clean}");
+        assert_eq!(log.expire_producers(wall_time(NOW + DAY - HOUR)), 1, "{codec:?}, {clean}");
         let duplicate = batch(codec, &[NOW], 0, 0).to_vec();
         let duplicate = with_producer(duplicate, 1);
-        let prepared = config.prepare(duplicate, AppendOrigin::Client, at(NOW)).expect("fine");
-        let info = log.append(&prepared, EPOCH, at(NOW)).expect("accepted as a duplicate");
+        let prepared =
+            config.prepare(duplicate, AppendOrigin::Client, wall_time(NOW)).expect("fine");
+        let info = log.append(&prepared, EPOCH, wall_time(NOW)).expect("accepted as a duplicate");
         assert!(info.duplicate && info.base_offset == Offset(1), "{info:?}");
-        assert_eq!(offsets(&mut log), [0, 1, 2]);
+        assert_eq!(read_offsets(&mut log), [0, 1, 2]);
         // The repaired files are correct from now on.
         log.close().expect("closes");
         let verified =
@@ -203,8 +208,8 @@ fn time_based_roll_uses_record_timestamps() {
 fn max_timestamp_offset_is_the_first_record_if_none_has_a_timestamp() {
     for header_max in [0, -1] {
         let (_, mut log) = create(config());
-        assert_eq!(timestamp_results(&mut log), (true, None, None));
+        assert_eq!(query_retention_and_timestamps(&mut log), (true, None, None));
         append(&mut log, batch(Compression::None, &[-1, -1], header_max, 0)).expect("appends");
-        assert_eq!(timestamp_results(&mut log), (true, Some(0), None));
+        assert_eq!(query_retention_and_timestamps(&mut log), (true, Some(0), None));
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, PARENT, at, partition, reopen};
+use crate::common::{DIR, Log, PARENT, partition, reopen, wall_time};
 use ottla_log::storage::SimStorage;
 use ottla_log::{
     AbortedTransaction, LogConfig, OpenInfo, PartitionLog, Storage, StorageFile, UnrecoveredLog,
@@ -39,7 +39,7 @@ fn golden_files() -> BTreeMap<String, Vec<u8>> {
     entries.collect()
 }
 
-fn disk_with(files: &BTreeMap<String, Vec<u8>>) -> SimStorage {
+fn disk_with_files(files: &BTreeMap<String, Vec<u8>>) -> SimStorage {
     let storage = SimStorage::new();
     storage.create_dir(Path::new(DIR)).expect("creates");
     for (name, content) in files {
@@ -49,7 +49,7 @@ fn disk_with(files: &BTreeMap<String, Vec<u8>>) -> SimStorage {
     storage
 }
 
-fn files_on(storage: &SimStorage) -> BTreeMap<String, Vec<u8>> {
+fn read_files(storage: &SimStorage) -> BTreeMap<String, Vec<u8>> {
     let entries = storage.list(Path::new(DIR)).expect("lists").into_iter();
     entries
         .map(|entry| {
@@ -102,7 +102,7 @@ fn derive_aborted(batches: &[Batch]) -> Vec<AbortedTransaction> {
 
 #[test]
 fn transaction_index_matches_the_batches() {
-    let (mut log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    let (mut log, _) = reopen(&disk_with_files(&golden_files()), &config(), true, 0);
     assert_eq!(log.end_offset(), Offset(END_OFFSET));
     let expected = derive_aborted(&batches(&mut log));
     assert_eq!(expected.len(), 6);
@@ -138,10 +138,10 @@ fn recovery_rebuilds_the_transaction_index() {
         for (name, content) in found.iter_mut().filter(|(name, _)| is_txn(name)) {
             corrupt(name, content);
         }
-        let storage = disk_with(&found);
+        let storage = disk_with_files(&found);
         let (mut log, _) = reopen(&storage, &config(), clean, 0);
         log.close().expect("closes");
-        let after = files_on(&storage);
+        let after = read_files(&storage);
         for (name, content) in golden.iter().filter(|(name, _)| is_txn(name)) {
             assert_eq!(after.get(name), Some(content), "{label}: {name}");
         }
@@ -151,7 +151,7 @@ fn recovery_rebuilds_the_transaction_index() {
 #[test]
 fn same_batches_produce_the_same_files_as_kafka() {
     let golden = golden_files();
-    let (mut kafka_log, _) = reopen(&disk_with(&golden), &config(), true, 0);
+    let (mut kafka_log, _) = reopen(&disk_with_files(&golden), &config(), true, 0);
     let storage = Arc::new(SimStorage::new());
     let mut our_log = PartitionLog::create(
         Arc::clone(&storage),
@@ -160,14 +160,14 @@ fn same_batches_produce_the_same_files_as_kafka() {
         kafka_log.topic_id(),
         Offset(0),
         config(),
-        at(0),
+        wall_time(0),
     )
     .expect("created");
     for batch in batches(&mut kafka_log) {
-        our_log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
+        our_log.append_with_offsets(batch.bytes().clone(), wall_time(0)).expect("fits");
     }
     our_log.close().expect("closes");
-    let written = files_on(&storage);
+    let written = read_files(&storage);
     assert_eq!(written.keys().collect::<Vec<_>>(), golden.keys().collect::<Vec<_>>());
     for (name, content) in &golden {
         assert_eq!(written.get(name), Some(content), "{name}");
@@ -195,7 +195,7 @@ fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_re
                     .filter(is_own)
                     .any(|txn| (txn.first_offset..txn.last_offset).contains(&header.base_offset))
         };
-        batches(&mut reopen(&disk_with(&intact), &config(), true, 0).0)
+        batches(&mut reopen(&disk_with_files(&intact), &config(), true, 0).0)
             .iter()
             .map(is_hidden)
             .collect()
@@ -205,18 +205,18 @@ fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_re
         let verified = job.run(&mut |_| std::ops::ControlFlow::Continue(())).expect("reads");
         log.complete_scrub(job, verified)
     };
-    let (mut log, _) = reopen(&disk_with(&intact), &config(), true, 0);
+    let (mut log, _) = reopen(&disk_with_files(&intact), &config(), true, 0);
     assert_eq!(scrub(&log).findings, []);
     let expected = hidden(&mut log);
     // A Kafka follower may store a last stable offset after the marker.
     let mut files = intact.clone();
     files.get_mut(NAME).expect("has an index")[33] += 1;
-    assert_eq!(scrub(&reopen(&disk_with(&files), &config(), true, 0).0).findings, []);
+    assert_eq!(scrub(&reopen(&disk_with_files(&files), &config(), true, 0).0).findings, []);
     for variant in variants {
         let mut files = intact.clone();
         files.remove(NAME);
         files.extend(variant.clone().map(|content| (NAME.to_owned(), content)));
-        let disk = disk_with(&files);
+        let disk = disk_with_files(&files);
         let (mut log, _) = reopen(&disk, &config(), true, 0);
         log.flush().expect("flushes");
         let verified = scrub(&log);
@@ -240,9 +240,10 @@ fn accepting_corruption_in_an_old_segment_truncates_its_transaction_index() {
         log_start: Offset::ZERO,
         config: config(),
         accept_damage: true,
-        now: at(0),
+        now: wall_time(0),
     };
-    let found = UnrecoveredLog::open(Arc::new(disk_with(&files)), DIR.into(), info).expect("opens");
+    let found =
+        UnrecoveredLog::open(Arc::new(disk_with_files(&files)), DIR.into(), info).expect("opens");
     let (mut log, _) = found.recover().expect("recovers");
     assert_eq!(log.segment_count(), 2);
     let expected = derive_aborted(&batches(&mut log));
@@ -251,10 +252,10 @@ fn accepting_corruption_in_an_old_segment_truncates_its_transaction_index() {
 
 #[test]
 fn truncation_also_truncates_the_transaction_index() {
-    let (mut full_log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    let (mut full_log, _) = reopen(&disk_with_files(&golden_files()), &config(), true, 0);
     let all = batches(&mut full_log);
     for truncate_at in 0..=END_OFFSET {
-        let storage = disk_with(&golden_files());
+        let storage = disk_with_files(&golden_files());
         let (mut log, _) = reopen(&storage, &config(), true, 0);
         let end = log.truncate_to(Offset(truncate_at)).expect("cuts");
         let remaining: Vec<_> =
@@ -267,7 +268,7 @@ fn truncation_also_truncates_the_transaction_index() {
         );
         // Appending the remaining batches restores the full index.
         for batch in all.iter().skip(remaining.len()) {
-            log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
+            log.append_with_offsets(batch.bytes().clone(), wall_time(0)).expect("fits");
         }
         log.close().expect("closes");
         let (mut reopened, _) = reopen(&storage, &config(), true, 0);
@@ -278,7 +279,7 @@ fn truncation_also_truncates_the_transaction_index() {
 
 #[test]
 fn transaction_is_unstable_until_the_high_watermark_passes_its_marker() {
-    let (mut full_log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    let (mut full_log, _) = reopen(&disk_with_files(&golden_files()), &config(), true, 0);
     let all = batches(&mut full_log);
     let (_, mut log) = crate::common::create(*config());
     let transactional: Vec<_> = all
@@ -292,7 +293,7 @@ fn transaction_is_unstable_until_the_high_watermark_passes_its_marker() {
     };
     assert!(marker.header().attributes.is_control());
     for batch in &transactional {
-        log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
+        log.append_with_offsets(batch.bytes().clone(), wall_time(0)).expect("fits");
     }
     let open_at = Some(first.header().base_offset);
     let at_marker = marker.header().base_offset;

@@ -6,14 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::common::{
-    DIR, Log, apply_retention, at, client_batch, config, create, timestamped_batch,
+    DIR, Log, apply_retention, client_batch, config, create, timestamped_batch, wall_time,
 };
 use ottla_log::storage::{CrashMode, SimStorage};
-use ottla_log::{FsStorage, LogConfig, Problem, Remedy, Storage, StorageFile, Verified, verify};
+use ottla_log::{
+    FsStorage, LogConfig, Problem, Remedy, Storage, StorageFile, VerificationReport, verify,
+};
 use ottla_types::{LeaderEpoch, Offset};
 use proptest::prelude::*;
 
-fn verify_log(storage: &SimStorage) -> Verified {
+fn verify_log(storage: &SimStorage) -> VerificationReport {
     let mut throttle = |_| ControlFlow::Continue(());
     verify(storage, Path::new(DIR), &mut throttle).expect("reads")
 }
@@ -24,7 +26,8 @@ fn closed_log() -> (Arc<SimStorage>, Log) {
         create(LogConfig { segment_bytes: 400, index_interval_bytes: 100, ..config() });
     for round in 0..24 {
         let epoch = LeaderEpoch(u32::try_from(round / 9).expect("small"));
-        log.append(&timestamped_batch(&log, 10 + 3 * (round % 7)), epoch, at(50)).expect("appends");
+        log.append(&timestamped_batch(&log, 10 + 3 * (round % 7)), epoch, wall_time(50))
+            .expect("appends");
     }
     log.close().expect("closes");
     assert!(log.segment_count() > 3);
@@ -58,9 +61,9 @@ fn records_lost_below_the_recovery_point_are_not_a_torn_tail() {
     // The last batch is cut off at its start, or in its middle.
     for kept_bytes in [0, 20] {
         let (storage, mut log) = create(config());
-        log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(50)).expect("appends");
+        log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(50)).expect("appends");
         let first_batch = log.size_bytes();
-        log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(50)).expect("appends");
+        log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), wall_time(50)).expect("appends");
         let file = storage.open(&files(&storage, ".log")[0]).expect("opens");
         file.set_len(first_batch as u64 + kept_bytes).expect("truncates");
         let has_lost_records = |point| {
@@ -93,7 +96,7 @@ fn quarantining_from_any_offset_keeps_every_byte() {
     for offset in (0..=end.0).map(Offset) {
         let (storage, mut log) = closed_log();
         let before = total(&storage);
-        assert!(log.quarantine_from(offset, at(60)).expect("truncates") <= offset);
+        assert!(log.quarantine_from(offset, wall_time(60)).expect("truncates") <= offset);
         let storage = storage.crash(CrashMode::Nothing);
         assert_eq!(total(&storage), before, "from {offset}");
         assert_eq!(verify_log(&storage).lost_from(), None);
@@ -261,7 +264,8 @@ fn scrub_reads_inactive_segments_and_ignores_deleted_ones() {
     let (storage, mut log) = create(log_config);
     let fill = |log: &mut Log, count: usize| {
         for _ in 0..count {
-            log.append(&timestamped_batch(log, 10), LeaderEpoch(0), at(50)).expect("appends");
+            log.append(&timestamped_batch(log, 10), LeaderEpoch(0), wall_time(50))
+                .expect("appends");
         }
     };
     fill(&mut log, 3);
@@ -328,7 +332,8 @@ fn a_corrupt_base_offset_is_blamed_on_its_own_batch() {
     for (corrupt, bit) in (0..7_u64).flat_map(|batch| (0..40).map(move |bit| (batch, bit))) {
         let (storage, mut log) = create(config());
         for _ in 0..8 {
-            log.append(&client_batch(&log, &["v"]), LeaderEpoch(0), at(50)).expect("appends");
+            log.append(&client_batch(&log, &["v"]), LeaderEpoch(0), wall_time(50))
+                .expect("appends");
         }
         let file = storage.open(&files(&storage, ".log")[0]).expect("opens");
         let position = corrupt * log.size_bytes() as u64 / 8;
@@ -372,13 +377,13 @@ proptest! {
         for step in steps {
             match step {
                 Step::Append(millis) => {
-                    log.append(&timestamped_batch(&log, millis), LeaderEpoch(epoch), at(millis)).expect("appends");
+                    log.append(&timestamped_batch(&log, millis), LeaderEpoch(epoch), wall_time(millis)).expect("appends");
                 }
                 Step::Truncate(back) => {
                     let end = Offset(log.end_offset().0.saturating_sub(back));
                     log.truncate_to(end).expect("truncates");
                 }
-                Step::Roll => log.roll(at(300)).expect("rolls"),
+                Step::Roll => log.roll(wall_time(300)).expect("rolls"),
                 Step::NextEpoch => epoch += 1,
                 Step::Flush => drop(log.flush().expect("flushes")),
                 Step::Reopen(clean) => {

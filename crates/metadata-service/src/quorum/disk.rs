@@ -19,8 +19,8 @@ use ottla_metadata::features::{UnsupportedLevel, check_supported};
 use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
-    Committed, ControlError, ControlState, Disk, FileWrite, LogEnds, Now, OffsetAndEpoch, Persist,
-    SnapshotBuilder, SnapshotError, SnapshotId,
+    CommittedBatch, ControlError, ControlState, DiskContents, FileWrite, LogEnds, Now,
+    OffsetAndEpoch, PersistRequest, SnapshotBuilder, SnapshotError, SnapshotId,
 };
 use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
 use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
@@ -145,11 +145,11 @@ impl MetadataDisk {
         now: Now,
         trigger: SnapshotTrigger,
         retention: Retention,
-    ) -> Result<(Self, Disk), MetadataDiskError> {
+    ) -> Result<(Self, DiskContents), MetadataDiskError> {
         let space = Arc::new(MetadataSpace::new(root.path(), root.reserve().clone()));
         let (storage, root) = (root.storage().clone(), root.path());
         let directory = root.join(format!("{METADATA_TOPIC}-0"));
-        let mut disk = Disk {
+        let mut disk = DiskContents {
             state: read_small_file(&storage, &root.join(STATE_FILE))?,
             wal: read_small_file(&storage, &root.join(WAL_FILE))?,
             quorum_state: read_small_file(&storage, &directory.join(QUORUM_STATE_FILE))?,
@@ -174,12 +174,13 @@ impl MetadataDisk {
             config: Arc::new(config),
             now: now.wall,
         };
-        let log = space.attempt(|| MetadataLog::open(&storage, root, &start))?;
+        let log = space.write_using_reserve(|| MetadataLog::open(&storage, root, &start))?;
         let start = newest.map_or(Offset::ZERO, |id| id.end);
         if log.shared.lock().end_offset() < start {
             // The process crashed after fetching a snapshot but before truncating the log to its end offset.
-            space
-                .attempt(|| log.change(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?)))?;
+            space.write_using_reserve(|| {
+                log.modify(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?))
+            })?;
         }
         disk.log =
             replay(&mut log.shared.lock(), &mut image, &mut disk.control, &mut last_timestamp)?;
@@ -229,17 +230,17 @@ impl MetadataDisk {
     }
 
     /// Writes and fsyncs the state that the quorum needs to be durable.
-    pub(super) fn persist(&mut self, persist: &Persist) -> Result<(), MetadataDiskError> {
+    pub(super) fn persist(&mut self, persist: &PersistRequest) -> Result<(), MetadataDiskError> {
         for write in &persist.writes {
             match write {
-                FileWrite::State(bytes) => self.replace(&self.root.join(STATE_FILE), bytes)?,
+                FileWrite::State(bytes) => self.replace_file(&self.root.join(STATE_FILE), bytes)?,
                 FileWrite::QuorumState(bytes) => {
-                    self.replace(&self.directory.join(QUORUM_STATE_FILE), bytes)?;
+                    self.replace_file(&self.directory.join(QUORUM_STATE_FILE), bytes)?;
                 }
                 FileWrite::NewWal(bytes) => {
                     let path = self.root.join(WAL_FILE);
                     self.wal = None;
-                    self.replace(&path, bytes)?;
+                    self.replace_file(&path, bytes)?;
                 }
                 FileWrite::Wal(bytes) => self.append_wal(bytes)?,
             }
@@ -247,19 +248,20 @@ impl MetadataDisk {
         Ok(())
     }
 
-    fn replace(&self, path: &Path, bytes: &Bytes) -> Result<(), MetadataDiskError> {
+    fn replace_file(&self, path: &Path, bytes: &Bytes) -> Result<(), MetadataDiskError> {
         let replace = || self.storage.replace_small(path, bytes);
-        self.space.retry(|| replace().map_err(|source| io_error(path, source)))
+        self.space.retry_until_shortage_ends(|| replace().map_err(|source| io_error(path, source)))
     }
 
     fn append_wal(&mut self, bytes: &Bytes) -> Result<(), MetadataDiskError> {
         let path = self.root.join(WAL_FILE);
         if self.wal.is_none() {
-            self.wal = Some(self.space.retry(|| open_wal(&self.storage, &path))?);
+            self.wal =
+                Some(self.space.retry_until_shortage_ends(|| open_wal(&self.storage, &path))?);
         }
         let Some((file, end)) = &mut self.wal else { return Ok(()) };
         let failed = |source| io_error(&path, source);
-        self.space.retry(|| file.write_at(&[bytes], *end).map_err(failed))?;
+        self.space.retry_until_shortage_ends(|| file.write_at(&[bytes], *end).map_err(failed))?;
         // Never retry a failed fsync: the kernel may have dropped the dirty pages.
         file.sync().map_err(failed)?;
         *end += u64::try_from(bytes.len()).unwrap_or_default();
@@ -272,17 +274,17 @@ impl MetadataDisk {
         now: WallTime,
         mut change: impl FnMut(&mut FsLog) -> Result<T, MetadataDiskError>,
     ) -> Result<T, MetadataDiskError> {
-        self.space.retry(|| self.log.change(now, &mut change))
+        self.space.retry_until_shortage_ends(|| self.log.modify(now, &mut change))
     }
 
     fn load_snapshot(&self, id: SnapshotId) -> Result<snapshot::LoadedSnapshot, MetadataDiskError> {
-        self.space.retry(|| snapshot::load(&self.storage, &self.directory, id))
+        self.space.retry_until_shortage_ends(|| snapshot::load(&self.storage, &self.directory, id))
     }
 
     /// Appends a committed batch and applies it to the image.
     pub(super) fn append(
         &mut self,
-        committed: &Committed,
+        committed: &CommittedBatch,
         now: WallTime,
     ) -> Result<(), MetadataDiskError> {
         self.modify_log(now, |log| match log.end_offset() {
@@ -291,27 +293,27 @@ impl MetadataDisk {
             }
             end => Err(MetadataDiskError::Gap { end, base: committed.base }),
         })?;
-        let batch = parse(committed.batch.clone(), committed.base)?;
+        let batch = parse_batch(committed.batch.clone(), committed.base)?;
         apply_batch(&mut self.image, &batch)?;
         self.last_timestamp = batch.header().max_timestamp;
         let bytes = u64::try_from(committed.batch.len()).unwrap_or_default();
-        self.trigger.applied(bytes);
+        self.trigger.record_applied_bytes(bytes);
         Ok(())
     }
 
     /// Applies the control records of a batch to `control`.
-    pub fn observe(
+    pub fn apply_control_records(
         &self,
-        committed: &Committed,
+        committed: &CommittedBatch,
         control: &mut ControlState,
     ) -> Result<(), MetadataDiskError> {
-        control.observe(&parse(committed.batch.clone(), committed.base)?)?;
+        control.observe(&parse_batch(committed.batch.clone(), committed.base)?)?;
         Ok(())
     }
 
     /// Replaces `quorum-state`, Kafka's record of the last election.
     pub(super) fn write_quorum_state(&self, text: &Bytes) -> Result<(), MetadataDiskError> {
-        self.replace(&self.directory.join(QUORUM_STATE_FILE), text)
+        self.replace_file(&self.directory.join(QUORUM_STATE_FILE), text)
     }
 
     /// Truncates the log to where it diverges from the leader's log, in which `agreed.epoch` ends at `agreed.end`, and
@@ -357,7 +359,7 @@ impl MetadataDisk {
         self.modify_log(now, |log| Ok(log.flush()?)).map(drop)
     }
 
-    pub(super) fn snapshot_due(&self, now: MonoTime) -> bool {
+    pub(super) fn is_snapshot_due(&self, now: MonoTime) -> bool {
         self.next_snapshot_time <= now && self.trigger.is_due(now) && !self.image.in_transaction()
     }
 
@@ -375,17 +377,17 @@ impl MetadataDisk {
         let builder = SnapshotBuilder::new(id, now.wall, self.last_timestamp, control);
         // Flush first, so that the snapshot is not ahead of the log after a crash.
         self.log
-            .change(now.wall, |log| Ok(log.flush()?))
+            .modify(now.wall, |log| Ok(log.flush()?))
             .and_then(|_| snapshot::write(&self.storage, &self.directory, id, builder, &self.image))
             .inspect_err(|_| self.next_snapshot_time = now.mono.after(SNAPSHOT_BACKOFF))?;
         self.snapshot = Some(id);
         self.oldest_snapshot.get_or_insert(id);
-        self.trigger.written(now.mono);
+        self.trigger.record_snapshot(now.mono);
         Ok(Some(id))
     }
 
     /// Fully truncates the metadata log and restarts it at the snapshot's end offset.
-    pub(super) fn install(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
+    pub(super) fn install_snapshot(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
         let (loaded, now) = (self.load_snapshot(id)?, WallTime::default());
         self.modify_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
         self.image = loaded.image;
@@ -397,7 +399,8 @@ impl MetadataDisk {
 
     /// Syncs everything before a clean shutdown; returns whether that succeeded.
     pub(super) fn close(&mut self, now: WallTime) -> bool {
-        let closed = self.space.attempt(|| self.log.change(now, |log| Ok(log.close()?)));
+        let closed =
+            self.space.write_using_reserve(|| self.log.modify(now, |log| Ok(log.close()?)));
         let source = closed.as_ref().err().and_then(std::error::Error::source);
         if let Err(error) = &closed {
             tracing::error!(%error, source, "failed to close the metadata log");
@@ -452,7 +455,7 @@ fn replay(
     Ok(LogEnds { end, last_epoch: log.latest_epoch() })
 }
 
-fn parse(bytes: Bytes, at: Offset) -> Result<Batch, MetadataDiskError> {
+fn parse_batch(bytes: Bytes, at: Offset) -> Result<Batch, MetadataDiskError> {
     Batch::parse(bytes).map_err(|source| MetadataDiskError::Batch { at, source })
 }
 

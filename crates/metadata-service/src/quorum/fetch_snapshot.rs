@@ -58,7 +58,7 @@ pub(super) async fn fetch(
     let storage = Arc::new(FsStorage::default());
     let mut incoming = PartialSnapshot::create(&storage, directory, id)?;
     loop {
-        let request = request(node, id, epoch, incoming.position());
+        let request = build_request(node, id, epoch, incoming.position());
         let (size, bytes) = parse_response(connection.send(&request).await?)?;
         if bytes.is_empty() || size < incoming.position() {
             return Err(FetchError::Malformed);
@@ -73,11 +73,12 @@ pub(super) async fn fetch(
         }
     }
     let directory = directory.to_owned();
-    let accepted = tokio::task::spawn_blocking(move || incoming.accept(&storage, &directory));
+    let accepted =
+        tokio::task::spawn_blocking(move || incoming.validate_and_complete(&storage, &directory));
     Ok(accepted.await.map_err(|_| FetchError::Interrupted)??)
 }
 
-fn request(
+fn build_request(
     node: &NodeContext,
     id: SnapshotId,
     epoch: LeaderEpoch,

@@ -120,7 +120,7 @@ pub(crate) struct ControllerRequest {
 impl ControllerHandle {
     /// Sends a request to the controller, subject to the client's mutation quota if any. A node that is not the active
     /// controller responds with NOT_CONTROLLER.
-    pub async fn request(
+    pub async fn send_request(
         &self,
         request: Request,
         mutation_quota: Option<Arc<dyn MutationQuota>>,
@@ -143,7 +143,7 @@ impl ControllerHandle {
     }
 
     /// Replaces the controller's config validation rules.
-    pub fn set_rules(&self, rules: Box<dyn ConfigRules>) {
+    pub fn set_config_rules(&self, rules: Box<dyn ConfigRules>) {
         // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::SetConfigRules(rules));
     }
@@ -173,20 +173,20 @@ impl QuorumHandle {
     }
 
     /// Records an observer's fetch offset.
-    pub fn observer_fetched(&self, observer: ReplicaKey, end: Offset) {
+    pub fn record_observer_fetch(&self, observer: ReplicaKey, end: Offset) {
         // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::ObserverFetched(observer, end));
     }
 
     /// Passes a message from another controller to the quorum.
-    pub fn peer_message(&self, message: Bytes) {
+    pub fn deliver_peer_message(&self, message: Bytes) {
         self.metrics().channel.record_received(message.len());
         // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::PeerMessage(message));
     }
 
     /// Passes on a hello message from a controller that has no contact with a leader.
-    pub fn peer_hello(&self, message: Bytes) {
+    pub fn deliver_peer_hello(&self, message: Bytes) {
         let _ = self.commands.send(Command::Hello(message));
     }
 
@@ -209,7 +209,7 @@ impl QuorumHandle {
     }
 
     /// Disk space state of the metadata log directory.
-    pub fn space(&self) -> &Arc<MetadataSpace> {
+    pub fn disk_space(&self) -> &Arc<MetadataSpace> {
         &self.space
     }
 

@@ -146,7 +146,7 @@ impl MembershipTask {
             Some(entry) if dynamic && *entry == *self.local_voter => true,
             Some(_) if !dynamic && self.update_accepted_in_epoch == Some(status.epoch) => true,
             Some(_) => {
-                let request = self.update_request(status.epoch);
+                let request = self.build_update_voter_request(status.epoch);
                 let accepted = self.send_to_leader(&request, |response| response.error_code).await;
                 self.update_accepted_in_epoch = accepted.then_some(status.epoch);
                 accepted
@@ -188,7 +188,7 @@ impl MembershipTask {
         self.send_to_leader(&request, |response| response.error_code).await
     }
 
-    fn update_request(&self, epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
+    fn build_update_voter_request(&self, epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
         let (low, high) = self.local_voter.kraft_versions;
         let endpoints = self.local_voter.endpoints.iter();
         UpdateRaftVoterRequest {

@@ -13,10 +13,10 @@ use ottla_client::HostPort;
 use ottla_metadata::controller::{ApiError, Response, Stats as ControllerStats};
 use ottla_node_context::{ControllerView, NodeContext};
 use ottla_quorum::{
-    Committed, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch, QuorumState,
-    ReplicaKey, SnapshotId, Voter, VoterChangeError, VoterSet,
+    CommittedBatch, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch,
+    QuorumState, ReplicaKey, SnapshotId, Voter, VoterChangeError, VoterSet,
 };
-use ottla_types::{Blame, ErrorCode, LeaderEpoch, NodeId};
+use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, NodeId};
 use tokio::runtime::Handle;
 
 use super::fetch_snapshot::{self, FetchError};
@@ -111,7 +111,7 @@ impl ObserverDriver {
         while let Ok(command) = inbox.recv() {
             match command {
                 Command::Fetched(outcome) => self.handle_fetch_result(*outcome),
-                Command::SnapshotFetched(id, control) => self.install(id, control),
+                Command::SnapshotFetched(id, control) => self.install_snapshot(id, control),
                 Command::Request(queued) => {
                     let rejected = ApiError::from(ErrorCode::NotController);
                     // The client may have disconnected.
@@ -139,8 +139,8 @@ impl ObserverDriver {
 
     /// Sends the next Fetch after a delay; the response arrives as a command.
     fn send_fetch(&self, delay: Duration) {
-        let address = self.address();
-        let (position, replica_key) = (self.observer.fetch(), self.args.replica_key);
+        let address = self.controller_address();
+        let (position, replica_key) = (self.observer.fetch_position(), self.args.replica_key);
         let (fetcher, commands) = (self.fetcher.clone(), self.command_sender.clone());
         self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
@@ -153,7 +153,7 @@ impl ObserverDriver {
         });
     }
 
-    fn address(&self) -> Option<HostPort> {
+    fn controller_address(&self) -> Option<HostPort> {
         let ObserverArgs { node, controllers, .. } = &self.args;
         match self.observer.target() {
             FetchTarget::Leader(leader) => controllers.remote_address(node, leader),
@@ -190,8 +190,10 @@ impl ObserverDriver {
             Ok(ObserverAction::Snapshot { from, id }) => self.fetch_snapshot(from, id),
             Ok(ObserverAction::Truncate(agreed)) => self.truncate(agreed),
             Err(error) => match error.blame() {
-                Blame::Client => self.try_another_controller(&error),
-                Blame::Operator | Blame::Disk | Blame::Bug => self.fail_fatally(&error.to_string()),
+                ErrorOrigin::Client => self.try_another_controller(&error),
+                ErrorOrigin::Operator | ErrorOrigin::Disk | ErrorOrigin::Bug => {
+                    self.fail_fatally(&error.to_string())
+                }
             },
         }
     }
@@ -202,7 +204,7 @@ impl ObserverDriver {
         } else {
             tracing::warn!(%error, "metadata fetch failed; trying other controllers");
         }
-        self.observer.failed();
+        self.observer.on_fetch_failed();
         self.send_fetch(BACKOFF);
     }
 
@@ -211,7 +213,7 @@ impl ObserverDriver {
         self.args.node.report_fatal(reason.to_owned());
     }
 
-    fn append(&mut self, batches: &[Committed]) {
+    fn append(&mut self, batches: &[CommittedBatch]) {
         let Some(last) = batches.last() else { return };
         let args = &mut self.args;
         for batch in batches {
@@ -220,14 +222,14 @@ impl ObserverDriver {
             if batch.control {
                 exit_on_error(
                     "applying a control batch",
-                    args.disk.observe(batch, &mut args.control),
+                    args.disk.apply_control_records(batch, &mut args.control),
                 );
             }
         }
         self.publish_image();
         self.args.controllers.set_committed(last.end);
         let args = &mut self.args;
-        if args.disk.snapshot_due(args.node.clock.now()) {
+        if args.disk.is_snapshot_due(args.node.clock.now()) {
             let _ = write_snapshot(&mut args.disk, args.node.clock.mono_and_wall(), &args.control);
         }
     }
@@ -250,12 +252,12 @@ impl ObserverDriver {
         });
     }
 
-    fn install(&mut self, id: SnapshotId, control: Option<ControlState>) {
+    fn install_snapshot(&mut self, id: SnapshotId, control: Option<ControlState>) {
         let Some(control) = control else {
-            self.observer.failed();
+            self.observer.on_fetch_failed();
             return self.send_fetch(BACKOFF);
         };
-        exit_on_error("installing a metadata snapshot", self.args.disk.install(id));
+        exit_on_error("installing a metadata snapshot", self.args.disk.install_snapshot(id));
         tracing::info!(%id, "installed a metadata snapshot from the controllers");
         self.args.control = control;
         self.resume_fetching();

@@ -57,13 +57,13 @@ impl VoterChanges {
     }
 
     /// Starts tracking a change that the quorum has accepted; its outcome is sent to `responder`.
-    fn begin(&mut self, responder: VoterChangeResponder, until_committed: bool) {
+    fn track_change(&mut self, responder: VoterChangeResponder, until_committed: bool) {
         (self.pending, self.until_committed, self.in_progress) =
             (Some(responder), until_committed, true);
     }
 
     /// Called when the change has been appended to this leader's log.
-    pub(super) fn appended(&mut self) {
+    pub(super) fn on_appended(&mut self) {
         if !self.until_committed
             && let Some(responder) = self.pending.take()
         {
@@ -72,7 +72,7 @@ impl VoterChanges {
     }
 
     /// Called when the change has committed or failed.
-    pub(super) fn done(&mut self, outcome: Result<(), Refused>) {
+    pub(super) fn finish_change(&mut self, outcome: Result<(), Refused>) {
         match &outcome {
             Ok(()) => tracing::info!("voter change committed"),
             Err(error) => tracing::warn!(%error, "voter change failed"),
@@ -99,7 +99,7 @@ impl QuorumDriver {
         let until_committed = !matches!(request, VoterRequest::Add { until_committed: false, .. });
         let outcome = match self.change_voters(request) {
             Ok(true) => {
-                return self.voter_changes.begin(responder, until_committed);
+                return self.voter_changes.track_change(responder, until_committed);
             }
             Ok(false) => Ok(()),
             Err(error) => Err(error),
@@ -128,7 +128,7 @@ impl QuorumDriver {
                 VoterChange::Update(voter)
             }
             VoterRequest::Upgrade { validate_only } => {
-                let voters = self.described_voters()?;
+                let voters = self.static_voters_with_details()?;
                 if validate_only {
                     return Ok(false);
                 }
@@ -142,7 +142,7 @@ impl QuorumDriver {
 
     /// The static voters with their directory ids, endpoints and supported versions, as a dynamic quorum needs them.
     /// Fails with `NotFound` for a voter that has not sent its description yet.
-    fn described_voters(&self) -> Result<VoterSet, Refused> {
+    fn static_voters_with_details(&self) -> Result<VoterSet, Refused> {
         let local = self.quorum.own_voter();
         let voter = |key: ReplicaKey| {
             let described = self.voter_changes.descriptions.get(&key.node);
@@ -162,11 +162,11 @@ mod tests {
     fn change_is_in_progress_until_committed() {
         let mut changes = VoterChanges::default();
         let (responder, mut outcome) = oneshot::channel();
-        changes.begin(responder, false);
-        changes.appended();
+        changes.track_change(responder, false);
+        changes.on_appended();
         assert_eq!(outcome.try_recv(), Ok(Ok(())), "the client does not wait for the commit");
         assert!(changes.is_in_progress());
-        changes.done(Ok(()));
+        changes.finish_change(Ok(()));
         assert!(!changes.is_in_progress());
     }
 }

@@ -78,7 +78,7 @@ impl Bootstrap {
     /// Adds the user from an `--add-scram` argument. `salt` must be random; it is used if the argument has a password
     /// but no salt.
     pub fn add_scram(&mut self, argument: &str, salt: [u8; 16]) -> Result<(), ScramArgumentError> {
-        if !self.metadata_version().scram() {
+        if !self.metadata_version().supports_scram() {
             return Err(ScramArgumentError::OldVersion);
         }
         self.push(parse(argument, salt)?);
@@ -155,7 +155,9 @@ mod tests {
 
     const SALT: [u8; 16] = [7; 16];
 
-    fn add_scram_record(argument: &str) -> Result<UserScramCredentialRecord, ScramArgumentError> {
+    fn record_for_argument(
+        argument: &str,
+    ) -> Result<UserScramCredentialRecord, ScramArgumentError> {
         let mut bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).unwrap();
         bootstrap.add_scram(argument, SALT)?;
         let last = bootstrap.records().pop().unwrap();
@@ -170,13 +172,13 @@ mod tests {
     fn accepts_salted_password() {
         let argument =
             r#"SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#;
-        let record = add_scram_record(argument).unwrap();
+        let record = record_for_argument(argument).unwrap();
         assert_eq!((record.name.as_str(), record.mechanism, record.iterations), ("alice", 2, 8192));
         assert_eq!(&record.salt[..], b"7q");
         assert_eq!(&record.stored_key[..4], [113, 118, 0xa3, 73]);
         assert_eq!(&record.server_key[..4], [76, 97, 124, 14]);
         assert_eq!(
-            add_scram_record(&argument.replace('"', "").replace("N3E=", "N3E")).unwrap(),
+            record_for_argument(&argument.replace('"', "").replace("N3E=", "N3E")).unwrap(),
             record
         );
     }
@@ -184,12 +186,12 @@ mod tests {
     #[test]
     fn salts_plain_password() {
         let record =
-            add_scram_record(" SCRAM-SHA-256=[name=alice,password=alice-secret] ").unwrap();
+            record_for_argument(" SCRAM-SHA-256=[name=alice,password=alice-secret] ").unwrap();
         assert_eq!((record.mechanism, record.iterations), (1, 4096));
         assert_eq!(&record.salt[..], SALT);
         // A salt that Kafka 4.3.1 generated, and the first bytes of the keys that it wrote.
         let salt = "MTd3YjA4MjJwb3ZtNGE1aGlwemhleWJpbnI=";
-        let record = add_scram_record(&format!(
+        let record = record_for_argument(&format!(
             "SCRAM-SHA-256=[name=alice,salt={salt},password=alice-secret,]"
         ));
         let record = record.unwrap();
@@ -217,7 +219,7 @@ mod tests {
             ("SCRAM-SHA-512=[name=a,iterations=16385,password=hunter2]", "must be <= 16384"),
             ("SCRAM-SHA-512=[name=a,password=]", "is empty"),
         ] {
-            let text = add_scram_record(argument).unwrap_err().to_string();
+            let text = record_for_argument(argument).unwrap_err().to_string();
             assert!(text.contains(expected) && !text.contains("hunter2"), "{argument}: {text}");
         }
         let old = MetadataVersion::parse("3.4");

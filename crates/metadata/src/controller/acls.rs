@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use ottla_types::{ErrorCode, Uuid};
 
-use super::op::{Op, RECORDS_MAX};
+use super::op::{ControllerOperation, RECORDS_MAX};
 use super::request::{ApiError, Outcome, Response};
 use crate::generated::RemoveAccessControlEntryRecord;
 use crate::image::security::codes::{self, ANY};
 use crate::image::{Acl, AclFilter};
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// CreateAcls: creates each valid ACL that does not exist yet.
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Response {
         let results = acls.into_iter().map(|acl| {
@@ -22,7 +22,7 @@ impl Op<'_> {
             let acl = Arc::new(acl);
             if !self.image.has_acl(&acl) {
                 let id = self.new_acl_id();
-                self.add(acl.to_record(id));
+                self.push_v0(acl.to_record(id));
             }
             Ok(())
         });
@@ -53,7 +53,7 @@ impl Op<'_> {
                     let text = format!(
                         "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
                     );
-                    return Err(invalid(text));
+                    return Err(invalid_request_error(text));
                 }
                 matched_ids.insert(*id);
                 deleted.push(Arc::clone(acl));
@@ -61,13 +61,13 @@ impl Op<'_> {
             results.push(Ok(deleted));
         }
         for id in matched_ids {
-            self.add(RemoveAccessControlEntryRecord { id });
+            self.push_v0(RemoveAccessControlEntryRecord { id });
         }
         Ok(Response::AclsDeleted(results))
     }
 }
 
-fn invalid(text: impl Into<String>) -> ApiError {
+fn invalid_request_error(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
@@ -75,24 +75,30 @@ fn check_acl(acl: &Acl) -> Outcome {
     // The name that Kafka's error message uses for an invalid code. ANY is valid only in filters.
     let name = |code: i8| if code == ANY { "ANY" } else { "UNKNOWN" };
     if !codes::RESOURCE_TYPES.contains(&acl.resource_type) {
-        return Err(invalid(format!("Invalid resourceType {}", name(acl.resource_type))));
+        return Err(invalid_request_error(format!(
+            "Invalid resourceType {}",
+            name(acl.resource_type)
+        )));
     }
     if ![codes::LITERAL, codes::PREFIXED].contains(&acl.pattern_type) {
         let is_match = acl.pattern_type == codes::MATCH;
         let name = if is_match { "MATCH" } else { name(acl.pattern_type) };
-        return Err(invalid(format!("Invalid patternType {name}")));
+        return Err(invalid_request_error(format!("Invalid patternType {name}")));
     }
     if !codes::OPERATIONS.contains(&acl.operation) {
-        return Err(invalid(format!("Invalid operation {}", name(acl.operation))));
+        return Err(invalid_request_error(format!("Invalid operation {}", name(acl.operation))));
     }
     if !codes::PERMISSION_TYPES.contains(&acl.permission_type) {
-        return Err(invalid(format!("Invalid permissionType {}", name(acl.permission_type))));
+        return Err(invalid_request_error(format!(
+            "Invalid permissionType {}",
+            name(acl.permission_type)
+        )));
     }
     if acl.resource_name.is_empty() {
-        return Err(invalid("Resource name should not be empty"));
+        return Err(invalid_request_error("Resource name should not be empty"));
     }
     if !acl.principal.contains(':') {
-        return Err(invalid(format!(
+        return Err(invalid_request_error(format!(
             "Could not parse principal from `{}` (no colon is present separating the principal \
              type from the principal name)",
             acl.principal
@@ -106,12 +112,12 @@ fn check_filter(filter: &AclFilter) -> Outcome {
     if !is_known(codes::RESOURCE_TYPES, filter.resource_type)
         || !is_known(codes::MATCH..=codes::PREFIXED, filter.pattern_type)
     {
-        return Err(invalid("Unknown patternFilter."));
+        return Err(invalid_request_error("Unknown patternFilter."));
     }
     if !is_known(codes::OPERATIONS, filter.operation)
         || !is_known(codes::PERMISSION_TYPES, filter.permission_type)
     {
-        return Err(invalid("Unknown entryFilter."));
+        return Err(invalid_request_error("Unknown entryFilter."));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
-use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
-use super::op::Op;
+use super::op::ControllerOperation;
+use super::partition_change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::request::{
     ApiError, Heartbeat, HeartbeatReply, RegisterBroker, RegisterController, Response,
 };
@@ -28,7 +28,7 @@ pub(super) enum BrokerEvent {
     Unfenced(NodeId),
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// BrokerRegistration.
     pub(super) fn register_broker(
         &mut self,
@@ -58,7 +58,7 @@ impl Op<'_> {
             let text = "Controller does not support registering ZK brokers.";
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
         }
-        if self.version.directories() {
+        if self.version.supports_directory_assignment() {
             self.check_directories(node, &request.log_dirs)?;
         }
         self.check_registered_features(&request)?;
@@ -74,7 +74,7 @@ impl Op<'_> {
             _ => BrokerEpoch(self.base_offset.0),
         };
         let mut directories = request.log_dirs;
-        if !self.version.directories() {
+        if !self.version.supports_directory_assignment() {
             directories.clear();
         }
         let registration = BrokerRegistration {
@@ -93,7 +93,7 @@ impl Op<'_> {
             cordoned: None,
         };
         if !same_incarnation {
-            self.sessions.restart(node, registration.fenced);
+            self.sessions.reset_for_new_incarnation(node, registration.fenced);
         }
         self.push(registration.to_record(self.version));
         Ok(Response::BrokerRegistered(epoch))
@@ -160,12 +160,12 @@ impl Op<'_> {
     /// Removes a broker from all leaderships and ISRs because a new incarnation has registered with its id. After an
     /// unclean shutdown, also removes it from all ELRs.
     fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool) {
-        let in_isr = self.image.indexes().in_isr(node);
+        let in_isr = self.image.indexes().partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {
             self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
             return;
         }
-        let in_elr = self.image.indexes().in_elr(node);
+        let in_elr = self.image.indexes().partitions_with_elr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_isr);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
     }
@@ -175,7 +175,7 @@ impl Op<'_> {
         &mut self,
         request: RegisterController,
     ) -> Result<Response, ApiError> {
-        if !self.version.controller_registration() {
+        if !self.version.supports_controller_registration() {
             let text =
                 "The current MetadataVersion is too old to support controller registrations.";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
@@ -211,11 +211,11 @@ impl Op<'_> {
                 }
             }
         }
-        self.sessions.touch(node, next.is_fenced(), request.metadata_offset);
-        if self.version.directories() {
+        self.sessions.record_heartbeat(node, next.is_fenced(), request.metadata_offset);
+        if self.version.supports_directory_assignment() {
             self.handle_failed_directories(node, request.epoch, &request.offline_dirs);
         }
-        if self.version.cordoned_directories()
+        if self.version.supports_cordoned_directories()
             && let Some(cordoned) = &request.cordoned_dirs
         {
             self.handle_cordoned_directories(node, request.epoch, cordoned);
@@ -242,11 +242,11 @@ impl Op<'_> {
             let text = format!("Broker ID {node} is not currently registered");
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
         };
-        let in_isr = self.image.indexes().in_isr(node);
+        let in_isr = self.image.indexes().partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
-        let in_elr = self.image.indexes().in_elr(node);
+        let in_elr = self.image.indexes().partitions_with_elr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_elr);
-        self.add(UnregisterBrokerRecord {
+        self.push_v0(UnregisterBrokerRecord {
             broker_id: node.to_wire(),
             broker_epoch: broker.epoch.to_wire(),
         });
@@ -256,7 +256,7 @@ impl Op<'_> {
     /// Fences a broker and removes it from all leaderships and ISRs.
     pub(super) fn fence(&mut self, node: NodeId) {
         let Some(epoch) = self.image.broker(node).map(|broker| broker.epoch) else { return };
-        let in_isr = self.image.indexes().in_isr(node);
+        let in_isr = self.image.indexes().partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
         self.change_registration(node, epoch, 0, |record| record.fenced = 1);
         assert!(
@@ -275,7 +275,7 @@ impl Op<'_> {
         if !self.image.broker(node).is_some_and(|broker| broker.in_controlled_shutdown) {
             self.change_registration(node, epoch, 1, |record| record.in_controlled_shutdown = 1);
         }
-        let in_isr = self.image.indexes().in_isr(node);
+        let in_isr = self.image.indexes().partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
     }
 
@@ -291,8 +291,8 @@ impl Op<'_> {
         if failed.is_empty() {
             return;
         }
-        let mut affected = self.image.indexes().in_isr(node);
-        affected.extend(self.image.indexes().in_elr(node));
+        let mut affected = self.image.indexes().partitions_with_isr_member(node);
+        affected.extend(self.image.indexes().partitions_with_elr_member(node));
         affected.retain(|(topic, partition)| {
             let topic = self.image.topic_by_id(*topic);
             let state = topic.and_then(|topic| topic.partitions.get(partition));

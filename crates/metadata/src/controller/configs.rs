@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{ErrorCode, NodeId, TopicName};
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{AlterConfigs, ApiError, ConfigOp, Outcome, ReplaceConfigs, Response};
 use crate::generated::{ClearElrRecord, ConfigRecord, MetadataRecord};
 use crate::image::{ConfigKind, ConfigResource};
@@ -17,7 +17,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 const CORDONED: &str = "cordoned.log.dirs";
 const VALUE_LEN_MAX: usize = 32_767;
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// IncrementalAlterConfigs.
     pub(super) fn alter_configs(&mut self, request: &AlterConfigs) -> Result<Response, ApiError> {
         let names = request.resources.iter().map(|(resource, _)| resource);
@@ -120,7 +120,13 @@ impl Op<'_> {
                 ConfigOp::Append(value) | ConfigOp::Subtract(value) => {
                     let appends = matches!(op, ConfigOp::Append(_));
                     let value = value.as_deref().unwrap_or_default();
-                    Some(self.alter_list(resource, name, old.as_deref(), value, appends)?)
+                    Some(self.append_or_subtract_list(
+                        resource,
+                        name,
+                        old.as_deref(),
+                        value,
+                        appends,
+                    )?)
                 }
             };
             if old != new || resource.kind == ConfigKind::Broker {
@@ -135,7 +141,7 @@ impl Op<'_> {
         Ok(records)
     }
 
-    fn alter_list(
+    fn append_or_subtract_list(
         &self,
         resource: &ConfigResource,
         name: &str,
@@ -203,7 +209,7 @@ impl Op<'_> {
         }
         check_name(resource)?;
         self.rules.validate(resource, &merged, &old).map_err(map_error)?;
-        if newly_created { Ok(()) } else { self.check_exists(resource) }
+        if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 
     /// Returns why a change to a broker's `min.insync.replicas` or `cordoned.log.dirs` is not allowed, if it is not.
@@ -229,7 +235,7 @@ impl Op<'_> {
         if name != CORDONED {
             return None;
         }
-        if !self.version.cordoned_directories() {
+        if !self.version.supports_cordoned_directories() {
             return Some(format!(
                 "The {CORDONED} configuration value cannot be set because it requires \
                  metadata.version >= 4.3-IV0"
@@ -247,7 +253,7 @@ impl Op<'_> {
         })
     }
 
-    fn check_exists(&self, resource: &ConfigResource) -> Outcome {
+    fn check_resource_exists(&self, resource: &ConfigResource) -> Outcome {
         match resource.kind {
             ConfigKind::Topic if self.image.topic(&resource.name).is_none() => {
                 let text = format!("The topic '{}' does not exist.", resource.name);
@@ -270,7 +276,7 @@ impl Op<'_> {
 
     /// Sets the configs that ELR requires: min.insync.replicas must have a cluster-wide default and no per-broker
     /// override.
-    pub(super) fn prepare_elr(&mut self) {
+    pub(super) fn set_elr_required_configs(&mut self) {
         let set = |name: &str, value: Option<String>| {
             Record::new(ConfigRecord {
                 resource_type: ConfigKind::Broker.code(),

@@ -11,12 +11,12 @@ use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset,
 
 use super::ControllerConfig;
 use super::dispatch::{SplitPolicy, split_policy};
-use super::op::{Op, RECORDS_MAX};
+use super::op::{ControllerOperation, RECORDS_MAX};
 use super::quotas::Allowance;
-use super::recovery::{Recoveries, ReplicaLog};
+use super::recovery::{ReplicaLog, UncleanRecoveries};
 use super::request::{ApiError, ConfigRules, Request, Response, Token};
 use super::rng::Rng;
-use super::session::Sessions;
+use super::session::BrokerSessions;
 use crate::bootstrap::Bootstrap;
 use crate::features::{Feature, MetadataVersion};
 use crate::generated::{
@@ -111,8 +111,8 @@ struct ActiveState {
     full_batches: VecDeque<Proposal>,
     batch: Batch,
     waiting: VecDeque<PendingResponse>,
-    sessions: Sessions,
-    recoveries: Recoveries,
+    sessions: BrokerSessions,
+    recoveries: UncleanRecoveries,
     kraft_version: i16,
     next_idle_record: Option<MonoTime>,
     next_balance: Option<MonoTime>,
@@ -212,7 +212,7 @@ impl Controller {
         assert!(self.active.is_none(), "the controller is already active");
         let Activation { epoch, image, next_offset, bootstrap, kraft_version, dead } = activation;
         assert!(image.end() <= next_offset, "the image is ahead of the log end offset");
-        let mut sessions = Sessions::new(self.config.session_timeout);
+        let mut sessions = BrokerSessions::new(self.config.session_timeout);
         for broker in image.brokers().values() {
             sessions.register(broker.id, broker.fenced);
             if !broker.fenced {
@@ -228,7 +228,7 @@ impl Controller {
             batch: Batch::default(),
             waiting: VecDeque::new(),
             sessions,
-            recoveries: Recoveries::default(),
+            recoveries: UncleanRecoveries::default(),
             kraft_version,
             next_idle_record: self.config.idle_interval.map(|wait| now.after(wait)),
             next_balance: self.config.balance_interval.map(|wait| now.after(wait)),
@@ -236,7 +236,7 @@ impl Controller {
             next_token_check: self.config.token_check_interval().map(|wait| now.after(wait)),
         });
         let version = bootstrap.metadata_version();
-        let done = self.run(now, version, SplitPolicy::Never, |op| {
+        let done = self.run_operation(now, version, SplitPolicy::Never, |op| {
             op.write_activation_records(&bootstrap);
             Ok(Response::Done)
         });
@@ -248,7 +248,7 @@ impl Controller {
     pub fn resign(&mut self) {
         let Some(active) = self.active.take() else { return };
         for waiting in active.waiting {
-            let response = Response::Refused(not_controller());
+            let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token: waiting.token, response });
         }
     }
@@ -269,7 +269,7 @@ impl Controller {
         self.last_token += 1;
         let token = Token(self.last_token);
         let Some(active) = &mut self.active else {
-            let response = Response::Refused(not_controller());
+            let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token, response });
             return token;
         };
@@ -277,7 +277,7 @@ impl Controller {
             active.sessions.renew(heartbeat.node, heartbeat.epoch, now);
         }
         let split = split_policy(&request);
-        let response = self.run(now, MetadataVersion::LATEST, split, |op| {
+        let response = self.run_operation(now, MetadataVersion::LATEST, split, |op| {
             op.allowance = *allowance;
             let response = op.dispatch(request);
             *allowance = op.allowance;
@@ -319,11 +319,17 @@ impl Controller {
     }
 
     /// Marks everything below `end` as committed.
-    pub fn committed(&mut self, end: Offset) {
+    pub fn mark_committed(&mut self, end: Offset) {
         let Some(active) = &mut self.active else { return };
         assert!(end <= active.next_offset, "the committed offset is beyond the next offset");
         active.committed = active.committed.max(end);
         self.release_responses();
+    }
+
+    /// Deprecated alias of [`Self::mark_committed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `mark_committed`")]
+    pub fn committed(&mut self, end: Offset) {
+        self.mark_committed(end)
     }
 
     /// When [`Self::handle_timeout`] must be called next, if ever.
@@ -346,13 +352,13 @@ impl Controller {
             let registered = active.image.broker(node);
             if registered.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
                 self.expired_sessions += 1;
-                self.run_internal(now, |op| op.fence(node));
+                self.run_internal_operation(now, |op| op.fence(node));
             }
         }
         let Some(active) = &mut self.active else { return };
         if active.next_unclean_election <= now {
             active.recoveries.prune(&active.image);
-            let more = self.run_internal(now, |op| op.elect_unclean_leaders());
+            let more = self.run_internal_operation(now, |op| op.elect_unclean_leaders());
             let wait = if more { MORE_WORK_DELAY } else { self.config.unclean_interval };
             if let Some(active) = &mut self.active {
                 active.next_unclean_election = now.after(wait);
@@ -360,7 +366,7 @@ impl Controller {
         }
         let Some(active) = &mut self.active else { return };
         if active.next_balance.is_some_and(|at| at <= now) {
-            let more = self.run_internal(now, |op| op.balance_leaders());
+            let more = self.run_internal_operation(now, |op| op.balance_leaders());
             let wait = if more { Some(MORE_WORK_DELAY) } else { self.config.balance_interval };
             if let Some(active) = &mut self.active {
                 active.next_balance = wait.map(|wait| now.after(wait));
@@ -368,7 +374,7 @@ impl Controller {
         }
         let Some(active) = &mut self.active else { return };
         if active.next_token_check.is_some_and(|at| at <= now) {
-            let more = self.run_internal(now, |op| op.remove_expired_tokens());
+            let more = self.run_internal_operation(now, |op| op.remove_expired_tokens());
             let wait =
                 if more { Some(MORE_WORK_DELAY) } else { self.config.token_check_interval() };
             if let Some(active) = &mut self.active {
@@ -380,7 +386,7 @@ impl Controller {
             true if self.idle_records_paused => {
                 active.next_idle_record = self.config.idle_interval.map(|wait| now.after(wait));
             }
-            true => self.run_internal(now, |op| op.add(NoOpRecord {})),
+            true => self.run_internal_operation(now, |op| op.push_v0(NoOpRecord {})),
             false => {}
         }
     }
@@ -412,13 +418,13 @@ impl Controller {
     }
 
     /// Runs an internal operation, which may be split across batches and cannot fail.
-    fn run_internal<T: Default>(
+    fn run_internal_operation<T: Default>(
         &mut self,
         now: MonoTime,
-        operation: impl FnOnce(&mut Op<'_>) -> T,
+        operation: impl FnOnce(&mut ControllerOperation<'_>) -> T,
     ) -> T {
         let mut result = T::default();
-        let done = self.run(now, MetadataVersion::LATEST, SplitPolicy::Allowed, |op| {
+        let done = self.run_operation(now, MetadataVersion::LATEST, SplitPolicy::Allowed, |op| {
             result = operation(op);
             Ok(Response::Done)
         });
@@ -427,15 +433,15 @@ impl Controller {
     }
 
     /// Runs one operation on the uncommitted image, and adds its records to the next batch.
-    fn run(
+    fn run_operation(
         &mut self,
         now: MonoTime,
         fallback_version: MetadataVersion,
         split: SplitPolicy,
-        operation: impl FnOnce(&mut Op<'_>) -> Result<Response, ApiError>,
+        operation: impl FnOnce(&mut ControllerOperation<'_>) -> Result<Response, ApiError>,
     ) -> Result<Response, ApiError> {
         let active = self.active.as_mut().expect("only the active controller runs operations");
-        let mut op = Op {
+        let mut op = ControllerOperation {
             image: active.image.clone(),
             records: Vec::new(),
             base_offset: active.next_offset,
@@ -453,7 +459,7 @@ impl Controller {
             inherited_configs: RefCell::default(),
         };
         let response = operation(&mut op)?;
-        let Op { image, records, version, .. } = op;
+        let ControllerOperation { image, records, version, .. } = op;
         if records.is_empty() {
             return Ok(response);
         }
@@ -464,7 +470,7 @@ impl Controller {
         let bytes: usize = values.iter().map(Bytes::len).sum();
         if split != SplitPolicy::Allowed && (values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX)
         {
-            if split == SplitPolicy::Never || !version.transactions() {
+            if split == SplitPolicy::Never || !version.supports_transactions() {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));
             }
@@ -531,17 +537,17 @@ impl Batch {
     }
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     fn write_activation_records(&mut self, bootstrap: &Bootstrap) {
         if self.image.in_transaction() {
-            self.add(AbortTransactionRecord { reason: Some("Controller failover".into()) });
+            self.push_v0(AbortTransactionRecord { reason: Some("Controller failover".into()) });
         }
         if self.image.metadata_version().is_some() {
             return;
         }
-        let transactional = self.version.transactions();
+        let transactional = self.version.supports_transactions();
         if transactional {
-            self.add(BeginTransactionRecord { name: Some("Bootstrap records".into()) });
+            self.push_v0(BeginTransactionRecord { name: Some("Bootstrap records".into()) });
         }
         for record in bootstrap.records() {
             self.push(record);
@@ -556,7 +562,7 @@ impl Op<'_> {
             }));
         }
         if transactional {
-            self.add(EndTransactionRecord {});
+            self.push_v0(EndTransactionRecord {});
         }
     }
 }
@@ -572,6 +578,6 @@ fn encode(record: &Record) -> Result<Bytes, ApiError> {
     record.encode().map_err(error)
 }
 
-fn not_controller() -> ApiError {
+fn not_controller_error() -> ApiError {
     ApiError::new(ErrorCode::NotController, "No controller appears to be active.")
 }

@@ -1,6 +1,6 @@
 //! Dispatches each request to its handler, and decides whether its records may be split.
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{ApiError, Request, Response};
 
 /// Whether an operation's records may be split across batches.
@@ -14,7 +14,7 @@ pub(super) enum SplitPolicy {
     Allowed,
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     pub(super) fn dispatch(&mut self, request: Request) -> Result<Response, ApiError> {
         match request {
             Request::RegisterBroker(request) => self.register_broker(request),
@@ -30,7 +30,7 @@ impl Op<'_> {
             Request::ListReassignments(requested) => {
                 Ok(self.list_reassignments(requested.as_deref()))
             }
-            Request::AssignReplicasToDirs(request) => self.assign_replicas(&request),
+            Request::AssignReplicasToDirs(request) => self.assign_replicas_to_dirs(&request),
             Request::AlterConfigs(request) => self.alter_configs(&request),
             Request::ReplaceConfigs(request) => self.replace_configs(&request),
             Request::AlterQuotas(request) => self.alter_quotas(&request),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ottla_types::{ErrorCode, NodeId};
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{ApiError, Outcome, Response, UpdateFeatures};
 use crate::features::{Feature, METADATA_VERSION, MetadataVersion, VersionRange};
 use crate::generated::FeatureLevelRecord;
@@ -16,7 +16,7 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// UpdateFeatures: applies all updates or none.
     pub(super) fn update_features(
         &mut self,
@@ -44,11 +44,11 @@ impl Op<'_> {
         if !request.validate_only {
             let elr = Feature::EligibleLeaderReplicas.name();
             if updates.get(elr).is_some_and(|(level, _)| *level > 0) {
-                self.prepare_elr();
+                self.set_elr_required_configs();
             }
             for (name, (level, _)) in updates {
                 if name != Feature::Kraft.name() {
-                    self.add(FeatureLevelRecord { name: name.into(), feature_level: level });
+                    self.push_v0(FeatureLevelRecord { name: name.into(), feature_level: level });
                 }
             }
         }
@@ -159,7 +159,7 @@ impl Op<'_> {
     /// Returns an error message if a voter of a static quorum has not registered, so that its supported features are
     /// unknown. The check is skipped before 3.7-IV0, when controllers could not register.
     fn unregistered_voter_reason(&self) -> Option<String> {
-        if !self.version.controller_registration() || self.kraft_version > 0 {
+        if !self.version.supports_controller_registration() || self.kraft_version > 0 {
             return None;
         }
         let is_registered =

@@ -7,12 +7,12 @@
 
 mod acls;
 mod brokers;
-mod change;
 mod configs;
 mod core;
 mod dispatch;
 mod features;
 mod op;
+mod partition_change;
 mod partitions;
 mod placement;
 mod quotas;

@@ -13,10 +13,10 @@ use ottla_types::{
 
 use super::ControllerConfig;
 use super::quotas::Allowance;
-use super::recovery::Recoveries;
+use super::recovery::UncleanRecoveries;
 use super::request::{ApiError, ConfigRules, TopicLayers};
 use super::rng::Rng;
-use super::session::Sessions;
+use super::session::BrokerSessions;
 use crate::features::MetadataVersion;
 use crate::generated::MetadataRecord;
 use crate::image::{BrokerRegistration, ClusterImage, ConfigResource, PartitionState};
@@ -25,7 +25,7 @@ use crate::record::Record;
 /// Maximum number of records in one batch, and therefore in an operation that must not be split.
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-pub(super) struct Op<'a> {
+pub(super) struct ControllerOperation<'a> {
     pub(super) image: ClusterImage,
     pub(super) records: Vec<Record>,
     /// Offset of the operation's first record.
@@ -35,8 +35,8 @@ pub(super) struct Op<'a> {
     pub(super) wall_time: WallTime,
     pub(super) config: &'a ControllerConfig,
     pub(super) rules: &'a dyn ConfigRules,
-    pub(super) sessions: &'a mut Sessions,
-    pub(super) recoveries: &'a mut Recoveries,
+    pub(super) sessions: &'a mut BrokerSessions,
+    pub(super) recoveries: &'a mut UncleanRecoveries,
     pub(super) rng: &'a mut Rng,
     /// Level of `kraft.version`, which is not in the image.
     pub(super) kraft_version: i16,
@@ -47,11 +47,11 @@ pub(super) struct Op<'a> {
     pub(super) inherited_configs: RefCell<BTreeMap<&'static str, Option<String>>>,
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// Adds a record and applies it to the operation's image.
     pub(super) fn push(&mut self, record: Record) {
         let offset = self.base_offset.plus(self.records.len() as u64);
-        let before = self.target_partition_state(&record);
+        let before = self.state_before_change(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
             // This is a bug, not bad input: continuing would write a log that cannot be replayed.
@@ -59,7 +59,7 @@ impl Op<'_> {
                 "the controller generated a record that cannot be applied to the image: {error}: {record:?}"
             );
         }
-        if let Some((old, new)) = before.zip(self.target_partition_state(&record)) {
+        if let Some((old, new)) = before.zip(self.state_before_change(&record)) {
             new.assert_valid_transition(&old);
         }
         match record.message() {
@@ -76,7 +76,7 @@ impl Op<'_> {
         self.records.push(record);
     }
 
-    fn target_partition_state(&self, record: &Record) -> Option<Arc<PartitionState>> {
+    fn state_before_change(&self, record: &Record) -> Option<Arc<PartitionState>> {
         let MetadataRecord::PartitionChange(change) = record.message() else { return None };
         let topic = self.image.topic_by_id(TopicId(change.topic_id))?;
         topic.partitions.get(&PartitionIndex::from_wire(change.partition_id)?).cloned()
@@ -90,7 +90,7 @@ impl Op<'_> {
     }
 
     /// Adds a record with version 0.
-    pub(super) fn add(&mut self, message: impl Into<MetadataRecord>) {
+    pub(super) fn push_v0(&mut self, message: impl Into<MetadataRecord>) {
         self.push(Record::new(message));
     }
 
@@ -120,13 +120,13 @@ impl Op<'_> {
         let mut inherited_configs = self.inherited_configs.borrow_mut();
         let lookup = || {
             let empty = BTreeMap::new();
-            self.with_layers(&empty, |layers| self.rules.topic_config(name, layers))
+            self.with_config_layers(&empty, |layers| self.rules.topic_config(name, layers))
         };
         inherited_configs.entry(name).or_insert_with(lookup).clone()
     }
 
     /// Calls `read` with the config layers of a topic that has these overrides.
-    pub(super) fn with_layers<T>(
+    pub(super) fn with_config_layers<T>(
         &self,
         topic: &BTreeMap<String, String>,
         read: impl FnOnce(TopicLayers<'_>) -> T,

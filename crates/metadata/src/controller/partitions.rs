@@ -8,8 +8,8 @@ use std::sync::Arc;
 use ottla_types::{DirectoryId, ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::brokers::BrokerEvent;
-use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
-use super::op::Op;
+use super::op::ControllerOperation;
+use super::partition_change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::request::{
     AlterPartition, AlteredPartition, ApiError, AssignReplicasToDirs, ElectLeaders, IsrChange,
     Outcome, Response,
@@ -19,7 +19,7 @@ use crate::image::{LeaderRecovery, PartitionState, TopicImage};
 /// Maximum number of elections per periodic check.
 const ELECTIONS_MAX: usize = 1_000;
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     pub(super) fn alter_partition(
         &mut self,
         request: &AlterPartition,
@@ -236,11 +236,11 @@ impl Op<'_> {
         false
     }
 
-    pub(super) fn assign_replicas(
+    pub(super) fn assign_replicas_to_dirs(
         &mut self,
         request: &AssignReplicasToDirs,
     ) -> Result<Response, ApiError> {
-        if !self.version.directories() {
+        if !self.version.supports_directory_assignment() {
             let text = "Directory assignment is not supported yet.";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
         }

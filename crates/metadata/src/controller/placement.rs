@@ -32,7 +32,7 @@ impl BrokerRing {
     fn initialize(&mut self, rng: &mut Rng) {
         if !self.brokers.is_empty() {
             self.brokers.sort_unstable();
-            self.offset = rng.below(self.brokers.len());
+            self.offset = rng.next_below(self.brokers.len());
         }
     }
 
@@ -66,7 +66,7 @@ impl Rack {
     }
 }
 
-struct Racks<'a> {
+struct RackPlacer<'a> {
     rng: &'a mut Rng,
     racks: Vec<Rack>,
     unfenced: usize,
@@ -74,7 +74,7 @@ struct Racks<'a> {
     offset: usize,
 }
 
-impl<'a> Racks<'a> {
+impl<'a> RackPlacer<'a> {
     fn new(brokers: &[UsableBroker], rng: &'a mut Rng) -> Self {
         let mut by_name: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         let mut unfenced = 0;
@@ -92,7 +92,7 @@ impl<'a> Racks<'a> {
             rack.fenced.initialize(rng);
             rack.unfenced.initialize(rng);
         }
-        let offset = rng.below(racks.len());
+        let offset = rng.next_below(racks.len());
         Self { rng, racks, unfenced, round: 0, offset }
     }
 
@@ -169,7 +169,7 @@ pub(super) fn place(
             brokers.len()
         ));
     }
-    let mut racks = Racks::new(brokers, rng);
+    let mut racks = RackPlacer::new(brokers, rng);
     Ok((0..partitions).map(|_| racks.place(replica_count)).collect())
 }
 
@@ -198,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    fn brokers(text: &str) -> Vec<UsableBroker> {
+    fn parse_brokers(text: &str) -> Vec<UsableBroker> {
         text.split_whitespace()
             .map(|spec| {
                 let (id, rack) = spec.trim_end_matches('!').split_once('@').unwrap_or((spec, ""));
@@ -212,7 +212,8 @@ mod tests {
     #[test]
     fn placement_errors_give_the_reason() {
         let mut rng = Rng::new([7; 4]);
-        let error = |text: &str, replicas, rng: &mut Rng| place(&brokers(text), 1, replicas, rng);
+        let error =
+            |text: &str, replicas, rng: &mut Rng| place(&parse_brokers(text), 1, replicas, rng);
         let too_few = error("0 1", 3, &mut rng).unwrap_err();
         assert!(too_few.contains("only 2 broker(s) are registered"), "{too_few}");
         let fenced = error("0! 1!", 1, &mut rng).unwrap_err();
@@ -225,7 +226,7 @@ mod tests {
     fn spreads_replicas_across_racks_and_leaders_across_brokers() {
         for seed in 1..200 {
             let mut rng = Rng::new([seed, 2, 3, 4]);
-            let usable = brokers("0@a 1@a 2@b 3@b 4@c 5@c!");
+            let usable = parse_brokers("0@a 1@a 2@b 3@b 4@c 5@c!");
             let placed = place(&usable, 60, 3, &mut rng).unwrap();
             let rack = |id: &NodeId| usable.iter().find(|b| b.id == *id).unwrap().rack.clone();
             let mut leaders = [0; 6];
@@ -243,7 +244,7 @@ mod tests {
     fn replicas_of_a_partition_are_distinct() {
         for seed in 1..200 {
             let mut rng = Rng::new([seed, 0, 0, 9]);
-            let placed = place(&brokers("0 1 2! 3 4"), 40, 5, &mut rng).unwrap();
+            let placed = place(&parse_brokers("0 1 2! 3 4"), 40, 5, &mut rng).unwrap();
             for replicas in placed {
                 let distinct: BTreeSet<_> = replicas.iter().collect();
                 assert_eq!(distinct.len(), 5, "seed {seed}: {replicas:?}");

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, ErrorCode, NodeId, ProducerId};
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{AlterQuotas, ApiError, Outcome, Response};
 use crate::generated::{ClientQuotaRecord, ProducerIdsRecord};
 use crate::image::QuotaEntity;
@@ -55,7 +55,7 @@ enum QuotaType {
     Long,
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     pub(super) fn alter_quotas(&mut self, request: &AlterQuotas) -> Result<Response, ApiError> {
         let mut results: BTreeMap<QuotaEntity, Outcome> = BTreeMap::new();
         let mut records = Vec::new();
@@ -126,7 +126,7 @@ impl Op<'_> {
                         the int64 type limit";
             return Err(ApiError::new(ErrorCode::UnknownServerError, text));
         }
-        self.add(ProducerIdsRecord {
+        self.push_v0(ProducerIdsRecord {
             broker_id: broker.to_wire(),
             broker_epoch: epoch.to_wire(),
             next_producer_id: ProducerId(next).to_wire(),

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 
-use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
-use super::op::Op;
+use super::op::ControllerOperation;
+use super::partition_change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::request::{AlterReassignments, ApiError, Outcome, Reassignment, Response};
 use crate::image::{PartitionState, TopicImage};
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     pub(super) fn alter_reassignments(
         &mut self,
         request: &AlterReassignments,
@@ -116,7 +116,7 @@ impl Op<'_> {
         let Some(requested) = requested else {
             for (id, partition) in self.image.indexes().reassigning() {
                 let Some(topic) = self.image.topic_by_id(*id) else { continue };
-                let Some(found) = reassignment(topic, *partition) else { continue };
+                let Some(found) = describe_reassignment(topic, *partition) else { continue };
                 match topics.last_mut().filter(|(name, _)| *name == topic.name.as_str()) {
                     Some((_, partitions)) => partitions.push(found),
                     None => topics.push((topic.name.to_string(), vec![found])),
@@ -127,7 +127,8 @@ impl Op<'_> {
         for (name, partitions) in requested {
             let Some(topic) = self.image.topic(name) else { continue };
             let indexes = partitions.iter().copied().filter_map(PartitionIndex::from_wire);
-            let found: Vec<_> = indexes.filter_map(|index| reassignment(topic, index)).collect();
+            let found: Vec<_> =
+                indexes.filter_map(|index| describe_reassignment(topic, index)).collect();
             if !found.is_empty() {
                 topics.push((name.clone(), found));
             }
@@ -136,7 +137,10 @@ impl Op<'_> {
     }
 }
 
-fn reassignment(topic: &Arc<TopicImage>, partition: PartitionIndex) -> Option<Reassignment> {
+fn describe_reassignment(
+    topic: &Arc<TopicImage>,
+    partition: PartitionIndex,
+) -> Option<Reassignment> {
     let state = topic.partitions.get(&partition).filter(|state| state.is_reassigning())?;
     Some(Reassignment {
         partition,

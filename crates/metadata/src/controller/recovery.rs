@@ -11,8 +11,8 @@ use ottla_types::{
     BrokerEpoch, DirectoryId, LeaderEpoch, MonoTime, NodeId, Offset, PartitionIndex, TopicId,
 };
 
-use super::change::{LeaderFilter, PartitionChangeBuilder};
-use super::op::Op;
+use super::op::ControllerOperation;
+use super::partition_change::{LeaderFilter, PartitionChangeBuilder};
 use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
 
 /// Whether a replica still has the records that it had before its broker last stopped, as far as the broker can tell.
@@ -80,7 +80,7 @@ type PartitionKey = (TopicId, PartitionIndex);
 
 /// The reports for all partitions that are being recovered.
 #[derive(Debug, Default)]
-pub(super) struct Recoveries {
+pub(super) struct UncleanRecoveries {
     partitions: BTreeMap<PartitionKey, PartitionReports>,
     /// Partitions with a new report, to be evaluated when the next heartbeat is handled.
     pending: Vec<PartitionKey>,
@@ -101,7 +101,7 @@ const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many session timeouts to wait for offline replicas if the last leader's machine lost power.
 const POWER_LOSS_WAIT_SESSIONS: u32 = 3;
 
-impl Recoveries {
+impl UncleanRecoveries {
     /// Stores the reports that match the current state of their partitions.
     pub(super) fn add_reports(
         &mut self,
@@ -166,7 +166,7 @@ struct RecoveryCandidate {
     recovery: LeaderRecovery,
 }
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// Elects leaders for newly reported partitions that have enough reports.
     pub(super) fn run_unclean_recovery(&mut self) {
         for key in std::mem::take(&mut self.recoveries.pending) {

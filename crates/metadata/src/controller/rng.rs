@@ -27,7 +27,7 @@ impl Rng {
     }
 
     /// A random number below `bound`, which must be positive.
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    pub(super) fn next_below(&mut self, bound: usize) -> usize {
         assert!(bound > 0, "the bound must be positive");
         let wide = u128::from(self.next()) * u128::try_from(bound).expect("usize fits in u128");
         usize::try_from(wide >> 64).expect("the result is below the bound")
@@ -35,7 +35,7 @@ impl Rng {
 
     pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
-            items.swap(last, self.below(last + 1));
+            items.swap(last, self.next_below(last + 1));
         }
     }
 

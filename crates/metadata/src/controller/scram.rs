@@ -10,7 +10,7 @@ use std::fmt;
 use bytes::Bytes;
 use ottla_types::ErrorCode;
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{ApiError, Response};
 use crate::generated::RemoveUserScramCredentialRecord;
 use crate::image::{ScramCredential, ScramMechanism};
@@ -53,7 +53,7 @@ impl fmt::Debug for ScramUpsertion {
 /// The record that changes a user's credential, or the error.
 type CredentialChange = Result<Record, ApiError>;
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     /// AlterUserScramCredentials: applies each valid change.
     pub(super) fn alter_scram(&mut self, request: &AlterScram) -> Response {
         let mut changes: BTreeMap<&str, CredentialChange> = BTreeMap::new();
@@ -70,7 +70,7 @@ impl Op<'_> {
     }
 
     fn check_user(&self, user: &str, mechanism: i8) -> Result<ScramMechanism, ApiError> {
-        if !self.version.scram() {
+        if !self.version.supports_scram() {
             let text = "The current metadata.version does not support SCRAM";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
         }

@@ -54,13 +54,13 @@ struct LastContact {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Sessions {
+pub(super) struct BrokerSessions {
     timeout: Duration,
     brokers: BTreeMap<NodeId, HeartbeatState>,
     contacts: BTreeMap<(NodeId, BrokerEpoch), LastContact>,
 }
 
-impl Sessions {
+impl BrokerSessions {
     pub(super) fn new(timeout: Duration) -> Self {
         Self { timeout, brokers: BTreeMap::new(), contacts: BTreeMap::new() }
     }
@@ -124,7 +124,7 @@ impl Sessions {
     }
 
     /// Resets a broker's state after a new incarnation has registered.
-    pub(super) fn restart(&mut self, id: NodeId, fenced: bool) {
+    pub(super) fn reset_for_new_incarnation(&mut self, id: NodeId, fenced: bool) {
         self.remove(id);
         self.register(id, fenced);
     }
@@ -135,7 +135,7 @@ impl Sessions {
     }
 
     /// Updates a broker's state from a heartbeat.
-    pub(super) fn touch(&mut self, id: NodeId, fenced: bool, offset: Option<Offset>) {
+    pub(super) fn record_heartbeat(&mut self, id: NodeId, fenced: bool, offset: Option<Offset>) {
         self.register(id, fenced);
         if let Some(broker) = self.brokers.get_mut(&id) {
             broker.metadata_offset = offset;

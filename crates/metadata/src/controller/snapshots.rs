@@ -26,8 +26,14 @@ impl SnapshotTrigger {
     }
 
     /// Accounts for an applied batch of this size.
-    pub fn applied(&mut self, bytes: ByteCount) {
+    pub fn record_applied_bytes(&mut self, bytes: ByteCount) {
         self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    /// Deprecated alias of [`Self::record_applied_bytes`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_applied_bytes`")]
+    pub fn applied(&mut self, bytes: ByteCount) {
+        self.record_applied_bytes(bytes)
     }
 
     /// Whether a snapshot is due; never if nothing was applied since the last one.
@@ -37,8 +43,14 @@ impl SnapshotTrigger {
     }
 
     /// Resets the trigger after a snapshot was written, or loaded at startup.
-    pub fn written(&mut self, now: MonoTime) {
+    pub fn record_snapshot(&mut self, now: MonoTime) {
         self.bytes = 0;
         self.last = now;
+    }
+
+    /// Deprecated alias of [`Self::record_snapshot`].
+    #[deprecated(since = "0.1.2", note = "renamed to `record_snapshot`")]
+    pub fn written(&mut self, now: MonoTime) {
+        self.record_snapshot(now)
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_types::{ErrorCode, WallTime};
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::request::{ApiError, Response};
 use crate::generated::RemoveDelegationTokenRecord;
 use crate::image::{DelegationToken, TokenHmac, TokenKey};
@@ -77,10 +77,10 @@ pub struct CreatedToken {
     pub token: DelegationToken,
 }
 
-impl<'a> Op<'a> {
+impl<'a> ControllerOperation<'a> {
     fn token_rules(&self) -> Result<&'a TokenRules, ApiError> {
         let rules = self.config.tokens.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-        if !self.version.delegation_tokens() {
+        if !self.version.supports_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion.into());
         }
         Ok(rules)
@@ -99,7 +99,7 @@ impl<'a> Op<'a> {
         let owner = owner.unwrap_or_else(|| requester.clone());
         let issued = self.wall_time;
         let token = DelegationToken { owner, requester, renewers, issued, max, expires };
-        self.add(token.to_record(&id));
+        self.push_v0(token.to_record(&id));
         Ok(Response::TokenCreated(CreatedToken { id, hmac, token }))
     }
 
@@ -130,7 +130,7 @@ impl<'a> Op<'a> {
             return Err(ErrorCode::DelegationTokenOwnerMismatch.into());
         }
         let Ok(period) = u64::try_from(request.period_ms) else {
-            self.add(RemoveDelegationTokenRecord { token_id: id.into() });
+            self.push_v0(RemoveDelegationTokenRecord { token_id: id.into() });
             return Ok(Response::TokenExpires(self.wall_time));
         };
         if token.is_expired(self.wall_time) {
@@ -148,7 +148,7 @@ impl<'a> Op<'a> {
     ) -> Response {
         let expires: WallTime = token.max.min(self.wall_time.plus(period));
         token.expires = expires;
-        self.add(token.to_record(id));
+        self.push_v0(token.to_record(id));
         Response::TokenExpires(expires)
     }
 
@@ -160,7 +160,7 @@ impl<'a> Op<'a> {
             expired.map(|(id, _)| id.clone()).take(EXPIRED_TOKENS_MAX).collect();
         let more = expired.len() == EXPIRED_TOKENS_MAX;
         for id in expired {
-            self.add(RemoveDelegationTokenRecord { token_id: id.into() });
+            self.push_v0(RemoveDelegationTokenRecord { token_id: id.into() });
         }
         more
     }

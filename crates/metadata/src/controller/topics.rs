@@ -8,7 +8,7 @@ use ottla_types::{
     DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName,
 };
 
-use super::op::Op;
+use super::op::ControllerOperation;
 use super::placement::{UsableBroker, place};
 use super::request::{
     ApiError, ConfigOp, CreatePartitions, CreateTopics, CreatedTopic, DeletedTopic, MorePartitions,
@@ -22,7 +22,7 @@ const PARTITIONS_MAX: u64 = 10_000;
 /// The metadata log's topic, which clients may not create.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-impl Op<'_> {
+impl ControllerOperation<'_> {
     pub(super) fn create_topics(&mut self, request: CreateTopics) -> Result<Response, ApiError> {
         let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
         let mut reported = BTreeSet::new();
@@ -104,9 +104,9 @@ impl Op<'_> {
                 u32::try_from(state.replicas.len())
                     .expect("there are no more replicas than brokers")
             }),
-            configs: self.with_layers(&configs, |layers| self.rules.topic_configs(layers)),
+            configs: self.with_config_layers(&configs, |layers| self.rules.topic_configs(layers)),
         };
-        self.add(TopicRecord { name: name.as_str().into(), topic_id: id.0 });
+        self.push_v0(TopicRecord { name: name.as_str().into(), topic_id: id.0 });
         for record in config_records {
             self.push(record);
         }
@@ -123,7 +123,7 @@ impl Op<'_> {
 
     fn new_partitions(&mut self, topic: &NewTopic) -> Result<Vec<PartitionState>, ApiError> {
         if !topic.assignments.is_empty() {
-            return self.assigned_partitions(topic);
+            return self.partitions_from_assignment(topic);
         }
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
             let text = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -173,7 +173,7 @@ impl Op<'_> {
             replicas.iter().copied().filter(|node| self.image.is_active(*node)).collect();
         let leader = *isr.first()?;
         let default_dir = |node: &NodeId| {
-            if !self.version.directories() {
+            if !self.version.supports_directory_assignment() {
                 return DirectoryId::MIGRATING;
             }
             self.image.broker(*node).map_or(DirectoryId::UNASSIGNED, |b| b.default_dir())
@@ -193,7 +193,10 @@ impl Op<'_> {
         })
     }
 
-    fn assigned_partitions(&self, topic: &NewTopic) -> Result<Vec<PartitionState>, ApiError> {
+    fn partitions_from_assignment(
+        &self,
+        topic: &NewTopic,
+    ) -> Result<Vec<PartitionState>, ApiError> {
         let not_default_error = |clause: &str| {
             let text =
                 format!("A manual partition assignment was specified, but {clause} set to -1.");
@@ -356,7 +359,7 @@ impl Op<'_> {
     fn remove_topic(&mut self, id: TopicId) -> Outcome {
         let partitions = self.image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
         self.allowance.charge(partitions)?;
-        self.add(RemoveTopicRecord { topic_id: id.0 });
+        self.push_v0(RemoveTopicRecord { topic_id: id.0 });
         Ok(())
     }
 

@@ -243,7 +243,7 @@ impl ClusterImage {
         let old = topic.partitions.get(&partition);
         let old = old.ok_or(ApplyError::NoPartition { id, partition })?;
         let new = old.merge(record)?;
-        self.elections.observe(old, &new);
+        self.elections.count_election(old, &new);
         self.put_partition(name, id, partition, new)
     }
 

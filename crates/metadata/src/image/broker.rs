@@ -131,8 +131,8 @@ impl BrokerRegistration {
 
     /// Converts to a snapshot record, omitting fields that the metadata version does not support.
     pub fn to_record(&self, version: MetadataVersion) -> Record {
-        let with_directories = version.directories();
-        let with_cordoned = version.cordoned_directories();
+        let with_directories = version.supports_directory_assignment();
+        let with_cordoned = version.supports_cordoned_directories();
         let record = RegisterBrokerRecord {
             broker_id: self.id.to_wire(),
             is_migrating_zk_broker: self.migrating_zk,
@@ -171,7 +171,7 @@ impl BrokerRegistration {
                 .filter(|_| with_cordoned)
                 .map(|dirs| dirs.iter().map(|dir| dir.0).collect()),
         };
-        Record::versioned(record, version.register_broker_record())
+        Record::versioned(record, version.register_broker_record_version())
     }
 
     /// The endpoint for a listener name.

@@ -70,15 +70,15 @@ impl ImageDelta {
     /// Compares two images.
     pub fn between(old: &ClusterImage, new: &ClusterImage) -> Self {
         let mut delta = Self {
-            features: changes(old.features.diff(&new.features)),
-            brokers: changes(old.brokers.diff(&new.brokers)),
-            controllers: changes(old.controllers.diff(&new.controllers)),
-            configs: keys(old.configs.diff(&new.configs)),
-            quotas: keys(old.quotas.diff(&new.quotas)),
+            features: collect_changes(old.features.diff(&new.features)),
+            brokers: collect_changes(old.brokers.diff(&new.brokers)),
+            controllers: collect_changes(old.controllers.diff(&new.controllers)),
+            configs: changed_keys(old.configs.diff(&new.configs)),
+            quotas: changed_keys(old.quotas.diff(&new.quotas)),
             producer_ids: old.next_producer_id != new.next_producer_id,
-            acls: changes(old.acls().diff(new.acls())),
-            scram: changes(old.scram_credentials().diff(new.scram_credentials())),
-            tokens: changes(old.delegation_tokens().diff(new.delegation_tokens())),
+            acls: collect_changes(old.acls().diff(new.acls())),
+            scram: collect_changes(old.scram_credentials().diff(new.scram_credentials())),
+            tokens: collect_changes(old.delegation_tokens().diff(new.delegation_tokens())),
             ..Self::default()
         }
         .with_security_keys();
@@ -95,7 +95,7 @@ impl ImageDelta {
                         .add_all_partitions(topic, |state| Changed { old: Some(state), new: None });
                 }
                 DiffItem::Update { old: (_, before), new: (_, after) } => {
-                    let partitions = changes(before.partitions.diff(&after.partitions));
+                    let partitions = collect_changes(before.partitions.diff(&after.partitions));
                     delta.partitions.extend(partitions.into_iter().map(|(partition, state)| {
                         PartitionDelta { topic: Arc::clone(after), partition, state }
                     }));
@@ -123,7 +123,7 @@ impl ImageDelta {
     }
 }
 
-fn changes<'a, K: Clone + 'a, V: Clone + 'a>(
+fn collect_changes<'a, K: Clone + 'a, V: Clone + 'a>(
     diff: impl Iterator<Item = DiffItem<'a, 'a, K, V>>,
 ) -> Vec<(K, Changed<V>)> {
     diff.map(|item| match item {
@@ -136,8 +136,8 @@ fn changes<'a, K: Clone + 'a, V: Clone + 'a>(
     .collect()
 }
 
-fn keys<'a, K: Clone + 'a, V: Clone + 'a>(
+fn changed_keys<'a, K: Clone + 'a, V: Clone + 'a>(
     diff: impl Iterator<Item = DiffItem<'a, 'a, K, V>>,
 ) -> Vec<K> {
-    changes(diff).into_iter().map(|(key, _)| key).collect()
+    collect_changes(diff).into_iter().map(|(key, _)| key).collect()
 }

@@ -86,17 +86,23 @@ impl PartitionIndexes {
     }
 
     /// Partitions with the broker in their ISR.
-    pub(crate) fn in_isr(&self, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
+    pub(crate) fn partitions_with_isr_member(
+        &self,
+        broker: NodeId,
+    ) -> Vec<(TopicId, PartitionIndex)> {
         broker_partitions(&self.isr, broker)
     }
 
     /// Partitions with the broker in their eligible leader replicas.
-    pub(crate) fn in_elr(&self, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
+    pub(crate) fn partitions_with_elr_member(
+        &self,
+        broker: NodeId,
+    ) -> Vec<(TopicId, PartitionIndex)> {
         broker_partitions(&self.elr, broker)
     }
 
     pub(crate) fn has_leaderships(&self, broker: NodeId) -> bool {
-        range(&self.leader, broker).next().is_some()
+        entries_of_broker(&self.leader, broker).next().is_some()
     }
 
     pub(crate) fn leaderless(&self) -> &OrdSet<(TopicId, PartitionIndex)> {
@@ -115,10 +121,10 @@ impl PartitionIndexes {
 }
 
 fn broker_partitions(set: &PartitionsByBroker, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
-    range(set, broker).map(|(_, topic, partition)| (*topic, *partition)).collect()
+    entries_of_broker(set, broker).map(|(_, topic, partition)| (*topic, *partition)).collect()
 }
 
-fn range(
+fn entries_of_broker(
     set: &PartitionsByBroker,
     broker: NodeId,
 ) -> impl Iterator<Item = &(NodeId, TopicId, PartitionIndex)> {

@@ -52,7 +52,7 @@ impl ClusterImage {
         for broker in image.brokers.values() {
             write(broker.to_record(version));
         }
-        if version.controller_registration() {
+        if version.supports_controller_registration() {
             for controller in image.controllers.values() {
                 write(controller.to_record());
             }
@@ -73,7 +73,7 @@ impl ClusterImage {
                 next_producer_id: next.to_wire(),
             }));
         }
-        image.security.write(version, &mut write);
+        image.security.write_snapshot_records(version, &mut write);
     }
 
     /// The records of a snapshot.

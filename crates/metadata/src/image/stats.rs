@@ -33,7 +33,7 @@ pub struct Elections {
 
 impl Elections {
     /// Updates the counts if the partition change is an unclean election or elects an ELR member.
-    pub(super) fn observe(&mut self, old: &PartitionState, new: &PartitionState) {
+    pub(super) fn count_election(&mut self, old: &PartitionState, new: &PartitionState) {
         if new.leader_epoch == old.leader_epoch {
             return;
         }

@@ -165,7 +165,7 @@ impl PartitionState {
             leader_recovery_state: self.recovery.code(),
             leader_epoch: self.leader_epoch.to_wire(),
             partition_epoch: self.partition_epoch.to_wire(),
-            directories: if version.directories() {
+            directories: if version.supports_directory_assignment() {
                 self.directories.iter().map(|dir| dir.0).collect()
             } else {
                 Vec::new()
@@ -173,7 +173,7 @@ impl PartitionState {
             eligible_leader_replicas: elr_to_wire(&self.elr),
             last_known_elr: elr_to_wire(&self.last_known_elr),
         };
-        Record::versioned(record, version.partition_record())
+        Record::versioned(record, version.partition_record_version())
     }
 
     /// The preferred leader.

@@ -151,7 +151,7 @@ impl ScriptRunner {
             writeln!(text, "  leaders so far: {unclean} unclean, {eligible} eligible").unwrap();
         }
         if !self.hold_commits {
-            self.controller.committed(Offset(self.log.len() as u64));
+            self.controller.mark_committed(Offset(self.log.len() as u64));
         }
     }
 
@@ -200,7 +200,7 @@ impl ScriptRunner {
                 self.controller.set_static_voters(voters);
             }
             "log" => {
-                let (broker, log) = parse::log(line, &self.committed);
+                let (broker, log) = parse::parse_log_report(line, &self.committed);
                 self.controller.report_logs(self.now, broker, vec![log]);
             }
             "hold" => self.hold_commits = true,
@@ -211,7 +211,7 @@ impl ScriptRunner {
             }
             "commit" => {
                 self.hold_commits = false;
-                self.controller.committed(Offset(self.log.len() as u64));
+                self.controller.mark_committed(Offset(self.log.len() as u64));
             }
             _ => self.send(line),
         }
@@ -219,11 +219,11 @@ impl ScriptRunner {
     }
 }
 
-pub(crate) fn features() -> BTreeMap<String, features::VersionRange> {
+pub(crate) fn all_feature_ranges() -> BTreeMap<String, features::VersionRange> {
     supported_features()
 }
 
 /// The directory id for a number in a script: the broker id followed by one digit, such as 21 for broker 2.
-pub(crate) fn dir(number: u64) -> DirectoryId {
+pub(crate) fn directory_id(number: u64) -> DirectoryId {
     DirectoryId(Uuid::from_parts(0xd1, number))
 }

@@ -4,7 +4,7 @@ use ottla_metadata::controller::*;
 use ottla_metadata::*;
 use ottla_types::*;
 
-use super::{dir, features, security};
+use super::{all_feature_ranges, directory_id, security};
 
 /// The arguments of a line: flags and `key=value` pairs.
 pub(super) struct ScriptArgs<'a>(pub(super) Vec<&'a str>);
@@ -40,7 +40,7 @@ pub(super) fn parse_request(line: &str, image: &ClusterImage) -> Request {
             topic_request(verb, name, &args, image)
         }
         "acls+" | "acls-" | "scram" | "token+" | "token=" | "token-" => {
-            security::request(verb, name, &args, image)
+            security::parse_security_request(verb, name, &args, image)
         }
         _ => config_request(verb, name, &args),
     }
@@ -48,7 +48,10 @@ pub(super) fn parse_request(line: &str, image: &ClusterImage) -> Request {
 
 /// Parses a log report such as `log t-0 by=2 epochs=3:70,1:40 uncertain`, which lists leader epochs with their end
 /// offsets. `emptied=70` is a log whose records were all deleted.
-pub(super) fn log(line: &str, image: &ClusterImage) -> ((NodeId, BrokerEpoch), ReplicaLog) {
+pub(super) fn parse_log_report(
+    line: &str,
+    image: &ClusterImage,
+) -> ((NodeId, BrokerEpoch), ReplicaLog) {
     let args = ScriptArgs(line.split_whitespace().collect());
     let (topic, partition) = args.0.get(1).unwrap().rsplit_once('-').unwrap();
     let (topic, partition) =
@@ -80,12 +83,12 @@ fn broker_request(
     let registered_epoch = image.broker(node).map_or(BrokerEpoch(0), |broker| broker.epoch);
     let epoch = args.number("epoch").map_or(registered_epoch, BrokerEpoch);
     match verb {
-        "register" => Request::RegisterBroker(register(node, args)),
+        "register" => Request::RegisterBroker(register_broker_request(node, args)),
         "controller" => Request::RegisterController(RegisterController {
             node,
             incarnation: IncarnationId(Uuid::from_parts(9, 1)),
             listeners: Vec::new(),
-            features: features(),
+            features: all_feature_ranges(),
         }),
         "heartbeat" => Request::Heartbeat(Heartbeat {
             node,
@@ -93,15 +96,15 @@ fn broker_request(
             metadata_offset: Some(Offset(args.number("offset").unwrap_or(1_000))),
             want_fence: args.has("fence"),
             want_shut_down: args.has("stop"),
-            offline_dirs: dirs(args.numbers("offline").unwrap_or_default()),
-            cordoned_dirs: args.numbers("cordoned").map(dirs),
+            offline_dirs: directory_ids(args.numbers("offline").unwrap_or_default()),
+            cordoned_dirs: args.numbers("cordoned").map(directory_ids),
         }),
         "unregister" => Request::UnregisterBroker(node),
         "assign" => {
             let (topic, partition) = args.get("replica").unwrap().rsplit_once('-').unwrap();
             let topic = image.topic(topic).map(|topic| topic.id).unwrap_or_default();
             let partition = PartitionIndex(partition.parse().unwrap());
-            let replicas = vec![(dir(args.number("dir").unwrap()), topic, partition)];
+            let replicas = vec![(directory_id(args.number("dir").unwrap()), topic, partition)];
             Request::AssignReplicasToDirs(AssignReplicasToDirs { broker: node, epoch, replicas })
         }
         _ => Request::AllocateProducerIds { broker: node, epoch },
@@ -114,14 +117,14 @@ fn topic_request(verb: &str, name: &str, args: &ScriptArgs<'_>, image: &ClusterI
             topics: name.split('+').map(|name| new_topic(name, args)).collect(),
             validate_only: args.has("dry"),
         }),
-        "delete" => {
-            Request::DeleteTopics(name.split('+').map(|name| selector(name, image)).collect())
-        }
+        "delete" => Request::DeleteTopics(
+            name.split('+').map(|name| parse_topic_selector(name, image)).collect(),
+        ),
         "grow" => Request::CreatePartitions(CreatePartitions {
             topics: vec![MorePartitions {
                 name: name.to_owned(),
                 count: args.number("to").unwrap(),
-                assignments: args.get("assign").map(assignments),
+                assignments: args.get("assign").map(parse_assignments),
             }],
             validate_only: args.has("dry"),
         }),
@@ -152,21 +155,21 @@ fn config_request(verb: &str, name: &str, args: &ScriptArgs<'_>) -> Request {
     match verb {
         "config" => Request::AlterConfigs(AlterConfigs {
             resources: vec![(
-                resource(name),
+                parse_config_resource(name),
                 args.0.iter().filter_map(|arg| config_op(arg)).collect(),
             )],
             validate_only: args.has("dry"),
             forwarded: args.has("forwarded"),
         }),
         "replace" => Request::ReplaceConfigs(ReplaceConfigs {
-            resources: vec![(resource(name), pairs(&args.0))],
+            resources: vec![(parse_config_resource(name), parse_name_values(&args.0))],
             validate_only: args.has("dry"),
             forwarded: true,
         }),
         "quota" => Request::AlterQuotas(AlterQuotas {
             entries: vec![QuotaChange {
-                entity: pairs(&name.split(',').collect::<Vec<_>>()),
-                ops: pairs(&args.0)
+                entity: parse_name_values(&name.split(',').collect::<Vec<_>>()),
+                ops: parse_name_values(&args.0)
                     .into_iter()
                     .map(|(key, value)| (key, value.and_then(|text| text.parse().ok())))
                     .collect(),
@@ -185,11 +188,11 @@ fn config_request(verb: &str, name: &str, args: &ScriptArgs<'_>) -> Request {
     }
 }
 
-fn dirs(numbers: Vec<u64>) -> Vec<DirectoryId> {
-    numbers.into_iter().map(dir).collect()
+fn directory_ids(numbers: Vec<u64>) -> Vec<DirectoryId> {
+    numbers.into_iter().map(directory_id).collect()
 }
 
-fn register(node: NodeId, args: &ScriptArgs<'_>) -> RegisterBroker {
+fn register_broker_request(node: NodeId, args: &ScriptArgs<'_>) -> RegisterBroker {
     let default_dir = u64::from(node.0) * 10;
     RegisterBroker {
         node,
@@ -201,19 +204,19 @@ fn register(node: NodeId, args: &ScriptArgs<'_>) -> RegisterBroker {
             port: 9092,
             protocol: SecurityProtocol::Plaintext,
         }],
-        features: if args.has("old") { Default::default() } else { features() },
+        features: if args.has("old") { Default::default() } else { all_feature_ranges() },
         rack: args.get("rack").map(ToOwned::to_owned),
         migrating_zk: false,
         log_dirs: match args.numbers("dirs") {
-            Some(numbers) => dirs(numbers),
-            None => vec![dir(default_dir)],
+            Some(numbers) => directory_ids(numbers),
+            None => vec![directory_id(default_dir)],
         },
         previous_epoch: args.number("after").map(BrokerEpoch),
         knows_clean_shutdown: true,
     }
 }
 
-fn assignments(text: &str) -> Vec<Vec<i32>> {
+fn parse_assignments(text: &str) -> Vec<Vec<i32>> {
     text.split(';').map(|part| part.split(',').map(|id| id.parse().unwrap()).collect()).collect()
 }
 
@@ -223,7 +226,7 @@ fn new_topic(name: &str, args: &ScriptArgs<'_>) -> NewTopic {
         partitions: args.number("partitions").unwrap_or(-1),
         replication_factor: args.number("rf").unwrap_or(-1),
         assignments: match args.get("assign") {
-            Some(text) => (0..).zip(assignments(text)).collect(),
+            Some(text) => (0..).zip(parse_assignments(text)).collect(),
             None => Vec::new(),
         },
         configs: args
@@ -236,7 +239,7 @@ fn new_topic(name: &str, args: &ScriptArgs<'_>) -> NewTopic {
     }
 }
 
-fn selector(name: &str, image: &ClusterImage) -> TopicSelector {
+fn parse_topic_selector(name: &str, image: &ClusterImage) -> TopicSelector {
     match name.strip_prefix("id:") {
         Some(name) => {
             let id = image.topic(name).map_or(TopicId(Uuid::from_parts(7, 7)), |topic| topic.id);
@@ -281,7 +284,7 @@ fn alter_partition_request(
     }
 }
 
-fn resource(name: &str) -> ConfigResource {
+fn parse_config_resource(name: &str) -> ConfigResource {
     let (kind, name) = name.split_once(':').unwrap();
     let kind = match kind {
         "topic" => ConfigKind::Topic,
@@ -307,7 +310,7 @@ fn config_op(arg: &str) -> Option<(String, ConfigOp)> {
     named(arg.strip_prefix('-')?, ConfigOp::Delete)
 }
 
-fn pairs(args: &[&str]) -> NameValues {
+fn parse_name_values(args: &[&str]) -> NameValues {
     let pairs = args.iter().filter_map(|arg| arg.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), (value != "null").then(|| value.to_owned())))

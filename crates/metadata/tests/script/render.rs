@@ -64,7 +64,7 @@ pub(super) fn record(record: &Record, image: &ClusterImage) -> String {
         }
         M::BeginTransaction(_) => "BeginTransaction".to_owned(),
         M::EndTransaction(_) => "EndTransaction".to_owned(),
-        other => security::record(other).unwrap_or_else(|| other.name().to_owned()),
+        other => security::render_record(other).unwrap_or_else(|| other.name().to_owned()),
     };
     if record.version() > 0 {
         write!(text, " v{}", record.version()).unwrap();
@@ -170,7 +170,7 @@ pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
         Response::QuotasAltered(entities) => named_outcomes(entities),
         Response::FeaturesUpdated(result) => vec![outcome(result)],
         Response::ProducerIds { first, len } => vec![format!("{len} ids from {first}")],
-        other => security::response(other),
+        other => security::render_response(other),
     };
     parts.join("; ")
 }

@@ -21,7 +21,7 @@ pub(super) fn token_rules() -> TokenRules {
     }
 }
 
-pub(super) fn request(
+pub(super) fn parse_security_request(
     verb: &str,
     name: &str,
     args: &ScriptArgs<'_>,
@@ -29,9 +29,9 @@ pub(super) fn request(
 ) -> Request {
     let all = || std::iter::once(name).chain(args.0.iter().copied()).filter(|w| !w.is_empty());
     match verb {
-        "acls+" => Request::CreateAcls(all().map(acl).collect()),
-        "acls-" => Request::DeleteAcls(all().map(filter).collect()),
-        "scram" => Request::AlterScram(scram(all())),
+        "acls+" => Request::CreateAcls(all().map(parse_acl).collect()),
+        "acls-" => Request::DeleteAcls(all().map(parse_acl_filter).collect()),
+        "scram" => Request::AlterScram(parse_alter_scram(all())),
         "token+" => Request::CreateToken(CreateToken {
             requester: name.to_owned(),
             owner: args.get("owner").map(ToOwned::to_owned),
@@ -55,8 +55,8 @@ pub(super) fn request(
     }
 }
 
-fn acl(arg: &str) -> Acl {
-    let filter = filter(arg);
+fn parse_acl(arg: &str) -> Acl {
+    let filter = parse_acl_filter(arg);
     Acl {
         resource_type: filter.resource_type,
         resource_name: filter.resource_name.unwrap_or_default(),
@@ -68,7 +68,7 @@ fn acl(arg: &str) -> Acl {
     }
 }
 
-fn filter(arg: &str) -> AclFilter {
+fn parse_acl_filter(arg: &str) -> AclFilter {
     let parts: Vec<&str> = arg.split('/').collect();
     let [resource, pattern, name, principal, host, operation, permission] =
         parts.try_into().unwrap();
@@ -85,7 +85,7 @@ fn filter(arg: &str) -> AclFilter {
     }
 }
 
-fn scram<'a>(args: impl Iterator<Item = &'a str>) -> AlterScram {
+fn parse_alter_scram<'a>(args: impl Iterator<Item = &'a str>) -> AlterScram {
     let mut request = AlterScram::default();
     for arg in args {
         let (sign, arg) = arg.split_at(1);
@@ -110,7 +110,7 @@ fn scram<'a>(args: impl Iterator<Item = &'a str>) -> AlterScram {
 }
 
 /// Renders a security record; `None` for other records.
-pub(super) fn record(message: &MetadataRecord) -> Option<String> {
+pub(super) fn render_record(message: &MetadataRecord) -> Option<String> {
     use MetadataRecord as M;
     Some(match message {
         M::AccessControlEntry(r) => format!(
@@ -143,7 +143,7 @@ pub(super) fn record(message: &MetadataRecord) -> Option<String> {
 }
 
 /// Renders the parts of a response to a security request.
-pub(super) fn response(response: &Response) -> Vec<String> {
+pub(super) fn render_response(response: &Response) -> Vec<String> {
     match response {
         Response::AclsCreated(results) => results.iter().map(outcome).collect(),
         Response::AclsDeleted(results) => results

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::attribute::Scalar;
+use crate::attribute::AttributeValue;
 use crate::definition::{Definition, MetricType};
 use crate::object_name::ObjectName;
 use crate::registry::Registry;
@@ -41,7 +41,7 @@ impl<'a> Beans<'a> {
 
     /// The MBean with exactly this name.
     pub(super) fn get(&self, name: &ObjectName) -> Option<&Bean> {
-        self.by_name().get(&canonical(name))
+        self.by_name().get(&canonical_name(name))
     }
 
     fn by_name(&self) -> &BTreeMap<String, Bean> {
@@ -51,14 +51,14 @@ impl<'a> Beans<'a> {
                 // Metrics that do not exist in Kafka have no object name.
                 let Ok(name) = ObjectName::parse(&series.object_name()) else { continue };
                 let new = || Bean { name: name.clone(), series: Vec::new() };
-                by_name.entry(canonical(&name)).or_insert_with(new).series.push(series);
+                by_name.entry(canonical_name(&name)).or_insert_with(new).series.push(series);
             }
             by_name
         })
     }
 }
 
-fn canonical(name: &ObjectName) -> String {
+fn canonical_name(name: &ObjectName) -> String {
     format!("{}:{}", name.domain(), name.properties(true))
 }
 
@@ -68,12 +68,12 @@ impl Bean {
     }
 
     pub(super) fn attributes(&self) -> Map<String, Value> {
-        let json = |(name, value): (&str, Scalar)| {
+        let json = |(name, value): (&str, AttributeValue)| {
             let value = match value {
-                Scalar::Integer(value) => value.into(),
+                AttributeValue::Integer(value) => value.into(),
                 // NaN becomes null.
-                Scalar::Float(value) => value.into(),
-                Scalar::Text(text) => text.into(),
+                AttributeValue::Float(value) => value.into(),
+                AttributeValue::Text(text) => text.into(),
             };
             (name.to_owned(), value)
         };

@@ -107,7 +107,7 @@ impl Options {
     }
 
     /// The error fields of a response. There is no Java stack, so the stack trace has only its first line.
-    pub(super) fn error(&self, failure: &JavaException) -> Map<String, Value> {
+    pub(super) fn error_fields(&self, failure: &JavaException) -> Map<String, Value> {
         let mut fields = failure.fields();
         if self.includes_stack_trace {
             let trace = format!("{}: {}\n", failure.kind, failure.message);
@@ -124,19 +124,19 @@ impl Options {
     /// Truncates a value to the maximum depth and size. Deeper lists and maps are converted to strings with
     /// `stringify`.
     pub(super) fn apply_limits(&self, value: Value, stringify: fn(&Value) -> String) -> Value {
-        Limiter { options: self, stringify, objects: 0 }.apply(value, 0)
+        ValueTruncator { options: self, stringify, objects: 0 }.apply(value, 0)
     }
 }
 
 /// State for applying the limits to one value.
-struct Limiter<'a> {
+struct ValueTruncator<'a> {
     options: &'a Options,
     stringify: fn(&Value) -> String,
     /// Number of lists and maps visited so far.
     objects: usize,
 }
 
-impl Limiter<'_> {
+impl ValueTruncator<'_> {
     fn apply(&mut self, value: Value, depth: usize) -> Value {
         let Options { max_depth, max_objects, max_collection_size, .. } = *self.options;
         if max_depth != 0 && max_depth <= depth && !value.is_null() {

@@ -55,7 +55,7 @@ impl Attributes {
         }
     }
 
-    fn echo(&self) -> Value {
+    fn to_json(&self) -> Value {
         match self {
             Self::One([one]) => one.clone().into(),
             Self::Many(many) => many.clone().into(),
@@ -69,7 +69,7 @@ impl Request {
     /// # Errors
     /// Returns a message if the request is invalid.
     pub(super) fn from_path(path: &str, options: Options) -> Result<Self, String> {
-        let mut parts = split(path).into_iter();
+        let mut parts = split_path(path).into_iter();
         let kind = parts.next().unwrap_or_default();
         let mut next =
             |argument: &str| parts.next().ok_or_else(|| format!("{kind} requires {argument}"));
@@ -114,7 +114,7 @@ impl Request {
             Some(Value::Array(steps)) => {
                 steps.iter().filter_map(Value::as_str).map(str::to_owned).collect()
             }
-            Some(Value::String(path)) => split(path),
+            Some(Value::String(path)) => split_path(path),
             _ => Vec::new(),
         };
         let action = match kind.to_lowercase().as_str() {
@@ -150,7 +150,7 @@ impl Request {
     }
 
     /// The request as it is echoed in the response.
-    pub(super) fn echo(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let mut fields = Map::new();
         let mut put = |name: &str, value: Value| {
             fields.insert(name.to_owned(), value);
@@ -158,30 +158,30 @@ impl Request {
         let kind = match &self.action {
             Action::Version => "version",
             Action::Search(name) => {
-                put("mbean", name.text().into());
+                put("mbean", name.display_name().into());
                 "search"
             }
             Action::List(path) => {
                 if !path.is_empty() {
-                    put("path", join(path).into());
+                    put("path", join_path(path).into());
                 }
                 "list"
             }
             Action::Read { name, attributes, path } => {
                 if !path.is_empty() {
-                    put("path", join(path).into());
+                    put("path", join_path(path).into());
                 }
-                put("mbean", name.text().into());
-                put("attribute", attributes.echo());
+                put("mbean", name.display_name().into());
+                put("attribute", attributes.to_json());
                 "read"
             }
             Action::Write { name, attribute } => {
-                put("mbean", name.text().into());
+                put("mbean", name.display_name().into());
                 put("attribute", json!(attribute));
                 "write"
             }
             Action::Exec { name, operation } => {
-                put("mbean", name.text().into());
+                put("mbean", name.display_name().into());
                 put("operation", json!(operation));
                 "exec"
             }
@@ -192,7 +192,7 @@ impl Request {
 }
 
 /// Splits a path at slashes; `!` escapes the next character.
-fn split(path: &str) -> Vec<String> {
+fn split_path(path: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut chars = path.chars();
     while let Some(char) = chars.next() {
@@ -207,7 +207,7 @@ fn split(path: &str) -> Vec<String> {
     parts
 }
 
-fn join(path: &[String]) -> String {
+fn join_path(path: &[String]) -> String {
     let escaped = |part: &String| part.replace('!', "!!").replace('/', "!/");
     path.iter().map(escaped).collect::<Vec<_>>().join("/")
 }

@@ -12,12 +12,12 @@ fn registry() -> Registry {
     registry.meter(&table::MESSAGES_IN, &[]).mark(100);
     registry.meter(&table::MESSAGES_IN, &[("topic", "t")]).mark(100);
     registry.meter(&table::BYTES_IN, &[("topic", "t")]).mark(989);
-    registry.computed(&table::LEADER_COUNT, &[], || 2.0);
-    registry.computed(&table::PARTITION_COUNT, &[], || 2.0);
-    registry.computed(&table::LOG_DIRECTORY_OFFLINE, &[("logDirectory", "/a/b")], || 0.0);
-    registry.computed(&table::RAFT_LEADER, &[], || 1.0);
-    registry.computed(&table::RAFT_ELECTION_LATENCY_AVG, &[], || f64::NAN);
-    registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
+    registry.register_computed(&table::LEADER_COUNT, &[], || 2.0);
+    registry.register_computed(&table::PARTITION_COUNT, &[], || 2.0);
+    registry.register_computed(&table::LOG_DIRECTORY_OFFLINE, &[("logDirectory", "/a/b")], || 0.0);
+    registry.register_computed(&table::RAFT_LEADER, &[], || 1.0);
+    registry.register_computed(&table::RAFT_ELECTION_LATENCY_AVG, &[], || f64::NAN);
+    registry.register_state(&table::RAFT_STATE, &[], || "leader".to_owned());
     registry.histogram(&table::TOTAL_TIME, &[("request", "Produce")]).record(8_000);
     registry
 }
@@ -28,7 +28,7 @@ fn jolokia() -> Jolokia {
 
 /// Asserts that the response contains the fields in `expected`; other fields are ignored.
 #[track_caller]
-fn check(reply: &JolokiaReply, expected: &str) {
+fn assert_reply_contains(reply: &JolokiaReply, expected: &str) {
     assert_eq!(reply.status, 200, "{reply:?}");
     let actual: Value = serde_json::from_str(&reply.body).unwrap();
     let expected: Value = serde_json::from_str(expected).unwrap();
@@ -40,7 +40,7 @@ fn check(reply: &JolokiaReply, expected: &str) {
 #[test]
 fn get_requests_match_jolokia() {
     let check = |path: &str, expected: &str| {
-        check(&jolokia().get(&registry(), NOW, path, &[]), expected);
+        assert_reply_contains(&jolokia().get(&registry(), NOW, path, &[]), expected);
     };
     check(
         "read/kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec/Count",
@@ -84,7 +84,7 @@ fn get_requests_match_jolokia() {
 #[test]
 fn missing_mbean_or_attribute_is_reported_in_body() {
     let check = |path: &str, expected: &str| {
-        check(&jolokia().get(&registry(), NOW, path, &[]), expected);
+        assert_reply_contains(&jolokia().get(&registry(), NOW, path, &[]), expected);
     };
     check(
         "read/kafka.server:type=nothing",
@@ -114,11 +114,11 @@ fn missing_mbean_or_attribute_is_reported_in_body() {
 #[test]
 fn post_handles_single_and_bulk_requests() {
     let post = |body: &str| jolokia().post(&registry(), NOW, body.as_bytes());
-    check(
+    assert_reply_contains(
         &post(r#"{"type":"read","mbean":"kafka.server:type=raft-metrics","path":"current-state"}"#),
         r#"{"request": {"path": "current-state", "mbean": "kafka.server:type=raft-metrics", "attribute": [], "type": "read"}, "value": "leader"}"#,
     );
-    check(
+    assert_reply_contains(
         &post(
             r#"{"type":"READ","mbean":"kafka.server:type=ReplicaManager,name=LeaderCount","attribute":["Value","Nope"],"config":{"ignoreErrors":true}}"#,
         ),
@@ -210,5 +210,5 @@ fn parameters_apply_from_query_and_request_config() {
     assert_eq!((invalid.status, invalid.body.contains("maxDepth")), (400, true));
     // The `p` parameter is for proxies that rewrite paths.
     let path = [("p".to_owned(), "/read/kafka.server:type=raft-metrics/current-state".to_owned())];
-    check(&jolokia().get(&registry(), NOW, "", &path), r#"{"value": "leader"}"#);
+    assert_reply_contains(&jolokia().get(&registry(), NOW, "", &path), r#"{"value": "leader"}"#);
 }

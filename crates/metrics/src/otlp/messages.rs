@@ -114,12 +114,12 @@ pub(super) struct KeyValue {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AnyValue {
-    #[prost(oneof = "Plain", tags = "1, 2, 3, 4")]
-    pub(super) value: Option<Plain>,
+    #[prost(oneof = "PrimitiveValue", tags = "1, 2, 3, 4")]
+    pub(super) value: Option<PrimitiveValue>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Plain {
+pub(super) enum PrimitiveValue {
     #[prost(string, tag = "1")]
     Text(String),
     #[prost(bool, tag = "2")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use prost::Message;
 
 use super::messages::{KeyValue, Resource};
-use super::write::attribute;
+use super::write::string_attribute;
 
 /// A traced request.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,12 +34,17 @@ pub fn write_spans(resource_attributes: &[(&str, &str)], spans: &[Span]) -> Vec<
         kind: SPAN_KIND_SERVER,
         start: nanos(span.began),
         end: nanos(span.began + span.took),
-        attributes: span.attributes.iter().map(|(key, value)| attribute(key, value)).collect(),
+        attributes: span
+            .attributes
+            .iter()
+            .map(|(key, value)| string_attribute(key, value))
+            .collect(),
         status: span
             .error
             .map(|error| Status { message: error.to_owned(), code: STATUS_CODE_ERROR }),
     };
-    let attributes = resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect();
+    let attributes =
+        resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect();
     let scope_spans = vec![ScopeSpans { spans: spans.iter().map(to_message).collect() }];
     let resource = Some(Resource { attributes });
     TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans }] }.encode_to_vec()

@@ -7,8 +7,8 @@ use prost::Message as _;
 
 use super::Point;
 use super::messages::{
-    AnyValue, Data, Gauge, KeyValue, Metric, MetricsData, Number, NumberPoint, Plain, Quantile,
-    Resource, ResourceMetrics, ScopeMetrics, Sum, Summary, SummaryPoint,
+    AnyValue, Data, Gauge, KeyValue, Metric, MetricsData, Number, NumberPoint, PrimitiveValue,
+    Quantile, Resource, ResourceMetrics, ScopeMetrics, Sum, Summary, SummaryPoint,
 };
 use crate::definition::Definition;
 use crate::instrument::QUANTILES;
@@ -44,7 +44,7 @@ pub fn write_otlp_parts(
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
     let timestamps = (nanos(started), nanos(time));
     let attributes: Vec<_> =
-        resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect();
+        resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect();
     let mut all = registry.read(now).peekable();
     std::iter::from_fn(move || {
         all.peek()?;
@@ -76,7 +76,7 @@ pub fn write_points(
     (started, time): (Duration, Duration),
 ) -> Vec<u8> {
     let number = |point: &Point| NumberPoint {
-        attributes: point.labels.iter().map(|(key, value)| attribute(key, value)).collect(),
+        attributes: point.labels.iter().map(|(key, value)| string_attribute(key, value)).collect(),
         start: nanos(started),
         time: nanos(time),
         value: Some(Number::Double(point.value)),
@@ -90,7 +90,7 @@ pub fn write_points(
         Some(Metric { name: first.name.clone(), description: String::new(), data: Some(data) })
     });
     encode_body(
-        resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect(),
+        resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect(),
         metrics.collect(),
     )
 }
@@ -108,7 +108,7 @@ fn nanos(time: Duration) -> u64 {
 /// Adds a series to its metric, and returns the size of its point in bytes.
 fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> usize {
     let mut attributes: Vec<_> =
-        series.labels().map(|(name, value)| attribute(name, value)).collect();
+        series.labels().map(|(name, value)| string_attribute(name, value)).collect();
     let number = |attributes, value| NumberPoint {
         attributes,
         start,
@@ -150,7 +150,7 @@ fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64
     let value = match &series.reading {
         Reading::Gauge(value) => *value,
         Reading::State(state) => {
-            attributes.push(attribute(series.definition.name, state));
+            attributes.push(string_attribute(series.definition.name, state));
             1.0
         }
         _ => return 0,
@@ -163,8 +163,8 @@ fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64
     size
 }
 
-pub(super) fn attribute(key: &str, text: &str) -> KeyValue {
-    let value = Some(AnyValue { value: Some(Plain::Text(text.to_owned())) });
+pub(super) fn string_attribute(key: &str, text: &str) -> KeyValue {
+    let value = Some(AnyValue { value: Some(PrimitiveValue::Text(text.to_owned())) });
     KeyValue { key: key.to_owned(), value }
 }
 
@@ -205,7 +205,7 @@ mod tests {
         let registry = Registry::default();
         registry.meter(&table::MESSAGES_IN, &[("topic", "a")]).mark(3);
         registry.gauge(&table::LEADER_COUNT, &[]).set(7);
-        registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
+        registry.register_state(&table::RAFT_STATE, &[], || "leader".to_owned());
         registry.histogram(&table::TOTAL_TIME, &[("request", "Fetch")]).record(1000);
         let resource_attributes = [("service.name", "ottla")];
         let timestamps = (Duration::from_secs(1), Duration::from_secs(2));

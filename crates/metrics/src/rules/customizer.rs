@@ -78,7 +78,7 @@ impl ParsedExtraMetric {
 }
 
 /// The first customizer that matches an MBean, as in the exporter.
-pub(super) fn find_for<'a>(
+pub(super) fn find_customizer<'a>(
     customizers: &'a [Customizer],
     series: &Series,
 ) -> Option<&'a Customizer> {
@@ -86,7 +86,7 @@ pub(super) fn find_for<'a>(
 }
 
 /// Collects the values of the attributes that become labels. One MBean may consist of several series.
-pub(super) fn labels(
+pub(super) fn collect_extra_labels(
     customizers: &[Customizer],
     series: &[&Series],
     filter: &Filter,
@@ -94,7 +94,7 @@ pub(super) fn labels(
     let mut added = ExtraLabels::new();
     for entry in series {
         let Some(customizer) =
-            find_for(customizers, entry).filter(|customizer| !customizer.labels.is_empty())
+            find_customizer(customizers, entry).filter(|customizer| !customizer.labels.is_empty())
         else {
             continue;
         };

@@ -5,7 +5,7 @@ use regex::bytes::{Captures, Regex, RegexBuilder};
 use super::Bean;
 use super::config::{Config, RuleConfig};
 use super::naming::{sanitize, snake_case, strip_reserved_suffixes};
-use crate::text::{Kind, labels};
+use crate::text::{FamilyKind, format_labels};
 
 /// A compiled rule.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Rule {
     help: Option<Template>,
     value: Option<Template>,
     factor: f64,
-    kind: Kind,
+    kind: FamilyKind,
     snake_case: bool,
     lowercase_name: bool,
     lowercase_labels: bool,
@@ -30,7 +30,7 @@ pub(super) struct Sample {
     pub(super) name: Box<str>,
     /// Labels in braces, or empty.
     pub(super) labels: Box<str>,
-    pub(super) kind: Kind,
+    pub(super) kind: FamilyKind,
     /// The rule's help text, if it has one.
     pub(super) help: Option<Box<str>>,
     /// The value, if the rule overrides the attribute's value.
@@ -58,9 +58,9 @@ impl Rule {
             None => 1.0,
         };
         let kind = match rule.kind.as_deref() {
-            Some("COUNTER") => Kind::Counter,
-            Some("GAUGE") => Kind::Gauge,
-            _ => Kind::Unknown,
+            Some("COUNTER") => FamilyKind::Counter,
+            Some("GAUGE") => FamilyKind::Gauge,
+            _ => FamilyKind::Unknown,
         };
         let labels = rule.labels.unwrap_or_default().into_iter();
         Ok(Self {
@@ -93,12 +93,17 @@ impl Rule {
         };
         let text = format!("{}{attribute}: {value}", bean.text);
         match self.pattern.full_regex.captures(text.as_bytes()) {
-            Some(captures) => RuleMatch::Matched(self.sample(bean, &attribute, &captures)),
+            Some(captures) => RuleMatch::Matched(self.build_sample(bean, &attribute, &captures)),
             None => RuleMatch::NoMatch,
         }
     }
 
-    fn sample(&self, bean: &Bean<'_>, attribute: &str, captures: &Captures<'_>) -> Option<Sample> {
+    fn build_sample(
+        &self,
+        bean: &Bean<'_>,
+        attribute: &str,
+        captures: &Captures<'_>,
+    ) -> Option<Sample> {
         let value = match &self.value {
             // If the rule's `value` does not expand to a number, there is no sample. An empty `value` counts as unset.
             Some(value) if !value.0.is_empty() => Some(value.expand(captures).trim().parse().ok()?),
@@ -126,7 +131,7 @@ impl Rule {
         Some(Sample {
             name: strip_reserved_suffixes(&name).into(),
             labels: self.format_labels(pairs).into(),
-            kind: if is_counter { Kind::Counter } else { self.kind },
+            kind: if is_counter { FamilyKind::Counter } else { self.kind },
             help: self.help.as_ref().map(|help| help.expand(captures).into()),
             value,
             factor: self.factor,
@@ -143,7 +148,7 @@ impl Rule {
         pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
         // Duplicate labels would make the output invalid. (jmx_exporter fails the entire scrape instead.)
         pairs.dedup_by(|(one, _), (other, _)| one == other);
-        labels(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+        format_labels(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
     }
 }
 
@@ -182,7 +187,7 @@ impl Pattern {
             .filter(|(bean, attribute)| is_self_contained(bean) && is_self_contained(attribute))
         {
             Some((bean, attribute)) => {
-                let reads_value = !stops_at_space(attribute);
+                let reads_value = !cannot_match_value(attribute);
                 Ok(Self { full_regex, bean_regex: Some(compile(bean)?), reads_value })
             }
             None => Ok(Self { full_regex, bean_regex: None, reads_value: !text.is_empty() }),
@@ -216,7 +221,7 @@ fn is_self_contained(part: &str) -> bool {
 }
 
 /// Whether `tail`, the attribute part of a regex, can never match past the attribute name into the value.
-fn stops_at_space(tail: &str) -> bool {
+fn cannot_match_value(tail: &str) -> bool {
     let tail = tail.replace("\\d", "").replace("\\w", "").replace("(?:", "(");
     tail.chars().all(|char| char.is_ascii_alphanumeric() || "_-()[]|+*?".contains(char))
 }

@@ -18,15 +18,15 @@ fn registry() -> Registry {
         let labels = [("topic", "orders.v1"), ("partition", partition)];
         registry.gauge(&table::LOG_SIZE, &labels).set(size);
     }
-    registry.computed(&table::LOG_DIRECTORY_OFFLINE, &[("logDirectory", "/a/b")], || 0.0);
-    registry.computed(&table::RAFT_EPOCH, &[], || 1.0);
-    registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
+    registry.register_computed(&table::LOG_DIRECTORY_OFFLINE, &[("logDirectory", "/a/b")], || 0.0);
+    registry.register_computed(&table::RAFT_EPOCH, &[], || 1.0);
+    registry.register_state(&table::RAFT_STATE, &[], || "leader".to_owned());
     registry
 }
 
 /// Compares the rendered Kafka metrics with `expected`, ignoring the default HELP lines of rules without help text.
 #[track_caller]
-fn check(config: &str, expected: &str) {
+fn assert_renders(config: &str, expected: &str) {
     let rules = MetricsRules::parse(config).unwrap();
     let first = rules.render(&registry(), Duration::ZERO, Format::Prometheus);
     let second = rules.render(&registry(), Duration::ZERO, Format::Prometheus);
@@ -39,7 +39,7 @@ fn check(config: &str, expected: &str) {
 #[test]
 fn no_rules_produce_raw_names() {
     let only = |name: &str| format!("includeObjectNames: ['{name}']");
-    check(
+    assert_renders(
         &only("kafka.log:*"),
         r#"
 # TYPE kafka_log_LogManager_Value untyped
@@ -50,7 +50,7 @@ kafka_log_Log_Value{name="Size",partition="1",topic="orders.v1"} 22551
 "#
         .trim_start(),
     );
-    check(
+    assert_renders(
         &only("kafka.server:type=raft-metrics"),
         "# TYPE kafka_server_raft_metrics_current_epoch untyped\n\
          kafka_server_raft_metrics_current_epoch 1",
@@ -69,7 +69,7 @@ kafka_log_Log_Value{name="Size",partition="1",topic="orders.v1"} 22551
 
 #[test]
 fn first_matching_rule_determines_name() {
-    check(
+    assert_renders(
         r#"
 lowercaseOutputName: true
 rules:
@@ -105,7 +105,7 @@ raft_current_state{current_state="leader"} 5"#,
 
 #[test]
 fn rule_output_is_sanitized() {
-    check(
+    assert_renders(
         r#"
 lowercaseOutputLabelNames: true
 inferCounterTypeFromName: true
@@ -144,22 +144,25 @@ topic_count{brokertopicmetrics="$x",topic="orders.v1",what="MessagesInPerSec"} 5
 fn filters_select_object_names_and_attributes() {
     let rest = "rules: [{pattern: '(Count|Value)', name: it, labels: {}}]";
     let epoch = "# TYPE it untyped\nit 1";
-    check(&format!("whitelistObjectNames: ['*:type=raft-metrics']\nhostPort: 'a:1'\n{rest}"), "");
-    check(
+    assert_renders(
+        &format!("whitelistObjectNames: ['*:type=raft-metrics']\nhostPort: 'a:1'\n{rest}"),
+        "",
+    );
+    assert_renders(
         "whitelistObjectNames: ['*:type=raft-metrics']\nssl: true\nrules: [{pattern: epoch, name: it}]",
         epoch,
     );
-    check(
+    assert_renders(
         "includeObjectNameAttributes: {'kafka.server:type=raft-metrics': [current-epoch]}\n\
          rules: [{pattern: '.+', name: it}]",
         epoch,
     );
-    check(
+    assert_renders(
         "includeObjectNames: ['kafka.server:type=raft-*']\n\
          excludeObjectNameAttributes: {'kafka.server:type=raft-metrics': [current-epoch]}",
         "",
     );
-    check("rules: []", "");
+    assert_renders("rules: []", "");
 }
 
 #[test]
@@ -167,7 +170,9 @@ fn rules_match_against_current_value() {
     let value = Arc::new(AtomicU32::new(3));
     let registry = Registry::default();
     let read = value.clone();
-    registry.computed(&table::BROKER_STATE, &[], move || f64::from(read.load(Ordering::Relaxed)));
+    registry.register_computed(&table::BROKER_STATE, &[], move || {
+        f64::from(read.load(Ordering::Relaxed))
+    });
     let config = "rules: [{pattern: 'BrokerState><>Value: 3', name: running}, {name: other, pattern: State><>Value}]";
     let rules = MetricsRules::parse(config).unwrap();
     let render_text = || rules.render(&registry, Duration::ZERO, Format::Prometheus);
@@ -230,7 +235,7 @@ rules:
 
 #[test]
 fn customizers_add_labels_and_metrics() {
-    check(
+    assert_renders(
         r#"
 includeObjectNames: ["kafka.server:type=raft-metrics", "kafka.log:type=Log,*"]
 metricCustomizers:

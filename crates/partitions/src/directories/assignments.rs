@@ -110,13 +110,13 @@ impl<S: Storage> LogDirectories<S> {
         state: &PartitionState,
     ) {
         if let Some(directory) = state.directory(self.node.id()) {
-            self.assign(Assignment { directory, topic, partition });
+            self.queue_assignment(Assignment { directory, topic, partition });
         }
     }
 
     /// Reconciles the directory assignments of the replicas that the metadata marks as unable to write, because a
     /// shortage may have ended just before that mark took effect.
-    pub(super) fn reconcile_reported_write_blocked(&self) {
+    pub(super) fn reconcile_write_blocked_replicas(&self) {
         if self.shortages().is_empty() && !self.has_full_symlink_targets() {
             self.assignments.replicated_since.lock().clear();
         }
@@ -127,38 +127,38 @@ impl<S: Storage> LogDirectories<S> {
             .for_each(|it| self.reconcile_directory(&it));
     }
 
-    /// Calls [`LogDirectories::reconcile_with`] with the current metadata image.
+    /// Calls [`LogDirectories::reconcile_directory_with_image`] with the current metadata image.
     pub(super) fn reconcile_directory(&self, partition: &Partition<S>) {
         let (image, (topic, index)) = (self.node.image.load_full(), partition.id());
         if let Some(state) = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index))
         {
-            self.reconcile_with(partition, state, &image);
+            self.reconcile_directory_with_image(partition, state, &image);
         }
     }
 
     /// Queues an assignment if the metadata has the wrong directory for a served replica. Each accepted assignment
     /// changes the metadata and triggers another call, so the metadata eventually matches the replica's state.
-    pub(crate) fn reconcile_with(
+    pub(crate) fn reconcile_directory_with_image(
         &self,
         partition: &Partition<S>,
         state: &PartitionState,
         image: &ClusterImage,
     ) {
         let ((topic, index), node) = (partition.id(), self.node.id());
-        let Some(dir) = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline()) else {
+        let Some(dir) = self.dirs.get(partition.dir_index()).filter(|dir| !dir.is_offline()) else {
             return;
         };
         let is_corrupt = self.corrupt.lock().contains_key(&partition.id());
         if is_corrupt || state.directory(node) != Some(DirectoryId::LOST) {
             self.assignments.restored.lock().remove(&partition.id());
         }
-        let expected = if is_corrupt || self.is_falsely_eligible(partition.id(), state) {
+        let expected = if is_corrupt || self.is_lost_but_in_elr(partition.id(), state) {
             Some(DirectoryId::LOST)
-        } else if let Some(target) = self.announced_target(partition) {
+        } else if let Some(target) = self.reported_move_target(partition) {
             Some(target)
         } else if dir.handle.is_write_blocked(partition.id())
             && has_writable_isr_peer(state, image, node)
-            && (state.leader != Some(node) || self.may_hand_over(partition, state))
+            && (state.leader != Some(node) || self.may_hand_over_leadership(partition, state))
         {
             dir.id.map(write_blocked_directory_id)
         } else {
@@ -167,7 +167,7 @@ impl<S: Storage> LogDirectories<S> {
         let Some(directory) = expected.filter(|id| state.directory(node) != Some(*id)) else {
             return;
         };
-        self.assign(Assignment { directory, topic, partition: index });
+        self.queue_assignment(Assignment { directory, topic, partition: index });
     }
 
     /// Records that a replica's log is intact although the metadata marks it as lost.
@@ -177,7 +177,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Whether this is a lost replica that Kafka's controller has left in the ELR while it is still catching up. It
     /// must remain marked as lost, or it could be elected.
-    fn is_falsely_eligible(&self, id: PartitionId, state: &PartitionState) -> bool {
+    fn is_lost_but_in_elr(&self, id: PartitionId, state: &PartitionState) -> bool {
         let node = self.node.id();
         state.directory(node) == Some(DirectoryId::LOST)
             && state.elr.contains(&node)
@@ -185,21 +185,21 @@ impl<S: Storage> LogDirectories<S> {
             && !self.assignments.restored.lock().contains(&id)
     }
 
-    /// Whether [`Self::is_falsely_eligible`] holds for any served replica. The next startup would take its log for
+    /// Whether [`Self::is_lost_but_in_elr`] holds for any served replica. The next startup would take its log for
     /// intact, so the broker must register as after an unclean shutdown, which removes the replica from the ELR.
-    pub(super) fn has_falsely_eligible_replicas(&self) -> bool {
+    pub(super) fn has_lost_replicas_in_elr(&self) -> bool {
         let image = self.node.image.load();
         self.partitions.all().iter().any(|partition| {
             let id = partition.id();
             let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
-            state.is_some_and(|state| self.is_falsely_eligible(id, state))
+            state.is_some_and(|state| self.is_lost_but_in_elr(id, state))
         })
     }
 
     /// Whether a leader that cannot write may hand over leadership: its followers must have all records. If the ISR
     /// would fall below min ISR, the successor cannot advance the high watermark, so it first gets time to fetch it.
-    fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
-        let Some(end) = partition.replicated_end() else { return false };
+    fn may_hand_over_leadership(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
+        let Some(end) = partition.end_if_fully_replicated() else { return false };
         let (now, fetch_wait) =
             (self.node.clock.now(), self.node.config.load().replication.fetch_wait_max);
         let mut replicated_since = self.assignments.replicated_since.lock();
@@ -213,7 +213,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Queues an assignment, replacing any pending one for the same replica. A replica that is being repaired stays
     /// lost.
-    pub(super) fn assign(&self, assignment: Assignment) {
+    pub(super) fn queue_assignment(&self, assignment: Assignment) {
         let key = (assignment.topic, assignment.partition);
         let is_repairing = self.corrupt.lock().contains_key(&key);
         let directory = if is_repairing { DirectoryId::LOST } else { assignment.directory };
@@ -222,12 +222,16 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Whether the controller accepts assignments, which it does from metadata.version 3.7-IV2 (KIP-858).
-    pub(super) fn can_assign(&self) -> bool {
-        self.node.image.load().metadata_version().is_none_or(|version| version.directories())
+    pub(super) fn controller_accepts_assignments(&self) -> bool {
+        self.node
+            .image
+            .load()
+            .metadata_version()
+            .is_none_or(|version| version.supports_directory_assignment())
     }
 
     /// Waits until assignments are queued.
-    pub async fn assignments_ready(&self) {
+    pub async fn wait_for_assignments(&self) {
         self.assignments.ready.notified().await;
     }
 

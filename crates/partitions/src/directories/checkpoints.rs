@@ -68,22 +68,22 @@ impl Checkpoints {
     }
 
     /// Whether the last write of every file succeeded.
-    pub(super) fn are_written(&self) -> bool {
+    pub(super) fn last_writes_succeeded(&self) -> bool {
         self.files.iter().all(|file| !file.uncertain)
     }
 
     /// Stops preserving a partition's entries, because it is now open or deleted.
-    pub(super) fn release(&mut self, partition: &TopicPartition) {
+    pub(super) fn stop_preserving(&mut self, partition: &TopicPartition) {
         self.preserved.remove(partition);
     }
 
     /// Stops preserving the entries of all partitions except `retained`.
-    pub(super) fn release_except(&mut self, retained: &BTreeSet<TopicPartition>) {
+    pub(super) fn preserve_only(&mut self, retained: &BTreeSet<TopicPartition>) {
         self.preserved.retain(|partition| retained.contains(partition));
     }
 
     /// Whether the offset on disk may exceed `limit`. If `limit` is `None`, whether the file may have any entry for it.
-    fn exceeds(
+    fn may_exceed_on_disk(
         &self,
         which: Checkpoint,
         partition: &TopicPartition,
@@ -124,13 +124,13 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Whether the partition's entry in a checkpoint is known to be at least `offset`.
-    pub(super) fn has_checkpoint(
+    pub(super) fn is_checkpointed_up_to(
         &self,
         which: Checkpoint,
         partition: &Partition<S>,
         offset: Offset,
     ) -> bool {
-        self.dirs.get(partition.directory()).is_some_and(|dir| {
+        self.dirs.get(partition.dir_index()).is_some_and(|dir| {
             let checkpoints = dir.checkpoints.lock();
             !checkpoints.file(which).uncertain
                 && Some(offset) <= checkpoints.get(which, partition.topic_partition())
@@ -140,7 +140,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Checkpoints a recovery point of at least `until`, and returns whether that succeeded. Required before compacting
     /// up to `until`: power-loss recovery treats a gap between segments after the recovery point as lost writes.
     pub(crate) fn ensure_recovery_point(&self, partition: &Partition<S>, until: Offset) -> bool {
-        let is_covered = || self.has_checkpoint(Checkpoint::RecoveryPoints, partition, until);
+        let is_covered =
+            || self.is_checkpointed_up_to(Checkpoint::RecoveryPoints, partition, until);
         is_covered() || {
             self.write_checkpoint(Checkpoint::RecoveryPoints);
             is_covered()
@@ -151,7 +152,7 @@ impl<S: Storage> LogDirectories<S> {
     /// the move does not resurrect deleted records. Returns whether that succeeded.
     pub(super) fn checkpoint_log_start(&self, partition: &Partition<S>, target: usize) -> bool {
         let (which, name) = (Checkpoint::LogStarts, partition.topic_partition());
-        let start = partition.checkpoint(which);
+        let start = partition.checkpoint_offset(which);
         let is_stored = || {
             self.dirs.get(target).is_some_and(|dir| {
                 let checkpoints = dir.checkpoints.lock();
@@ -179,9 +180,9 @@ impl<S: Storage> LogDirectories<S> {
         let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
         // A write in progress may have collected the entry before it became stale.
         let _writing = self.checkpointing.lock();
-        dir.checkpoints.lock().release(partition);
+        dir.checkpoints.lock().stop_preserving(partition);
         for which in ALL {
-            if dir.checkpoints.lock().exceeds(which, partition, limit(which)) {
+            if dir.checkpoints.lock().may_exceed_on_disk(which, partition, limit(which)) {
                 let offsets = self.live_offsets(which).into_iter().nth(dir_index);
                 dir.write_checkpoint(which, offsets.unwrap_or_default())?;
             }
@@ -201,8 +202,8 @@ impl<S: Storage> LogDirectories<S> {
             add(dir_index, &name, Some(offset));
         }
         for partition in self.partitions.all() {
-            let offset = partition.checkpoint(which);
-            add(partition.directory(), partition.topic_partition(), offset);
+            let offset = partition.checkpoint_offset(which);
+            add(partition.dir_index(), partition.topic_partition(), offset);
         }
         all
     }
@@ -215,7 +216,7 @@ impl<S: Storage> DataDir<S> {
         which: Checkpoint,
         mut offsets: Offsets,
     ) -> Result<(), DirectoryError> {
-        let log = self.online().ok_or_else(|| self.offline_error())?;
+        let log = self.if_online().ok_or_else(|| self.offline_error())?;
         let checkpoints = self.checkpoints.lock();
         for name in &checkpoints.preserved {
             if let Some(offset) = checkpoints.get(which, name) {
@@ -238,7 +239,7 @@ impl<S: Storage> DataDir<S> {
                 if let Some(shortage) = Shortage::of(error).filter(|_| !had_failed) {
                     tracing::warn!(%error, "out of {shortage} while writing a checkpoint; will retry later");
                 }
-                self.report(error);
+                self.report_io_error(error);
             }
         }
         written

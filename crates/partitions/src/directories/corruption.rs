@@ -22,7 +22,7 @@ use crate::partitions::PartitionId;
 
 /// The stage of a served replica's repair.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Repair {
+pub(super) enum RepairStage {
     /// The log is corrupt from this segment base offset onward, and has not been truncated yet.
     Pending(Offset),
     /// Truncated in leader epoch `epoch`, and now refetching up to `until`, the leader's log end offset at that time.
@@ -41,7 +41,7 @@ impl<S: Storage> LogDirectories<S> {
         if !state.isr.iter().any(|member| *member != node) {
             return;
         }
-        if !self.can_assign() {
+        if !self.controller_accepts_assignments() {
             return tracing::warn!(partition = %partition.topic_partition(), "cannot repair a corrupt replica automatically below metadata.version 3.7-IV2; upgrade it, or reassign the partition to another broker");
         }
         let from = partition.with_log(|log| log.segment_base_of(from)).flatten().unwrap_or(from);
@@ -49,26 +49,26 @@ impl<S: Storage> LogDirectories<S> {
             self.forget_leader_check((topic, index));
         }
         let mut corrupt = self.corrupt.lock();
-        let repair = corrupt.entry((topic, index)).or_insert(Repair::Pending(from));
+        let repair = corrupt.entry((topic, index)).or_insert(RepairStage::Pending(from));
         match repair {
-            Repair::Pending(first) => *first = from.min(*first),
+            RepairStage::Pending(first) => *first = from.min(*first),
             // The corruption may already have been truncated away. If not, the next scrub reports it again.
-            Repair::Refetching { .. } => return,
+            RepairStage::Refetching { .. } => return,
         }
         drop(corrupt);
-        self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
+        self.queue_assignment(Assignment { directory: DirectoryId::LOST, topic, partition: index });
     }
 
     /// Whether a replica is marked as lost and has not been truncated yet. It must not fetch, or the leader would add
     /// it back to the ISR, which prevents the repair.
     pub fn awaits_repair(&self, id: PartitionId, state: &PartitionState) -> bool {
         state.directory(self.node.id()) == Some(DirectoryId::LOST)
-            && matches!(self.corrupt.lock().get(&id), Some(Repair::Pending(_)))
+            && matches!(self.corrupt.lock().get(&id), Some(RepairStage::Pending(_)))
     }
 
     /// Whether any replica may be in the ISR although a repair has removed committed records from it.
     pub(super) fn has_refetching_replicas(&self) -> bool {
-        self.corrupt.lock().values().any(|repair| matches!(repair, Repair::Refetching { .. }))
+        self.corrupt.lock().values().any(|repair| matches!(repair, RepairStage::Refetching { .. }))
     }
 
     /// Whether a log directory move must wait for the repair. Completing it would report the replica as online and
@@ -77,7 +77,7 @@ impl<S: Storage> LogDirectories<S> {
         let (image, id) = (self.node.image.load(), partition.id());
         let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
         let may_have_quarantine = || {
-            let log_dir = self.dirs.get(partition.directory())?.online()?;
+            let log_dir = self.dirs.get(partition.dir_index())?.if_online()?;
             let files = log_dir.storage().list(&partition.with_log(|log| log.dir().to_owned())?);
             Some(
                 files.map_or(true, |all| all.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX))),
@@ -97,17 +97,17 @@ impl<S: Storage> LogDirectories<S> {
         let is_in_isr = state.isr.contains(&node);
         let name = partition.topic_partition();
         match repair {
-            Repair::Pending(_) if !is_lost => return,
+            RepairStage::Pending(_) if !is_lost => return,
             // Cancel the repair, because this replica may be needed as leader. The next scrub restarts it; retrying
             // sooner could make two corrupt replicas hand leadership back and forth.
-            Repair::Pending(_) if state.leader.is_none() => {
+            RepairStage::Pending(_) if state.leader.is_none() => {
                 self.forget_leader_check(id);
                 self.corrupt.lock().remove(&id);
                 tracing::warn!(partition = %name, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
                 return;
             }
-            Repair::Pending(from) => self.truncate_if_confirmed(partition, state, from),
-            Repair::Refetching { epoch, until } => {
+            RepairStage::Pending(from) => self.truncate_if_leader_confirmed(partition, state, from),
+            RepairStage::Refetching { epoch, until } => {
                 let has_refetched = Some(until) <= partition.with_log(|log| log.end_offset());
                 // A new leader epoch invalidates the earlier fetches, and the new leader's log may be shorter.
                 let is_superseded =
@@ -130,14 +130,15 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    fn truncate_if_confirmed(
+    fn truncate_if_leader_confirmed(
         &self,
         partition: &Arc<Partition<S>>,
         state: &PartitionState,
         from: Offset,
     ) {
         let id = partition.id();
-        let Some(leader_end) = self.take_confirmation(id, partition.topic_partition(), state)
+        let Some(leader_end) =
+            self.take_confirmed_leader_end(id, partition.topic_partition(), state)
         else {
             return;
         };
@@ -148,8 +149,8 @@ impl<S: Storage> LogDirectories<S> {
         let limits = partition.prepare_truncation(to, Some(to) <= partition.log_start_offset());
         if self.prepare_truncation(partition, limits) {
             let repair = match partition.truncate_corrupt_tail(from, self.node.clock.wall()) {
-                Ok(()) => Repair::Refetching { epoch: state.leader_epoch, until: leader_end },
-                Err(retry_from) => Repair::Pending(retry_from),
+                Ok(()) => RepairStage::Refetching { epoch: state.leader_epoch, until: leader_end },
+                Err(retry_from) => RepairStage::Pending(retry_from),
             };
             self.corrupt.lock().insert(id, repair);
         }

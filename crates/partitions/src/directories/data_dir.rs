@@ -176,7 +176,7 @@ impl<S: Storage> DataDir<S> {
     /// handled, so that another crash in between does not hide it from the next startup.
     pub(super) fn store_boot_id(&self) {
         let mut pending = self.boot_id.lock();
-        let Some((log, id)) = self.online().zip(pending.as_ref()) else { return };
+        let Some((log, id)) = self.if_online().zip(pending.as_ref()) else { return };
         let store = || log.storage().replace_small(&log.path().join(BOOT_FILE), id);
         match log.reserve().retry(Priority::Housekeeping, store) {
             Ok(()) => *pending = None,
@@ -190,7 +190,7 @@ impl<S: Storage> DataDir<S> {
 
     /// Whether every log found at startup has been claimed for recovery or renamed to `-stray`. A log behind a dangling
     /// symlink cannot be checked, which is acceptable only if the previous shutdown was clean.
-    pub(super) fn is_checked(&self) -> bool {
+    pub(super) fn are_all_logs_accounted_for(&self) -> bool {
         let unclaimed = self.unclaimed.lock();
         unclaimed.partitions.is_empty()
             && unclaimed.futures.is_empty()
@@ -202,7 +202,7 @@ impl<S: Storage> DataDir<S> {
     }
 
     /// The directory, unless it has failed.
-    pub(super) fn online(&self) -> Option<&LogDirectory<S>> {
+    pub(super) fn if_online(&self) -> Option<&LogDirectory<S>> {
         self.log.as_ref().filter(|_| !self.handle.is_failed())
     }
 
@@ -217,14 +217,14 @@ impl<S: Storage> DataDir<S> {
     }
 
     /// Reports the underlying I/O error of `error`, if any, to the directory's handle.
-    pub(super) fn report(&self, error: &(dyn std::error::Error + 'static)) {
+    pub(super) fn report_io_error(&self, error: &(dyn std::error::Error + 'static)) {
         if let Some(source) = error.source().and_then(|source| source.downcast_ref()) {
             self.handle.report_error(source);
         }
     }
 
     /// Builds the [`OpenInfo`] for a partition of the previous run from the checkpoints.
-    pub(super) fn open_info(
+    pub(super) fn build_open_info(
         &self,
         partition: TopicPartition,
         topic_id: TopicId,
@@ -249,7 +249,7 @@ impl<S: Storage> DataDir<S> {
     /// checkpoints alone cannot reveal this: they may predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
         let has_start = Offset::ZERO < found.info.log_start;
-        let log = self.online().filter(|_| !self.clean || has_start);
+        let log = self.if_online().filter(|_| !self.clean || has_start);
         // On an error, recovery will hit the same error and report it.
         let Some(Ok(entries)) = log.map(|log| log.storage().list(&found.path)) else {
             return false;
@@ -270,7 +270,8 @@ impl<S: Storage> DataDir<S> {
         found: &FoundLog,
         threads: u32,
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
-        let storage = self.online().ok_or_else(|| open_error(self.offline_error()))?.storage();
+        let storage =
+            self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
         let recover = |quarantines_torn_tail: bool| {
             let log =
                 UnrecoveredLog::open(storage.clone(), found.path.clone(), found.info.clone())?;
@@ -294,7 +295,7 @@ impl<S: Storage> DataDir<S> {
         };
         match recovered {
             Ok(recovered) => Ok(recovered.map(|(log, report)| {
-                log_recovery(&log, &report, &found.info);
+                log_recovery_report(&log, &report, &found.info);
                 log
             })),
             // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches
@@ -313,7 +314,7 @@ impl<S: Storage> DataDir<S> {
                 self.recover(&found, threads)
             }
             Err(error) => {
-                self.report(&error);
+                self.report_io_error(&error);
                 Err(error)
             }
         }
@@ -367,8 +368,8 @@ impl<S: Storage> DataDir<S> {
 
     /// Locates a partition directory after a failed attempt to open it, which may have renamed it. Returns `None` if it
     /// was renamed to `-stray`.
-    pub(super) fn locate(&self, mut found: Box<FoundLog>) -> Option<Box<FoundLog>> {
-        let Some(log) = self.online() else { return Some(found) };
+    pub(super) fn find_after_failed_open(&self, mut found: Box<FoundLog>) -> Option<Box<FoundLog>> {
+        let Some(log) = self.if_online() else { return Some(found) };
         let is_gone = |path: &Path| matches!(if_exists(log.storage().list(path)), Ok(None));
         if found.future && is_gone(&found.path) {
             (found.path, found.future) = (log.partition_path(&found.info.partition), false);
@@ -382,8 +383,8 @@ impl<S: Storage> DataDir<S> {
         partition: &TopicPartition,
         path: &Path,
     ) -> Result<(), OpenError> {
-        let log = self.online().ok_or_else(|| open_error(self.offline_error()))?;
-        match log.set_stray(partition, path, Uuid(ottla_sys::random_bytes())) {
+        let log = self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?;
+        match log.rename_to_stray(partition, path, Uuid(ottla_sys::random_bytes())) {
             Ok(path) => {
                 tracing::warn!(%partition, path = %path.display(), "renamed a directory to -stray: it is not the log of a current replica (different or \
                      missing topic id, or an incomplete copy)");
@@ -397,14 +398,14 @@ impl<S: Storage> DataDir<S> {
             }
             Err(error) => {
                 tracing::error!(%partition, %error, "failed to rename a directory to -stray");
-                self.report(&error);
-                Err(open_error(error))
+                self.report_io_error(&error);
+                Err(to_open_error(error))
             }
         }
     }
 }
 
-pub(super) fn open_error(error: DirectoryError) -> OpenError {
+pub(super) fn to_open_error(error: DirectoryError) -> OpenError {
     match error {
         DirectoryError::Disk { path, source } => OpenError::Disk { path, source },
         other => OpenError::Disk { path: PathBuf::new(), source: io::Error::other(other) },
@@ -452,7 +453,11 @@ fn check_segments<S: Storage>(checks: &mut [SegmentCheck<S>], threads: u32) {
     threads::with_helper_threads("recovery", helpers, |_| work(), work);
 }
 
-fn log_recovery<S: Storage>(log: &PartitionLog<S>, report: &RecoveryReport, info: &OpenInfo) {
+fn log_recovery_report<S: Storage>(
+    log: &PartitionLog<S>,
+    report: &RecoveryReport,
+    info: &OpenInfo,
+) {
     let (partition, end) = (log.topic_partition(), log.end_offset());
     let (bytes, kept) = (report.truncated_bytes, &report.quarantined);
     if 0 < bytes && end == info.log_start && Offset::ZERO < end {

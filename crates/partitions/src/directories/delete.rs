@@ -29,14 +29,14 @@ pub(super) struct PendingDeletion {
 
 impl<S: Storage> LogDirectories<S> {
     /// Deletes a partition, if this broker hosts it.
-    pub(crate) fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
+    pub(crate) fn delete_partition(&self, topic: &TopicImage, index: PartitionIndex) {
         let id = (topic.id, index);
         self.update_leaderless(id, None);
         self.set_reported_write_blocked(id, false);
         self.forget_leader_check(id);
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
-            self.release_checkpoints(&offline.name);
+            self.stop_preserving_checkpoints(&offline.name);
             let dir = match offline.reason {
                 OfflineReason::Incomplete { log: Some((dir_index, log)), .. } => {
                     Some((dir_index, log.dir().to_owned()))
@@ -50,10 +50,10 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         self.corrupt.lock().remove(&id);
         self.partitions.remove(name);
-        self.stats.topic_deleted(&topic.name);
-        self.delete_move(&partition);
-        if let Some(path) = partition.retire() {
-            self.delete_log(partition.directory(), name, path);
+        self.stats.remove_topic_metrics(&topic.name);
+        self.cancel_move_of_deleted(&partition);
+        if let Some(path) = partition.take_out_of_service() {
+            self.delete_log(partition.dir_index(), name, path);
         }
         self.write_checkpoints_soon();
     }
@@ -95,7 +95,7 @@ impl<S: Storage> LogDirectories<S> {
     fn try_delete(&self, deletion: &PendingDeletion) -> Result<(), DirectoryError> {
         let PendingDeletion { dir_index, name, path, unique_id } = deletion;
         let Some(dir) = self.dirs.get(*dir_index) else { return Ok(()) };
-        let Some(log) = dir.online() else { return Ok(()) };
+        let Some(log) = dir.if_online() else { return Ok(()) };
         if let Ok(Some(target)) = log.storage().link_target(path) {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
@@ -121,7 +121,7 @@ impl<S: Storage> LogDirectories<S> {
             Err(error) => {
                 let source = std::error::Error::source(&error);
                 tracing::error!(partition = %name, %error, source, "failed to delete a partition directory");
-                dir.report(&error);
+                dir.report_io_error(&error);
                 Ok(())
             }
             Ok(()) => Ok(()),
@@ -149,7 +149,7 @@ impl<S: Storage> LogDirectories<S> {
             let removed = match trash {
                 Trash::Segments(files) => files.remove(),
                 Trash::Directory(dir_index, path) => {
-                    let Some(log) = self.dirs.get(dir_index).and_then(|dir| dir.online()) else {
+                    let Some(log) = self.dirs.get(dir_index).and_then(|dir| dir.if_online()) else {
                         continue;
                     };
                     match log.storage().remove_dir_all(&path) {

@@ -18,7 +18,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Takes the partitions of newly failed directories offline and returns them. Returns `None` if no directory has
     /// failed since the last call.
-    pub(crate) fn fail_partitions(&self) -> Option<Vec<Arc<Partition<S>>>> {
+    pub(crate) fn fail_partitions_in_offline_dirs(&self) -> Option<Vec<Arc<Partition<S>>>> {
         let mut newly_failed = Vec::new();
         for (dir_index, handled) in self.failure_handled.lock().iter_mut().enumerate() {
             let failed = self.dirs.get(dir_index).is_some_and(DataDir::is_offline);
@@ -30,10 +30,10 @@ impl<S: Storage> LogDirectories<S> {
             return None;
         }
         let mut failed = self.partitions.all();
-        failed.retain(|partition| newly_failed.contains(&partition.directory()));
-        failed.iter().for_each(|partition| partition.fail());
+        failed.retain(|partition| newly_failed.contains(&partition.dir_index()));
+        failed.iter().for_each(|partition| partition.take_offline());
         for dir_index in newly_failed {
-            let partitions = failed.iter().filter(|it| it.directory() == dir_index).count();
+            let partitions = failed.iter().filter(|it| it.dir_index() == dir_index).count();
             self.abandon_moves(dir_index);
             let dir = self.dirs.get(dir_index).map(|dir| dir.path.as_str());
             tracing::error!(

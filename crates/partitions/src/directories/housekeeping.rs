@@ -12,7 +12,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Syncs records that have been unsynced for `flush.ms`.
     pub(crate) fn sync_old_records(&self, now: MonoTime) {
         for dir in &self.dirs {
-            dir.handle.open_files().sync_old(now);
+            dir.handle.open_files().sync_old_records(now);
         }
     }
 
@@ -39,7 +39,10 @@ impl<S: Storage> LogDirectories<S> {
                 self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index))
             };
             for (dir_index, dir) in self.dirs.iter().enumerate() {
-                if dir.has_unstored_boot_id() && dir.is_checked() && all_logs_open(dir_index) {
+                if dir.has_unstored_boot_id()
+                    && dir.are_all_logs_accounted_for()
+                    && all_logs_open(dir_index)
+                {
                     dir.store_boot_id();
                 }
             }
@@ -50,8 +53,8 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn delete_expired(&self) {
         let now = self.node.clock.wall();
         let expired = self.partitions.all().into_iter().filter_map(|partition| {
-            let expiry = partition.expire(now)?;
-            Some((partition.checkpoint(Checkpoint::LogStarts), partition, expiry))
+            let expiry = partition.advance_start_past_expired(now)?;
+            Some((partition.checkpoint_offset(Checkpoint::LogStarts), partition, expiry))
         });
         let expired: Vec<_> = expired.collect();
         if expired.is_empty() {
@@ -61,9 +64,9 @@ impl<S: Storage> LogDirectories<S> {
         self.write_checkpoint(Checkpoint::LogStarts);
         for (start, partition, expiry) in expired {
             let name = partition.topic_partition();
-            if !start
-                .is_some_and(|start| self.has_checkpoint(Checkpoint::LogStarts, &partition, start))
-            {
+            if !start.is_some_and(|start| {
+                self.is_checkpointed_up_to(Checkpoint::LogStarts, &partition, start)
+            }) {
                 self.purge_expired(&partition, now);
                 continue;
             }

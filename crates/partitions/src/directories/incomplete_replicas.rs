@@ -11,9 +11,9 @@ use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
 use super::assignments::original_directory_id;
-use super::offline::{OfflineReason, is_replaceable};
+use super::offline::{OfflineReason, can_refetch_from_leader};
 use super::open::OpenRequest;
-use crate::partition::{Durability, describe_log};
+use crate::partition::{Durability, fill_end_offsets};
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
@@ -41,7 +41,7 @@ impl<S: Storage> LogDirectories<S> {
         // A lost replica need not wait if another broker is already leader. It would wait forever: Kafka's controller
         // leaves it in the ELR, so no further metadata change follows.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
-        let is_replaced = is_lost && is_replaceable(state, node);
+        let is_replaced = is_lost && can_refetch_from_leader(state, node);
         if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
             tracing::error!(
                 partition = %request.name, missing = log.is_none(), %end, %checkpointed,
@@ -126,9 +126,9 @@ impl<S: Storage> LogDirectories<S> {
                 Some(partition) => {
                     let condition = self.incomplete.lock().get(&id).copied();
                     report.condition = condition.unwrap_or(LogCondition::Intact);
-                    partition.fill_log_report(&mut report).then(|| partition.directory())?
+                    partition.fill_log_report(&mut report).then(|| partition.dir_index())?
                 }
-                None => self.describe_incomplete(id, &mut report)?,
+                None => self.fill_incomplete_log_report(id, &mut report)?,
             };
             report.directory = self.dirs.get(dir_index).filter(|dir| !dir.is_offline())?.id?;
             state.leader.is_none().then_some(report)
@@ -138,7 +138,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Fills in the report for a replica that is offline because it is incomplete. Returns the index of its log
     /// directory.
-    fn describe_incomplete(&self, id: PartitionId, report: &mut ReplicaLog) -> Option<usize> {
+    fn fill_incomplete_log_report(
+        &self,
+        id: PartitionId,
+        report: &mut ReplicaLog,
+    ) -> Option<usize> {
         let offline = self.offline.lock();
         let OfflineReason::Incomplete { log, confirmed: true } = &offline.get(&id)?.reason else {
             return None;
@@ -147,7 +151,7 @@ impl<S: Storage> LogDirectories<S> {
         let Some((dir_index, log)) = log else {
             return self.dirs.iter().position(|dir| !dir.is_offline());
         };
-        describe_log(log, report);
+        fill_end_offsets(log, report);
         Some(*dir_index)
     }
 
@@ -170,7 +174,7 @@ impl<S: Storage> LogDirectories<S> {
             // is complete.
             let proven = new.recovery == LeaderRecovery::Recovered
                 && old.is_some_and(|old| old.leader.is_none() && !old.has_eligible_replica());
-            if proven || !was_incomplete && !others_may_have_more(old, new, node) {
+            if proven || !was_incomplete && !others_may_have_more_records(old, new, node) {
                 continue;
             }
             count += 1;
@@ -192,7 +196,11 @@ impl<S: Storage> LogDirectories<S> {
 
 /// Whether this broker was elected although another replica may have more committed records. The last leader has all of
 /// them, regardless of how it shut down.
-fn others_may_have_more(old: Option<&PartitionState>, new: &PartitionState, node: NodeId) -> bool {
+fn others_may_have_more_records(
+    old: Option<&PartitionState>,
+    new: &PartitionState,
+    node: NodeId,
+) -> bool {
     let elected = old.is_none_or(|old| old.leader_epoch != new.leader_epoch);
     let had_all_records = |old: &PartitionState| {
         old.is_leader_or_in_isr_or_elr(node) || old.leader.is_none() && old.last_known_elr == [node]

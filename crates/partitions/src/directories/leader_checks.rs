@@ -19,7 +19,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicPartiti
 use tokio::sync::Notify;
 
 use super::LogDirectories;
-use super::offline::is_replaceable;
+use super::offline::can_refetch_from_leader;
 use crate::partitions::PartitionId;
 
 /// Minimum time between two warnings about the same leader.
@@ -48,7 +48,7 @@ pub(super) struct LeaderChecks {
 impl<S: Storage> LogDirectories<S> {
     /// Consumes the leader's confirmation and returns its log end offset, in which case the corrupt replica may
     /// truncate. If only the confirmation is missing, queues a check, after which the partition is retried.
-    pub(super) fn take_confirmation(
+    pub(super) fn take_confirmed_leader_end(
         &self,
         id: PartitionId,
         name: &TopicPartition,
@@ -56,7 +56,7 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Option<Offset> {
         let (checks, epoch) = (&self.leader_checks, state.leader_epoch);
         let confirmed = checks.confirmed.lock().remove(&id).filter(|(it, _)| *it == epoch);
-        let leader = state.leader.filter(|_| is_replaceable(state, self.node.id()))?;
+        let leader = state.leader.filter(|_| can_refetch_from_leader(state, self.node.id()))?;
         if confirmed.is_none() {
             checks.pending.lock().insert(id, LeaderCheck { id, leader, epoch, name: name.clone() });
             checks.ready.notify_one();
@@ -93,7 +93,8 @@ impl<S: Storage> LogDirectories<S> {
             checks.sort_by_key(|check| check.leader);
             for same_leader in checks.chunk_by(|check, next| check.leader == next.leader) {
                 let Some(leader) = same_leader.first().map(|check| check.leader) else { continue };
-                let response = links.send(leader, &request(self.node.id(), same_leader)).await;
+                let response =
+                    links.send(leader, &build_request(self.node.id(), same_leader)).await;
                 let failures = self.finish_leader_checks(same_leader, response.as_ref());
                 let Some((partition, error)) = failures.first() else { continue };
                 let now = self.node.clock.now();
@@ -139,7 +140,7 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 /// Builds the request. Partitions of one topic are adjacent in `checks`.
-fn request(replica: NodeId, checks: &[LeaderCheck]) -> OffsetForLeaderEpochRequest {
+fn build_request(replica: NodeId, checks: &[LeaderCheck]) -> OffsetForLeaderEpochRequest {
     let partition = |check: &LeaderCheck| OffsetForLeaderPartition {
         partition: check.name.partition.to_wire(),
         current_leader_epoch: check.epoch.to_wire(),

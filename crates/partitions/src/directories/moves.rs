@@ -152,7 +152,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// The destination directory of a replica's move, if it has been reported to the controller.
-    pub(super) fn announced_target(&self, partition: &Partition<S>) -> Option<DirectoryId> {
+    pub(super) fn reported_move_target(&self, partition: &Partition<S>) -> Option<DirectoryId> {
         let entry =
             self.move_of(partition).filter(|entry| entry.announced.load(Ordering::Acquire))?;
         self.dirs.get(entry.target)?.id
@@ -170,7 +170,11 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Returns the index of a request's destination directory. The checks run in the same order as in Kafka.
-    pub fn check_target(&self, path: &str, partition: &TopicPartition) -> Result<usize, MoveError> {
+    pub fn resolve_target_dir(
+        &self,
+        path: &str,
+        partition: &TopicPartition,
+    ) -> Result<usize, MoveError> {
         if future_dir_name(partition, Uuid::default()).len() > NAME_MAX {
             return Err(MoveError::NameTooLong);
         }
@@ -226,7 +230,7 @@ impl<S: Storage> LogDirectories<S> {
             self.cancel_move(&earlier, &mut state);
         }
         // The order of these checks matters: a finishing move changes the directory before it is unregistered.
-        if self.move_of(partition).is_some() || partition.directory() == target {
+        if self.move_of(partition).is_some() || partition.dir_index() == target {
             return Ok(());
         }
         // An offline directory may hold another future log of the replica.
@@ -234,7 +238,7 @@ impl<S: Storage> LogDirectories<S> {
             return Err(MoveError::Offline);
         }
         let dir = self.dirs.get(target).ok_or(MoveError::NoSuchDirectory)?;
-        let log = dir.online().ok_or(MoveError::Offline)?;
+        let log = dir.if_online().ok_or(MoveError::Offline)?;
         let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
         let storage = log.storage().clone();
         // Recovery must find at most one future log, and no checkpoint entry of an earlier log with this name.
@@ -250,7 +254,7 @@ impl<S: Storage> LogDirectories<S> {
             // The partition was deleted in the meantime.
             None => Ok(()),
             Some(Ok(relocation)) => {
-                tracing::info!(partition = %name, from = self.path_of(partition.directory()),
+                tracing::info!(partition = %name, from = self.path_of(partition.dir_index()),
                     to = dir.path, "started moving a replica to another log directory");
                 partition.pause_compaction();
                 self.register_move(partition, target, relocation);
@@ -315,12 +319,12 @@ impl<S: Storage> LogDirectories<S> {
             if dir.is_offline() {
                 continue;
             }
-            if target == partition.directory() || self.move_of(partition).is_some() {
+            if target == partition.dir_index() || self.move_of(partition).is_some() {
                 self.delete_log(target, name, path);
                 continue;
             }
             let resumed =
-                self.recover_future(partition, config, target, &path).and_then(|future| {
+                self.recover_future_log(partition, config, target, &path).and_then(|future| {
                     let resumed = partition.with_log(|source| Relocation::resume(future, source));
                     resumed.transpose().map_err(|error| error.to_string())
                 });
@@ -366,14 +370,14 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<MoveProgress, RelocateError> {
         let now = self.node.clock.wall();
         let Some(relocation) = &mut state.relocation else { return Ok(MoveProgress::Finished) };
-        let job = entry.partition.with_log(|log| relocation.plan(log, max_bytes, now));
+        let job = entry.partition.with_log(|log| relocation.prepare_copy(log, max_bytes, now));
         // The partition has been deleted; the deletion also ends the move.
         let Some(job) = job else { return Ok(MoveProgress::Idle) };
         let job = job?;
         if !job.is_empty() {
             // Stop copying before using up the free space that producers need.
             if self.dirs.get(entry.target).is_some_and(|dir| dir.handle.is_low_on_space()) {
-                return Ok(Self::stall(entry, state, Shortage::Space));
+                return Ok(Self::stall_move(entry, state, Shortage::Space));
             }
             let failed = |error: ottla_log::ReadError| RelocateError::Source(error.into());
             let records = job.read().map_err(failed)?;
@@ -391,7 +395,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             MoveStage::Copying => {
                 relocation.flush()?;
-                state.stage = self.announce(entry);
+                state.stage = self.report_target_to_controller(entry);
             }
             MoveStage::Announced => {}
             MoveStage::Accepted => {
@@ -406,11 +410,16 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Reports the new directory to the controller, even if the metadata already shows it: an older assignment may
     /// still be in flight.
-    fn announce(&self, entry: &Move<S>) -> MoveStage {
+    fn report_target_to_controller(&self, entry: &Move<S>) -> MoveStage {
         entry.announced.store(true, Ordering::Release);
-        match self.dirs.get(entry.target).and_then(|dir| dir.id).filter(|_| self.can_assign()) {
+        match self
+            .dirs
+            .get(entry.target)
+            .and_then(|dir| dir.id)
+            .filter(|_| self.controller_accepts_assignments())
+        {
             Some(id) => {
-                self.assign(assignment(&entry.partition, id));
+                self.queue_assignment(assignment(&entry.partition, id));
                 MoveStage::Announced
             }
             None => MoveStage::Accepted,
@@ -425,7 +434,7 @@ impl<S: Storage> LogDirectories<S> {
         let Some(relocation) = state.relocation.take() else { return Ok(MoveProgress::Finished) };
         let Some(dir) = self.dirs.get(entry.target) else { return Ok(MoveProgress::Finished) };
         let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
-        let source_index = entry.partition.directory();
+        let source_index = entry.partition.dir_index();
         match entry.partition.relocate(relocation, &dir.handle, unique_id, now) {
             Ok(deleted) => {
                 self.schedule_dir_removal(source_index, deleted);
@@ -436,7 +445,7 @@ impl<S: Storage> LogDirectories<S> {
                 self.reconcile_directory(&entry.partition);
                 // If the target directory has just failed, its failure handling may have missed this partition.
                 if dir.is_offline() {
-                    entry.partition.fail();
+                    entry.partition.take_offline();
                 }
                 let partition = entry.partition.topic_partition();
                 tracing::info!(%partition, to = dir.path, "replaced the current log with the future log; replica move complete");
@@ -470,7 +479,9 @@ impl<S: Storage> LogDirectories<S> {
             (RelocateError::Source(LogError::Failed), _) if entry.partition.needs_recovery() => {
                 return MoveProgress::Idle;
             }
-            (_, Some(shortage)) if !future_failed => return Self::stall(entry, state, shortage),
+            (_, Some(shortage)) if !future_failed => {
+                return Self::stall_move(entry, state, shortage);
+            }
             _ => {}
         }
         self.report_move_error(&entry.partition, entry.target, error);
@@ -485,7 +496,7 @@ impl<S: Storage> LogDirectories<S> {
         MoveProgress::Finished
     }
 
-    fn stall(entry: &Move<S>, state: &mut MoveState<S>, shortage: Shortage) -> MoveProgress {
+    fn stall_move(entry: &Move<S>, state: &mut MoveState<S>, shortage: Shortage) -> MoveProgress {
         if !std::mem::replace(&mut state.stalled, true) {
             let partition = entry.partition.topic_partition();
             tracing::error!(%partition, "out of {shortage}: the replica move is stalled");
@@ -497,7 +508,7 @@ impl<S: Storage> LogDirectories<S> {
         let source = std::error::Error::source(error).map(ToString::to_string);
         tracing::error!(partition = %partition.topic_partition(), %error, source, "replica move failed");
         let dir_index = match error {
-            RelocateError::Source(_) => partition.directory(),
+            RelocateError::Source(_) => partition.dir_index(),
             _ => target,
         };
         if let (Some(error), Some(dir)) = (disk_error(error), self.dirs.get(dir_index)) {
@@ -536,7 +547,7 @@ impl<S: Storage> LogDirectories<S> {
             let offset = match which {
                 Checkpoint::RecoveryPoints => Offset(entry.recovery_point.load(Ordering::Acquire)),
                 Checkpoint::LogStarts if entry.announced.load(Ordering::Acquire) => {
-                    entry.partition.checkpoint(which)?
+                    entry.partition.checkpoint_offset(which)?
                 }
                 _ => return None,
             };

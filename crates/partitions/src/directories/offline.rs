@@ -9,7 +9,7 @@ use ottla_types::{DirectoryId, NodeId, TopicPartition};
 
 use super::assignments::write_blocked_directory_id;
 use super::data_dir::FoundLog;
-use super::find::OnDisk;
+use super::find_logs::LogOnDisk;
 use super::open::OpenRequest;
 use super::{Assignment, LogDirectories};
 use crate::partitions::PartitionId;
@@ -58,7 +58,7 @@ impl<S: Storage> OfflineReason<S> {
 
 /// Whether another broker is leader, and this replica can be elected only after catching up with it. Kafka's controller
 /// leaves a lost replica in the ELR, but does not elect it.
-pub(super) fn is_replaceable(state: &PartitionState, node: NodeId) -> bool {
+pub(super) fn can_refetch_from_leader(state: &PartitionState, node: NodeId) -> bool {
     state.leader.is_some_and(|leader| leader != node)
         && !state.isr.contains(&node)
         && (!state.elr.contains(&node) || state.directory(node) == Some(DirectoryId::LOST))
@@ -75,7 +75,7 @@ impl<S: Storage> OfflinePartition<S> {
 
     /// Whether the partition may be opened, given its current metadata.
     fn may_open(&self, state: &PartitionState, node: NodeId) -> bool {
-        let replaceable = is_replaceable(state, node);
+        let replaceable = can_refetch_from_leader(state, node);
         match self.reason {
             OfflineReason::Disk | OfflineReason::Shortage | OfflineReason::Tiered => true,
             OfflineReason::Unreachable => false,
@@ -114,18 +114,22 @@ impl<S: Storage> LogDirectories<S> {
         // and then no metadata change would trigger it.
         let is_repairable = matches!(offline.reason, OfflineReason::Corrupt)
             && offline.found.as_ref().is_some_and(|found| !found.info.accept_damage)
-            && is_replaceable(request.state, self.node.id());
+            && can_refetch_from_leader(request.state, self.node.id());
         self.offline.lock().insert(request.id, offline);
         if is_repairable {
             self.retry.lock().insert(request.id);
         }
         if let Some(directory) = directory.filter(|id| Some(*id) != assigned) {
-            self.assign(Assignment { directory, topic: request.id.0, partition: request.id.1 });
+            self.queue_assignment(Assignment {
+                directory,
+                topic: request.id.0,
+                partition: request.id.1,
+            });
         }
     }
 
     /// Finds a partition's state on disk. Returns `None` if the partition is offline and must remain so.
-    pub(super) fn find_openable_log(&self, request: &mut OpenRequest<'_>) -> Option<OnDisk<S>> {
+    pub(super) fn find_openable_log(&self, request: &mut OpenRequest<'_>) -> Option<LogOnDisk<S>> {
         let mut offline_partitions = self.offline.lock();
         let Some(offline) = offline_partitions.get_mut(&request.id) else {
             drop(offline_partitions);
@@ -136,7 +140,9 @@ impl<S: Storage> LogDirectories<S> {
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
         let may_open = offline.may_open(request.state, self.node.id())
             && (!would_truncate
-                || self.take_confirmation(request.id, &request.name, request.state).is_some());
+                || self
+                    .take_confirmed_leader_end(request.id, &request.name, request.state)
+                    .is_some());
         if !may_open {
             // Report the replica as lost again if a reassignment away from this broker and back has reset its
             // directory; otherwise the broker would stay fenced.
@@ -144,7 +150,7 @@ impl<S: Storage> LogDirectories<S> {
                 matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable);
             let (directory, (topic, partition)) = (DirectoryId::LOST, request.id);
             if must_be_lost && request.state.directory(self.node.id()) != Some(directory) {
-                self.assign(Assignment { directory, topic, partition });
+                self.queue_assignment(Assignment { directory, topic, partition });
             }
             return None;
         }
@@ -154,19 +160,19 @@ impl<S: Storage> LogDirectories<S> {
         match &mut offline.reason {
             OfflineReason::Incomplete { log, .. } => {
                 request.accepts_loss = true;
-                return Some(
-                    log.take()
-                        .map_or(OnDisk::Missing, |(dir_index, log)| OnDisk::Log(dir_index, log)),
-                );
+                return Some(log.take().map_or(LogOnDisk::Missing, |(dir_index, log)| {
+                    LogOnDisk::Log(dir_index, log)
+                }));
             }
             OfflineReason::Corrupt => found.iter_mut().for_each(|it| it.info.accept_damage = true),
             _ => {}
         }
         drop(offline_partitions);
-        let found = found.and_then(|found| self.dirs.get(found.dir_index)?.locate(found));
+        let found =
+            found.and_then(|found| self.dirs.get(found.dir_index)?.find_after_failed_open(found));
         let Some(mut found) = found else { return Some(self.find_log(request)) };
         (found.info.config, found.info.now) = (request.config.log.clone(), self.node.clock.wall());
-        Some(OnDisk::Unrecovered(found))
+        Some(LogOnDisk::Unrecovered(found))
     }
 
     /// Records that the controller has accepted a replica as lost.

@@ -15,10 +15,10 @@ use ottla_types::{DirectoryId, Offset, TopicPartition};
 
 use super::LogDirectories;
 use super::assignments::original_directory_id;
-use super::data_dir::{FoundLog, open_error};
-use super::find::OnDisk;
+use super::data_dir::{FoundLog, to_open_error};
+use super::find_logs::LogOnDisk;
 use super::offline::{OfflinePartition, OfflineReason};
-use crate::config::{PartitionConfigCache, is_internal, is_tiered, replication};
+use crate::config::{PartitionConfigCache, is_internal, is_tiered, to_replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
 
@@ -80,19 +80,19 @@ impl<S: Storage> LogDirectories<S> {
         self.recover_all(&mut on_disk);
         // Assess all logs before creating any, so that a single checkpoint rewrite removes all their entries.
         let assessed = requests.into_iter().zip(on_disk).filter_map(|(request, found)| {
-            let log = self.assess_log(&request, found)?;
+            let log = self.log_to_serve(&request, found)?;
             Some((request, log))
         });
         let assessed: Vec<_> = assessed.collect();
         self.forget_sizes(assessed.iter().map(|(request, _)| &request.name));
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
-            let placed = log.map_or_else(|| self.create(&request), Ok);
+            let placed = log.map_or_else(|| self.create_log(&request), Ok);
             let placed =
                 placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
-            Some((self.serve(&request, placed)?, request.state))
+            Some((self.start_serving(&request, placed)?, request.state))
         };
         let opened: Vec<_> = assessed.into_iter().filter_map(open).collect();
-        opened.iter().for_each(|(partition, _)| self.adopt_checkpoints(partition));
+        opened.iter().for_each(|(partition, _)| self.replace_preserved_checkpoints(partition));
         match self.count_awaiting_resources() {
             replicas if previously_waiting < replicas => {
                 tracing::error!(
@@ -109,19 +109,19 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Returns `None` if the partition is offline. Otherwise the inner value is its log, or `None` to create one.
-    fn assess_log(
+    fn log_to_serve(
         &self,
         request: &OpenRequest<'_>,
-        found: OnDisk<S>,
+        found: LogOnDisk<S>,
     ) -> Option<Option<PlacedLog<S>>> {
         let log = match found {
-            OnDisk::Failed(error, found) => {
+            LogOnDisk::Failed(error, found) => {
                 self.handle_open_failure(request, &error, found);
                 return None;
             }
-            OnDisk::Unrecovered(_) => unreachable!("all logs were recovered"),
-            OnDisk::Log(dir_index, log) => Some((dir_index, log)),
-            OnDisk::Missing => {
+            LogOnDisk::Unrecovered(_) => unreachable!("all logs were recovered"),
+            LogOnDisk::Log(dir_index, log) => Some((dir_index, log)),
+            LogOnDisk::Missing => {
                 // The directory that the controller has assigned may be offline.
                 let assigned_dir_unavailable =
                     request.state.directory(self.node.id()).is_some_and(|id| {
@@ -144,11 +144,11 @@ impl<S: Storage> LogDirectories<S> {
             log.as_ref().map(|(dir_index, log)| (*dir_index, &**log)),
         ) {
             let reason = OfflineReason::Incomplete { log, confirmed: false };
-            self.set_offline(request, request.offline(reason, None));
+            self.set_offline(request, request.to_offline_partition(reason, None));
             return None;
         }
         if log.is_none() {
-            self.release_checkpoints(&request.name);
+            self.stop_preserving_checkpoints(&request.name);
         }
         Some(log)
     }
@@ -175,19 +175,22 @@ impl<S: Storage> LogDirectories<S> {
         if let Some(remedy) = remedy {
             tracing::error!(%partition, %error, source, "the partition is offline: {remedy}");
         }
-        self.set_offline(request, request.offline(OfflineReason::from_error(error), found));
+        self.set_offline(
+            request,
+            request.to_offline_partition(OfflineReason::from_error(error), found),
+        );
     }
 
-    fn reject_tiered(&self, request: &OpenRequest<'_>, found: OnDisk<S>) {
+    fn reject_tiered(&self, request: &OpenRequest<'_>, found: LogOnDisk<S>) {
         if !request.is_retry {
             tracing::error!(partition = %request.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered \
                  storage; reassign it to Kafka brokers");
         }
         let found = match found {
-            OnDisk::Unrecovered(found) => Some(found),
+            LogOnDisk::Unrecovered(found) => Some(found),
             _ => None,
         };
-        self.set_offline(request, request.offline(OfflineReason::Tiered, found));
+        self.set_offline(request, request.to_offline_partition(OfflineReason::Tiered, found));
     }
 
     /// Returns an error message if this broker has a log of a tiered topic, in which case it must not start. It would
@@ -218,7 +221,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Creates the partition for a log and starts serving it.
-    fn serve(
+    fn start_serving(
         &self,
         request: &OpenRequest<'_>,
         (dir_index, log): PlacedLog<S>,
@@ -231,12 +234,12 @@ impl<S: Storage> LogDirectories<S> {
             .map(|which| checkpoints.get(which, &request.name));
         drop(checkpoints);
         let cleaned = cleaned.map(|cleaned| cleaned.min(log.end_offset()));
-        let replication = replication(request.state, self.node.id());
+        let replication = to_replication(request.state, self.node.id());
         let (handle, config, now) =
             (dir.handle.clone(), request.config.clone(), self.node.clock.now());
         let partition =
             Arc::new(Partition::new(*log, handle, config, &replication, committed, now));
-        cleaned.into_iter().for_each(|offset| partition.set_cleaned_to(offset));
+        cleaned.into_iter().for_each(|offset| partition.set_cleaned_offset(offset));
         partition.sync_soon();
         partition.track_flush_age();
         let change_lock = self.lock_if_move_interrupted(&request.name);
@@ -247,24 +250,24 @@ impl<S: Storage> LogDirectories<S> {
         }
         // If the directory has just failed, its failure handling may have missed this partition.
         if dir.is_offline() {
-            partition.fail();
+            partition.take_offline();
         }
         Some(partition)
     }
 
     /// Lets the open partition's offsets replace the previous run's checkpoint entries. Entries beyond the log end
     /// offset are rewritten immediately.
-    fn adopt_checkpoints(&self, partition: &Partition<S>) {
-        let (dir_index, name) = (partition.directory(), partition.topic_partition());
+    fn replace_preserved_checkpoints(&self, partition: &Partition<S>) {
+        let (dir_index, name) = (partition.dir_index(), partition.topic_partition());
         let end = partition.with_log(|log| log.end_offset());
         if self.lower_checkpoints(dir_index, name, |_| end).is_err() {
             self.write_checkpoints_soon();
         }
-        self.release_checkpoints(name);
+        self.stop_preserving_checkpoints(name);
     }
 
-    pub(super) fn release_checkpoints(&self, name: &TopicPartition) {
-        self.dirs.iter().for_each(|dir| dir.checkpoints.lock().release(name));
+    pub(super) fn stop_preserving_checkpoints(&self, name: &TopicPartition) {
+        self.dirs.iter().for_each(|dir| dir.checkpoints.lock().stop_preserving(name));
     }
 
     /// Finishes applying a metadata change, once all of its partitions are open.
@@ -298,7 +301,7 @@ impl<S: Storage> LogDirectories<S> {
                 // Errors are already logged, and the next startup retries.
                 let _ = dir.rename_to_stray(&partition, &path);
             }
-            dir.checkpoints.lock().release_except(&offline);
+            dir.checkpoints.lock().preserve_only(&offline);
         }
     }
 
@@ -310,7 +313,7 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.get(dir_index).is_some_and(|dir| !dir.is_offline()).then_some(dir_index)
     }
 
-    fn create(&self, request: &OpenRequest<'_>) -> Result<PlacedLog<S>, OpenError> {
+    fn create_log(&self, request: &OpenRequest<'_>) -> Result<PlacedLog<S>, OpenError> {
         let name = &request.name;
         let usable = |dir_index: &usize| self.dirs.len() == 1 || self.has_space(*dir_index);
         let dir_index = self
@@ -319,13 +322,13 @@ impl<S: Storage> LogDirectories<S> {
         let dir_index =
             dir_index.or_else(|| self.least_loaded_dir()).ok_or_else(no_online_directory_error)?;
         let dir = self.dirs.get(dir_index).ok_or_else(no_online_directory_error)?;
-        let opened = dir.online().ok_or_else(no_online_directory_error)?;
-        self.finish_deletions_of(name).map_err(open_error)?;
+        let opened = dir.if_online().ok_or_else(no_online_directory_error)?;
+        self.finish_deletions_of(name).map_err(to_open_error)?;
         if !is_internal(&name.topic) && !dir.handle.admits_records() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(OpenError::Disk { path: opened.path().to_owned(), source });
         }
-        self.lower_checkpoints(dir_index, name, |_| None).map_err(open_error)?;
+        self.lower_checkpoints(dir_index, name, |_| None).map_err(to_open_error)?;
         let create = || {
             let (storage, config) = (opened.storage().clone(), request.config.log.clone());
             let (id, now) = (Some(request.id.0), self.node.clock.wall());
@@ -353,7 +356,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             created => created,
         };
-        Ok((dir_index, Box::new(log.inspect_err(|error| dir.report(error))?)))
+        Ok((dir_index, Box::new(log.inspect_err(|error| dir.report_io_error(error))?)))
     }
 
     fn has_space(&self, dir_index: usize) -> bool {
@@ -365,7 +368,7 @@ impl<S: Storage> LogDirectories<S> {
     fn least_loaded_dir(&self) -> Option<usize> {
         let mut counts = vec![0_usize; self.dirs.len()];
         for partition in self.partitions.all() {
-            if let Some(count) = counts.get_mut(partition.directory()) {
+            if let Some(count) = counts.get_mut(partition.dir_index()) {
                 *count += 1;
             }
         }
@@ -381,7 +384,7 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 impl OpenRequest<'_> {
-    fn offline<S: Storage>(
+    fn to_offline_partition<S: Storage>(
         &self,
         reason: OfflineReason<S>,
         found: Option<Box<FoundLog>>,

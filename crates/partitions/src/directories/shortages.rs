@@ -28,7 +28,7 @@ impl<S: Storage> LogDirectories<S> {
         let low_on_space: Vec<_> =
             online().filter(|(_, dir)| dir.handle.is_low_on_space()).map(|it| it.0).collect();
         if !low_on_space.is_empty() || self.has_full_symlink_targets() {
-            self.free_space(&low_on_space);
+            self.reclaim_space(&low_on_space);
         }
         for (_, dir) in online() {
             dir.handle.check_shortages();
@@ -46,7 +46,7 @@ impl<S: Storage> LogDirectories<S> {
                 self.reconcile_directory(&partition);
             }
         }
-        self.reconcile_reported_write_blocked();
+        self.reconcile_write_blocked_replicas();
         if 0 < self.count_awaiting_resources() || !self.retry.lock().is_empty() {
             self.retry_due.notify_one();
         }
@@ -70,12 +70,12 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Applies retention to these directories and to partitions linked to a full disk, and removes deleted files,
     /// skipping the usual intervals and delays.
-    fn free_space(&self, dir_indexes: &[usize]) {
+    fn reclaim_space(&self, dir_indexes: &[usize]) {
         self.empty_trash(None);
         let now = self.node.clock.wall();
         let is_full = |it: &&Arc<Partition<S>>| {
-            let dir = self.dirs.get(it.directory());
-            dir_indexes.contains(&it.directory())
+            let dir = self.dirs.get(it.dir_index());
+            dir_indexes.contains(&it.dir_index())
                 || dir.is_some_and(|dir| dir.handle.is_symlink_target_full(it.id()))
         };
         for partition in self.partitions.all().iter().filter(is_full) {
@@ -84,7 +84,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Completes when [`LogDirectories::add_retries`] has partitions to add.
-    pub async fn retry_due(&self) {
+    pub async fn wait_for_due_retries(&self) {
         self.retry_due.notified().await;
     }
 
@@ -117,7 +117,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Recovers a partition's log that failed because of a resource shortage. Returns whether it was recovered.
     pub(crate) fn recover_failed_log(&self, partition: &Arc<Partition<S>>) -> bool {
-        let dir = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline());
+        let dir = self.dirs.get(partition.dir_index()).filter(|dir| !dir.is_offline());
         let Some(dir) = dir.filter(|_| partition.needs_recovery()) else { return false };
         let name = partition.topic_partition();
         match partition.recover(self.node.clock.wall()) {
@@ -127,7 +127,7 @@ impl<S: Storage> LogDirectories<S> {
                 recovered
             }
             Err(error) => {
-                dir.report(&error);
+                dir.report_io_error(&error);
                 if Shortage::of(&error).is_some() {
                     dir.handle.mark_write_blocked(partition.id());
                 } else {

@@ -16,7 +16,7 @@ impl<S: Storage> LogDirectories<S> {
         dir: &LogDirectory<S>,
         epoch: Option<BrokerEpoch>,
     ) -> Result<(), DirectoryError> {
-        let partitions = self.partitions.all().into_iter().filter(|it| it.directory() == dir_index);
+        let partitions = self.partitions.all().into_iter().filter(|it| it.dir_index() == dir_index);
         let sizes = partitions.filter_map(|it| {
             Some((it.topic_partition().clone(), it.with_log(|log| LogSize::of(log))?))
         });
@@ -45,9 +45,9 @@ impl<S: Storage> LogDirectories<S> {
             }
             dir.unclaimed.lock().sizes.retain(|name, _| retained.contains(name));
             if let Some(Err(error)) =
-                dir.online().map(|it| it.retain_sizes(|it| retained.contains(it)))
+                dir.if_online().map(|it| it.retain_sizes(|it| retained.contains(it)))
             {
-                dir.report(&error);
+                dir.report_io_error(&error);
             }
         }
     }

@@ -28,7 +28,7 @@ pub type Truncations<S> = Vec<(Arc<Partition<S>>, Position, Truncation)>;
 impl Truncation {
     /// Upper bound on the new log end offset. Returns `None` if no records are removed, as when only an empty leader
     /// epoch is dropped; the checkpoints then need no lowering.
-    fn limit(self, fetch_position: &Position) -> Option<Offset> {
+    fn max_end_offset(self, fetch_position: &Position) -> Option<Offset> {
         match self {
             Self::To(to) => (to < fetch_position.offset).then_some(to),
             Self::FullyAndStartAt(start) => Some(start),
@@ -47,7 +47,7 @@ impl<S: Storage> LogDirectories<S> {
             Truncation,
         )| {
             let empties = matches!(truncation, Truncation::FullyAndStartAt(start) if *start != fetch_position.offset);
-            Some(partition.prepare_truncation(truncation.limit(fetch_position)?, empties))
+            Some(partition.prepare_truncation(truncation.max_end_offset(fetch_position)?, empties))
         };
         let limits: Vec<_> = truncations.iter().map(announce).collect();
         let now = self.node.clock.wall();
@@ -84,7 +84,7 @@ impl<S: Storage> LogDirectories<S> {
         let limit = |which| Some(limits.for_checkpoint(which));
         // Also lower the checkpoints of a move's target directory: the move may finish before the truncation.
         let mut dir_indexes =
-            self.move_target(partition).into_iter().chain([partition.directory()]);
+            self.move_target(partition).into_iter().chain([partition.dir_index()]);
         let lowered = dir_indexes
             .try_for_each(|at| self.lower_checkpoints(at, partition.topic_partition(), limit));
         if lowered.is_err() {

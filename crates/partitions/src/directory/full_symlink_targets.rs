@@ -65,10 +65,10 @@ impl<S: Storage> DirectoryHandle<S> {
     }
 
     /// Stops tracking the links whose targets have space again or no longer exist.
-    pub(super) fn check_full_links(&self) {
+    pub(super) fn prune_full_symlink_targets(&self) {
         let links = self.full_symlink_targets.paths.lock().clone();
         for (partition, path) in links {
-            let probed = self.storage().map_or(Ok(()), |storage| probe(storage, &path));
+            let probed = self.storage().map_or(Ok(()), |storage| probe_free_space(storage, &path));
             let path = path.display();
             match probed {
                 Ok(()) => {
@@ -88,7 +88,7 @@ impl<S: Storage> DirectoryHandle<S> {
 }
 
 /// Checks that `dir` has space again. Only a real allocation reveals whether a quota or the inodes are still exhausted.
-fn probe<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
+fn probe_free_space<S: Storage>(storage: &S, dir: &Path) -> io::Result<()> {
     let Some(space) = storage.space(dir)? else { return Ok(()) };
     let needed = RESUME_BYTES_MAX.min(space.total / RESUME_FRACTION);
     if space.usable < needed {

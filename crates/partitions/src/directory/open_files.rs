@@ -66,7 +66,7 @@ impl OpenFiles {
         if let Some(oldest) = evicted.first().filter(|_| is_over).and_then(Weak::upgrade) {
             oldest.sync_files();
         }
-        self.requeue(evicted, |partition| !partition.close_files());
+        self.requeue_still_open(evicted, |partition| !partition.close_files());
     }
 
     /// Closes the files of partitions that have had no append since the last call.
@@ -75,17 +75,17 @@ impl OpenFiles {
         let all = Vec::from(std::mem::take(&mut *open));
         self.closing.fetch_add(all.len(), Ordering::Relaxed);
         drop(open);
-        self.requeue(all, |partition| !partition.close_idle_files());
+        self.requeue_still_open(all, |partition| !partition.close_idle_files());
     }
 
     /// Syncs records that have been unsynced for `flush.ms`.
-    pub(crate) fn sync_old(&self, now: MonoTime) {
+    pub(crate) fn sync_old_records(&self, now: MonoTime) {
         let all: Vec<_> = self.partitions.lock().iter().filter_map(Weak::upgrade).collect();
         all.into_iter().for_each(|partition| partition.sync_if_old(now));
     }
 
     // Puts the partitions for which `stays_open` is true back at the front of the queue.
-    fn requeue(
+    fn requeue_still_open(
         &self,
         partitions: Vec<Weak<dyn FileOwner>>,
         stays_open: impl Fn(Arc<dyn FileOwner>) -> bool,

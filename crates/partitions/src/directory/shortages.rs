@@ -58,7 +58,7 @@ impl<S: Storage> DirectoryHandle<S> {
         self.log_space_change();
     }
 
-    pub(crate) fn reserve(&self) -> Option<&Reserve<S>> {
+    pub(crate) fn disk_reserve(&self) -> Option<&Reserve<S>> {
         self.shortages.reserve.get().map(|(reserve, _)| &**reserve)
     }
 
@@ -69,28 +69,30 @@ impl<S: Storage> DirectoryHandle<S> {
     /// The resource shortage that prevents appends to the directory, if any.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         let exhausted = self.shortages.descriptors_exhausted.load(Ordering::Acquire);
-        let full = self.reserve().is_some_and(Reserve::is_full);
+        let full = self.disk_reserve().is_some_and(Reserve::is_disk_full);
         full.then_some(Shortage::Space).or_else(|| exhausted.then_some(Shortage::Descriptors))
     }
 
     /// Whether the disk is full, or optional work would fill it.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.reserve().is_some_and(Reserve::is_low)
+        self.disk_reserve().is_some_and(Reserve::is_low)
     }
 
     /// Whether records of non-internal topics may be written. On a full disk, first probes whether space was freed.
     pub(crate) fn admits_records(&self) -> bool {
-        let Some(reserve) = self.reserve().filter(|reserve| reserve.is_full()) else { return true };
+        let Some(reserve) = self.disk_reserve().filter(|reserve| reserve.is_disk_full()) else {
+            return true;
+        };
         let may_probe = &self.shortages.may_probe;
         may_probe.load(Ordering::Acquire)
             && reserve.may_replenish()
             && may_probe.swap(false, Ordering::AcqRel)
-            && self.replenish()
+            && self.replenish_reserve()
     }
 
     /// Whether records of internal topics and transaction markers may be written.
     pub(crate) fn admits_internal_records(&self) -> bool {
-        !self.reserve().is_some_and(Reserve::is_critically_low) || self.admits_records()
+        !self.disk_reserve().is_some_and(Reserve::is_critically_low) || self.admits_records()
     }
 
     /// Runs an idempotent write, retrying it with reserved space if the disk is full.
@@ -99,7 +101,7 @@ impl<S: Storage> DirectoryHandle<S> {
         priority: Priority,
         mut write: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
-        match self.reserve() {
+        match self.disk_reserve() {
             Some(reserve) => reserve.retry(priority, write),
             None => write(),
         }
@@ -110,7 +112,7 @@ impl<S: Storage> DirectoryHandle<S> {
         if shortage != Shortage::Space {
             return self.shortages.descriptors_suspect.store(true, Ordering::Release);
         }
-        if let Some(Err(error)) = self.reserve().map(Reserve::record_disk_full) {
+        if let Some(Err(error)) = self.disk_reserve().map(Reserve::record_disk_full) {
             self.report_error(&error);
         }
         self.log_space_change();
@@ -160,8 +162,8 @@ impl<S: Storage> DirectoryHandle<S> {
     /// Checks whether the shortages still persist. Called every second.
     pub(crate) fn check_shortages(&self) {
         self.shortages.may_probe.store(true, Ordering::Release);
-        self.flusher.suspend_journal(!self.replenish());
-        self.check_full_links();
+        self.flusher.set_journal_suspended(!self.replenish_reserve());
+        self.prune_full_symlink_targets();
         let Shortages { descriptors_suspect, descriptors_exhausted, .. } = &self.shortages;
         let suspect = descriptors_suspect.swap(false, Ordering::AcqRel);
         let was_exhausted = descriptors_exhausted.load(Ordering::Acquire);
@@ -191,17 +193,17 @@ impl<S: Storage> DirectoryHandle<S> {
     }
 
     /// Tries to reallocate the released part of the reserve, and returns whether the disk has space.
-    fn replenish(&self) -> bool {
+    fn replenish_reserve(&self) -> bool {
         self.log_space_change();
-        let has_space = self.reserve().map_or(Ok(true), Reserve::replenish);
+        let has_space = self.disk_reserve().map_or(Ok(true), Reserve::replenish);
         self.log_space_change();
         has_space.inspect_err(|error| self.report_error(error)).unwrap_or(false)
     }
 
     /// Logs a line when the disk becomes full or has space again.
     fn log_space_change(&self) {
-        let Some(reserve) = self.reserve() else { return };
-        let (dir, full) = (&self.path, reserve.is_full());
+        let Some(reserve) = self.disk_reserve() else { return };
+        let (dir, full) = (&self.path, reserve.is_disk_full());
         match (self.shortages.full_logged.swap(full, Ordering::AcqRel), full) {
             (false, true) => tracing::error!(
                 dir,

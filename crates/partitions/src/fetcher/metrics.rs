@@ -26,7 +26,7 @@ impl FetcherMetrics {
         let mut meters = self.0.lock();
         if meters.as_ref().is_none_or(|meters| meters.leader != *leader) {
             let name = thread_name(source);
-            registry.remove("clientId", &name);
+            registry.remove_by_label("clientId", &name);
             let port = leader.port.to_string();
             let labels =
                 label::FetcherLeader { client: &*name, host: &*leader.host, port: &*port }.pairs();
@@ -51,7 +51,7 @@ impl FetcherMetrics {
     /// Unregisters the metrics, because there is nothing left to fetch.
     pub(super) fn unregister(&self, registry: &Registry, source: FetcherId) {
         if self.0.lock().take().is_some() {
-            registry.remove("clientId", &thread_name(source));
+            registry.remove_by_label("clientId", &thread_name(source));
         }
     }
 

@@ -38,29 +38,29 @@ enum SyncTask<S: Storage> {
 }
 
 #[derive(Debug)]
-struct SyncersShared<S: Storage> {
+struct SyncPoolState<S: Storage> {
     work: Mutex<WorkQueue<S>>,
     work_available: Condvar,
 }
 
 /// The sync threads of one log directory, started on first use.
 #[derive(Debug)]
-pub(super) struct Syncers<S: Storage> {
+pub(super) struct SyncThreadPool<S: Storage> {
     name: String,
-    shared: Arc<SyncersShared<S>>,
+    shared: Arc<SyncPoolState<S>>,
     threads: Vec<Thread>,
 }
 
-impl<S: Storage> Syncers<S> {
+impl<S: Storage> SyncThreadPool<S> {
     pub(super) fn new(name: &str) -> Self {
         let work =
             Mutex::new(WorkQueue { urgent: VecDeque::new(), recycling: None, closed: false });
-        let shared = Arc::new(SyncersShared { work, work_available: Condvar::default() });
+        let shared = Arc::new(SyncPoolState { work, work_available: Condvar::default() });
         Self { name: name.to_owned(), shared, threads: Vec::new() }
     }
 
     /// Queues a partition for a sync.
-    pub(super) fn sync(&mut self, partition: Arc<dyn SyncTarget<S>>) {
+    pub(super) fn queue_sync(&mut self, partition: Arc<dyn SyncTarget<S>>) {
         if !self.ensure_started() {
             partition.flush();
             return;
@@ -124,8 +124,8 @@ impl<S: Storage> Syncers<S> {
     }
 }
 
-fn run<S: Storage>(shared: &SyncersShared<S>) {
-    while let Some(task) = shared.next() {
+fn run<S: Storage>(shared: &SyncPoolState<S>) {
+    while let Some(task) = shared.next_task() {
         match task {
             SyncTask::Urgent(partition) => _ = partition.flush(),
             SyncTask::Recycle(partition) => {
@@ -137,8 +137,8 @@ fn run<S: Storage>(shared: &SyncersShared<S>) {
     }
 }
 
-impl<S: Storage> SyncersShared<S> {
-    fn next(&self) -> Option<SyncTask<S>> {
+impl<S: Storage> SyncPoolState<S> {
+    fn next_task(&self) -> Option<SyncTask<S>> {
         let mut work = self.work.lock();
         loop {
             if let Some(partition) = work.urgent.pop_front() {

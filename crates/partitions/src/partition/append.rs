@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_codec::Few;
+use ottla_codec::InlineVec;
 use ottla_log::{
     Admission, AppendError, AppendInfo, AppendOrigin, PreparedAppend, Priority, Storage,
     TransactionGuard, TransactionalWrite,
@@ -99,13 +99,13 @@ impl<S: Storage> Partition<S> {
         self: &Arc<Self>,
         batches: impl Iterator<Item = ClientBatch>,
         now: WallTime,
-    ) -> Few<Result<AppendResult, Rejection>> {
+    ) -> InlineVec<Result<AppendResult, Rejection>> {
         let config = self.config.load();
         let prepared = batches.map(|ClientBatch { records, version, acks, admission }| {
             let prepared = config
                 .log
                 .prepare(records, AppendOrigin::Client, now)
-                .map_err(|error| self.rejection(&error))?;
+                .map_err(|error| self.validation_rejection(&error))?;
             if version < 7 && prepared.header().compression() == Ok(Compression::Zstd) {
                 let text = "zstd requires Produce version 7 or later";
                 return Err(Rejection::with_static_message(
@@ -113,7 +113,7 @@ impl<S: Storage> Partition<S> {
                     text,
                 ));
             }
-            Ok((prepared.admitted(admission), acks))
+            Ok((prepared.with_admission(admission), acks))
         });
         self.append(prepared.collect(), SpacePolicy::Free, now)
     }
@@ -147,18 +147,21 @@ impl<S: Storage> Partition<S> {
             .log
             .prepare(batch.records, batch.origin, now)
             .map_err(|error| error_code::append_rejection(&error))?
-            .admitted(batch.admission);
-        let mut results =
-            self.append(Few::from_buf([Ok((prepared, Acks::All))]), SpacePolicy::Reserved, now);
+            .with_admission(batch.admission);
+        let mut results = self.append(
+            InlineVec::from_buf([Ok((prepared, Acks::All))]),
+            SpacePolicy::Reserved,
+            now,
+        );
         results.pop().unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
     }
 
     fn append(
         self: &Arc<Self>,
-        batches: Few<Result<(PreparedAppend, Acks), Rejection>>,
+        batches: InlineVec<Result<(PreparedAppend, Acks), Rejection>>,
         space: SpacePolicy,
         now: WallTime,
-    ) -> Few<Result<AppendResult, Rejection>> {
+    ) -> InlineVec<Result<AppendResult, Rejection>> {
         let full = !self.admits_records(space == SpacePolicy::Reserved);
         let mut state = self.state.lock();
         let Some(replica) = &mut state.replica else {
@@ -166,8 +169,8 @@ impl<S: Storage> Partition<S> {
         };
         let min_isr = replica.check_min_isr();
         let (mut admitted, mut is_awaited, mut acks_early) =
-            (Few::with_capacity(batches.len()), false, false);
-        let checks: Few<Result<(), Rejection>> = batches
+            (InlineVec::with_capacity(batches.len()), false, false);
+        let checks: InlineVec<Result<(), Rejection>> = batches
             .into_iter()
             .map(|batch| {
                 let (prepared, acks) = batch?;
@@ -182,10 +185,13 @@ impl<S: Storage> Partition<S> {
             })
             .collect();
         let before = replica.log().end_offset();
-        let Some((outcomes, changes)) = self.write(replica, &admitted, (space, full), now) else {
+        let Some((outcomes, changes)) =
+            self.append_as_leader(replica, &admitted, (space, full), now)
+        else {
             return reject_all(checks, ErrorCode::NotLeaderOrFollower);
         };
-        let (log_start, flush) = (replica.log().log_start_offset(), replica.syncs_at_once());
+        let (log_start, flush) =
+            (replica.log().log_start_offset(), replica.must_sync_immediately());
         let end = replica.log().end_offset();
         let mut outcomes = outcomes.into_iter();
         let results = checks.into_iter().map(|check| {
@@ -219,13 +225,13 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Appends as the leader, unless the disk is known to be full. Returns `None` if this broker is not the leader.
-    fn write(
+    fn append_as_leader(
         &self,
         replica: &mut Replica<S>,
         batches: &[PreparedAppend],
         (space, full): (SpacePolicy, bool),
         now: WallTime,
-    ) -> Option<(Few<Result<AppendInfo, AppendError>>, Changes)> {
+    ) -> Option<(InlineVec<Result<AppendInfo, AppendError>>, Changes)> {
         if full {
             let end = replica.leader().map(|_| replica.log().end_offset())?;
             return Some((
@@ -256,7 +262,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// The error for a batch that failed validation before the append.
-    fn rejection(&self, error: &AppendError) -> Rejection {
+    fn validation_rejection(&self, error: &AppendError) -> Rejection {
         let mut rejection = error_code::append_rejection(error);
         if error_code::includes_log_start_offset(error) {
             rejection.log_start_offset = self.log_start_offset();
@@ -267,9 +273,9 @@ impl<S: Storage> Partition<S> {
 
 /// Rejects all batches with this code. Batches that were already rejected keep their own error.
 fn reject_all<T>(
-    batches: Few<Result<T, Rejection>>,
+    batches: InlineVec<Result<T, Rejection>>,
     code: ErrorCode,
-) -> Few<Result<AppendResult, Rejection>> {
+) -> InlineVec<Result<AppendResult, Rejection>> {
     batches.into_iter().map(|batch| batch.and_then(|_| Err(code.into()))).collect()
 }
 

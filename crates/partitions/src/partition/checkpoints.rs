@@ -31,7 +31,7 @@ impl CheckpointLimits {
 
 impl<S: Storage> Partition<S> {
     /// The partition's entry in a checkpoint. Returns `None` if it needs no entry or is deleted.
-    pub(crate) fn checkpoint(&self, which: Checkpoint) -> Option<Offset> {
+    pub(crate) fn checkpoint_offset(&self, which: Checkpoint) -> Option<Offset> {
         let state = self.state.lock();
         let replica = state.replica.as_ref()?;
         let offset = match which {
@@ -39,16 +39,16 @@ impl<S: Storage> Partition<S> {
             Checkpoint::LogStarts => replica.log().requested_log_start_offset(),
             // Cap it at the durable offset, because a follower adopts the leader's high watermark before syncing.
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
-            Checkpoint::CleanerOffsets => self.cleaned_to()?,
+            Checkpoint::CleanerOffsets => self.cleaned_offset()?,
         };
         let offset =
             state.truncating_to.map_or(offset, |limits| offset.min(limits.for_checkpoint(which)));
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
-    /// First step of a truncation to `to` (of the entire log if `empties`): from now on [`Partition::checkpoint`] stays
-    /// within the returned limits. The caller must then write the checkpoints before truncating, or a crash could leave
-    /// a checkpoint that refers to the removed records.
+    /// First step of a truncation to `to` (of the entire log if `empties`): from now on
+    /// [`Partition::checkpoint_offset`] stays within the returned limits. The caller must then write the checkpoints
+    /// before truncating, or a crash could leave a checkpoint that refers to the removed records.
     pub(crate) fn prepare_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
@@ -69,7 +69,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn fill_log_report(&self, report: &mut ReplicaLog) -> bool {
         let state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
-        describe_log(replica.log(), report);
+        fill_end_offsets(replica.log(), report);
         !replica.log().is_failed() && replica.role().epoch() == report.leader_epoch
     }
 
@@ -84,7 +84,7 @@ impl<S: Storage> Partition<S> {
 }
 
 /// Fills in the end offsets of a log and of its latest leader epochs.
-pub(crate) fn describe_log<S: Storage>(log: &PartitionLog<S>, report: &mut ReplicaLog) {
+pub(crate) fn fill_end_offsets<S: Storage>(log: &PartitionLog<S>, report: &mut ReplicaLog) {
     report.end = log.end_offset();
     let mut end = report.end;
     // Skip epochs without records, since they may or may not survive a restart.

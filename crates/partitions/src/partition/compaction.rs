@@ -55,7 +55,7 @@ impl<S: Storage> Drop for CompactionClaim<S> {
 
 impl<S: Storage> Partition<S> {
     /// Offset up to which the log is compacted.
-    pub(crate) fn cleaned_to(&self) -> Option<Offset> {
+    pub(crate) fn cleaned_offset(&self) -> Option<Offset> {
         let offset = self.compaction.cleaned_to.load(Ordering::Acquire);
         (offset != NEVER_CLEANED).then_some(Offset(offset))
     }
@@ -64,18 +64,18 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn record_cleaned_offset(&self, job: &CompactionJob<S>) {
         let state = self.state.lock();
         if state.log().is_some_and(|log| log.is_compacting()) {
-            self.set_cleaned_to(job.cleaned_to());
+            self.set_cleaned_offset(job.cleaned_to());
         }
     }
 
-    pub(crate) fn set_cleaned_to(&self, offset: Offset) {
+    pub(crate) fn set_cleaned_offset(&self, offset: Offset) {
         self.compaction.cleaned_to.store(offset.0, Ordering::Release);
     }
 
     /// Lowers the compacted offset to `end` after a truncation, because the replacement records are not compacted yet.
-    pub(super) fn lower_cleaned_to(&self, end: Offset) {
-        if self.cleaned_to().is_some_and(|cleaned| end < cleaned) {
-            self.set_cleaned_to(end);
+    pub(super) fn lower_cleaned_offset(&self, end: Offset) {
+        if self.cleaned_offset().is_some_and(|cleaned| end < cleaned) {
+            self.set_cleaned_offset(end);
         }
     }
 
@@ -122,33 +122,33 @@ impl<S: Storage> Partition<S> {
 
     /// Whether the topic has `cleanup.policy=compact` now, or this log was compacted under an earlier policy.
     pub(crate) fn is_or_was_compacted(&self) -> bool {
-        self.config.load().log.compact || self.cleaned_to().is_some()
+        self.config.load().log.compact || self.cleaned_offset().is_some()
     }
 
     /// The part of the log that can be compacted now. Returns `None` if the log is deleted or has failed.
-    pub fn cleanable(self: &Arc<Self>, now: WallTime) -> Option<Result<Cleanable, LogError>> {
+    pub fn cleanable_range(self: &Arc<Self>, now: WallTime) -> Option<Result<Cleanable, LogError>> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
         let log = state.healthy_log()?;
         let sealed_unsynced = log.recovery_point() < log.active_segment_base();
-        let cleanable = log.cleanable(self.cleaned_to(), high_watermark, now);
+        let cleanable = log.cleanable(self.cleaned_offset(), high_watermark, now);
         drop(state);
         if sealed_unsynced {
             // Only synced segments are compacted, so sync the closed segments in time for the next scan.
             self.request_flush(false);
         }
         if let Ok(Cleanable { restarts: true, first_dirty, .. }) = &cleanable {
-            let (partition, cleaned_to) = (&self.topic_partition, self.cleaned_to());
+            let (partition, cleaned_to) = (&self.topic_partition, self.cleaned_offset());
             if !self.config.load().log.delete {
                 tracing::warn!(%partition, ?cleaned_to, %first_dirty, "resetting the first dirty offset, because the checkpointed offset is invalid");
             }
-            self.set_cleaned_to(*first_dirty);
+            self.set_cleaned_offset(*first_dirty);
         }
         Some(cleanable)
     }
 
     /// `min.cleanable.dirty.ratio`: the minimum dirty ratio at which the log is compacted.
-    pub(crate) fn cleanable_ratio_min(&self) -> f64 {
+    pub(crate) fn min_cleanable_dirty_ratio(&self) -> f64 {
         self.config.load().log.cleanable_ratio_min
     }
 
@@ -157,7 +157,7 @@ impl<S: Storage> Partition<S> {
         self: &Arc<Self>,
         now: WallTime,
     ) -> Result<Option<CompactionJob<S>>, CompactionError> {
-        let Some(cleanable) = self.cleanable(now).transpose()? else { return Ok(None) };
+        let Some(cleanable) = self.cleanable_range(now).transpose()? else { return Ok(None) };
         let mut state = self.state.lock();
         let paused = self.compaction.paused.load(Ordering::Acquire);
         let Some(log) = state.log_mut().filter(|_| !paused) else { return Ok(None) };

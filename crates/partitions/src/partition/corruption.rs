@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use ottla_log::{LogError, ReadError, Storage, Verified};
+use ottla_log::{LogError, ReadError, Storage, VerificationReport};
 use ottla_record::{Batch, Batches};
-use ottla_replica::Truncated;
+use ottla_replica::TruncationOutcome;
 use ottla_types::{MonoTime, Offset, WallTime};
 
 use super::{Partition, usable_replica};
@@ -15,10 +15,10 @@ const CHECK_BYTES: usize = 1 << 20;
 
 impl<S: Storage> Partition<S> {
     /// The offset at which a follower is stuck, if this leader's log is corrupt there.
-    pub(crate) fn corruption_blocking_follower(&self, now: MonoTime) -> Option<Offset> {
+    pub(crate) fn corrupt_offset_blocking_follower(&self, now: MonoTime) -> Option<Offset> {
         let mut state = self.state.lock();
         let replica = usable_replica(&mut state.replica).ok()?;
-        let at = replica.stuck_at(now)?;
+        let at = replica.detect_stuck_follower(now)?;
         let log = replica.log_mut();
         let end = log.end_offset();
         let is_corrupt = match log.read_bytes(at, CHECK_BYTES, end) {
@@ -31,7 +31,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Rebuilds the indexes and leader epochs that a scrub found to be inconsistent with the batches.
-    pub(crate) fn repair_indexes_and_epochs(&self, verified: &Verified) {
+    pub(crate) fn repair_indexes_and_epochs(&self, verified: &VerificationReport) {
         let partition = &self.topic_partition;
         match self.with_log(|log| log.rebuild_indexes(verified)) {
             None | Some(Ok(0) | Err(LogError::Failed)) => {}
@@ -67,7 +67,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);
         let Some(replica) = &mut state.replica else { return Ok(()) };
-        let Truncated { end, before, .. } = match replica.truncate_corrupt_tail(from, now) {
+        let TruncationOutcome { end, before, .. } = match replica.truncate_corrupt_tail(from, now) {
             Ok(truncated) => truncated,
             // The corruption begins before `from`.
             Err(LogError::Read(ReadError::Corrupt { segment, .. })) if segment < from => {
@@ -79,7 +79,7 @@ impl<S: Storage> Partition<S> {
             }
         };
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
-        self.lower_cleaned_to(end);
+        self.lower_cleaned_offset(end);
         self.set_uncleanable(false);
         state.has_wrong_end = false;
         state.waiting.on_truncated(end);

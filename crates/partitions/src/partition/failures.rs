@@ -12,7 +12,7 @@ use crate::error_code;
 
 impl<S: Storage> Partition<S> {
     /// Takes the log offline, because its directory has failed.
-    pub(crate) fn fail(&self) {
+    pub(crate) fn take_offline(&self) {
         let mut state = self.state.lock();
         if let Some(log) = state.log_mut() {
             log.fail();
@@ -66,7 +66,7 @@ impl<S: Storage> Partition<S> {
         if let ReadError::Disk(source) = error {
             self.directory.load().report_error(source);
         }
-        error_code::read_error(error)
+        error_code::read_error_code(error)
     }
 
     pub(super) fn handle_append_error(&self, state: &mut PartitionInner<S>, error: &AppendError) {
@@ -86,7 +86,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// The base offset of the active segment, if the log has failed because its last batch is corrupt.
-    pub(crate) fn corrupt_active_segment(&self) -> Option<Offset> {
+    pub(crate) fn corrupt_active_segment_offset(&self) -> Option<Offset> {
         let state = self.state.lock();
         state.log().filter(|_| state.has_wrong_end).map(|log| log.active_segment_base())
     }
@@ -117,7 +117,7 @@ impl<S: Storage> Partition<S> {
         let directory = self.directory.load();
         Shortage::of(error) == Some(Shortage::Space)
             && !directory.is_symlink_target_full(self.id())
-            && directory.reserve().is_some_and(|it| it.release(priority, attempt))
+            && directory.disk_reserve().is_some_and(|it| it.release(priority, attempt))
     }
 
     /// Recovers a log that a resource shortage left partially modified. Returns false if there is nothing to recover,

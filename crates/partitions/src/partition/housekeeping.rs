@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_log::{DeletedFiles, Expiry, PartitionLog, Priority, Shortage, Storage};
+use ottla_log::{DeletedFiles, PartitionLog, PendingSegmentDeletion, Priority, Shortage, Storage};
 use ottla_types::{MonoTime, Offset, WallTime};
 
 use super::{Durability, FileState, Partition, PartitionConfig, PartitionInner};
@@ -59,9 +59,9 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         self.config.store(config.clone());
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else { return };
-        let changes = replica.set_settings(config.settings(), config.log.clone());
+        let changes = replica.set_settings(config.commit_settings(), config.log.clone());
         self.notify_waiters(waiting, &changes);
-        let due = replica.syncs_at_once();
+        let due = replica.must_sync_immediately();
         drop(state);
         if due {
             self.sync_soon();
@@ -81,7 +81,10 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Applies retention: advances the log start offset past the expired segments.
-    pub(crate) fn expire(&self, now: WallTime) -> Option<Expiry> {
+    pub(crate) fn advance_start_past_expired(
+        &self,
+        now: WallTime,
+    ) -> Option<PendingSegmentDeletion> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
         let log = state.healthy_log()?;
@@ -97,7 +100,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Removes expired segments; their files are renamed, and deleted after `file.delete.delay.ms`.
-    pub(crate) fn delete_expired(&self, expiry: Expiry) -> Option<DeletedFiles<S>> {
+    pub(crate) fn delete_expired(&self, expiry: PendingSegmentDeletion) -> Option<DeletedFiles<S>> {
         let mut state = self.state.lock();
         let log = state.healthy_log()?;
         log.delete_expired(expiry).unwrap_or_else(|error| {
@@ -165,7 +168,7 @@ impl<S: Storage> Partition<S> {
     /// Statistics for tools and metrics.
     pub fn stats(&self) -> PartitionStats {
         let state = &mut *self.state.lock();
-        let (waiting_produce, waiting_fetch) = state.waiting.counts();
+        let (waiting_produce, waiting_fetch) = state.waiting.waiter_counts();
         let Some(replica) = &mut state.replica else { return PartitionStats::default() };
         let (is_leader, high_watermark) = (replica.leader().is_some(), replica.high_watermark());
         let lag = replica.role().lag();
@@ -219,7 +222,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Takes the partition out of service. Returns the path of its directory, which no background job uses any longer.
-    pub(crate) fn retire(&self) -> Option<PathBuf> {
+    pub(crate) fn take_out_of_service(&self) -> Option<PathBuf> {
         let mut state = self.state.lock();
         let mut log = state.replica.take()?.into_log();
         state.waiting.wake_all();
@@ -278,7 +281,7 @@ impl<S: Storage> FileOwner for Partition<S> {
             self.request_flush(false);
             return false;
         }
-        match log.release() {
+        match log.release_files() {
             Ok(()) => {
                 state.files = FileState::Closed;
                 true

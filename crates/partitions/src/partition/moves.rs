@@ -24,10 +24,10 @@ impl<S: Storage> Partition<S> {
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return Err((relocation, None));
         };
-        let deleted = relocation.take_over(replica.log_mut(), unique_id, now);
+        let deleted = relocation.replace_current_log(replica.log_mut(), unique_id, now);
         let deleted = deleted.map_err(|(relocation, error)| (relocation, Some(error)))?;
         self.directory.store(target.clone());
-        self.notify_waiters(waiting, &replica.advance());
+        self.notify_waiters(waiting, &replica.advance_high_watermark());
         Ok(deleted)
     }
 }

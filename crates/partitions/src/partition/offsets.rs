@@ -48,17 +48,17 @@ impl<S: Storage> Partition<S> {
         let epoch = replica.role().epoch();
         let high_watermark_unknown =
             isolation != FetchIsolation::LogEnd && !replica.knows_high_watermark();
-        let upper = isolation.end(replica);
+        let upper = isolation.visible_end_offset(replica);
         let log = replica.log_mut();
         let found = match spec {
             OffsetSpec::TieredOnly => return Ok(Some(TimestampAndOffset::default())),
             OffsetSpec::Latest if high_watermark_unknown => {
                 return Err(ErrorCode::OffsetNotAvailable);
             }
-            OffsetSpec::Latest => return Ok(Some(without_timestamp(upper, Some(epoch)))),
+            OffsetSpec::Latest => return Ok(Some(result_without_timestamp(upper, Some(epoch)))),
             OffsetSpec::Earliest => {
                 let start = log.log_start_offset();
-                return Ok(Some(without_timestamp(start, log.epoch_at(start))));
+                return Ok(Some(result_without_timestamp(start, log.epoch_at(start))));
             }
             OffsetSpec::MaxTimestamp => log.max_timestamp_offset(),
             OffsetSpec::Timestamp(time) => log.offset_for_timestamp(Timestamp(time)),
@@ -114,7 +114,7 @@ impl<S: Storage> Partition<S> {
             return Err(ErrorCode::PolicyViolation);
         }
         let start =
-            replica.delete_records(before).map_err(|error| error_code::log_error(&error))?;
+            replica.delete_records(before).map_err(|error| error_code::log_error_code(&error))?;
         state.waiting.wake_fetches();
         state.waiting.replicas.mark_changed();
         Ok(start)
@@ -139,6 +139,6 @@ impl<S: Storage> Partition<S> {
     }
 }
 
-fn without_timestamp(offset: Offset, epoch: Option<LeaderEpoch>) -> TimestampAndOffset {
+fn result_without_timestamp(offset: Offset, epoch: Option<LeaderEpoch>) -> TimestampAndOffset {
     TimestampAndOffset { timestamp: Timestamp::NONE, offset: Some(offset), epoch }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_codec::{Few, FileRange, Part, RecordData};
+use ottla_codec::{FileRange, InlineVec, Part, RecordData};
 use ottla_log::{PartitionLog, ReadBuffers, ReadError, Storage};
 use ottla_record::Batches;
 use ottla_types::{ErrorCode, Offset};
@@ -30,7 +30,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let log = leader_replica(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
         // On an error, the read itself will hit the same error and report it.
-        let range = log.cold_range(offset, max_bytes).ok()??;
+        let range = log.range_to_prefetch(offset, max_bytes).ok()??;
         (!ottla_sys::is_resident(&range.file, range.position, range.len)).then_some(range)
     }
 
@@ -38,7 +38,8 @@ impl<S: Storage> Partition<S> {
     pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let mut state = self.state.lock();
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
-        let (upper, log) = (FetchIsolation::HighWatermark.end(replica), replica.log_mut());
+        let (upper, log) =
+            (FetchIsolation::HighWatermark.visible_end_offset(replica), replica.log_mut());
         if !(log.log_start_offset()..upper).contains(&from) {
             return Ok(Bytes::new());
         }
@@ -56,7 +57,7 @@ impl<S: Storage> Partition<S> {
     ) -> Result<RangeRead, ErrorCode> {
         let mut state = self.state.lock();
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
-        let (upper, log) = (isolation.end(replica), replica.log_mut());
+        let (upper, log) = (isolation.visible_end_offset(replica), replica.log_mut());
         let mut result = RangeRead {
             log_start: log.log_start_offset(),
             end: offsets.start,
@@ -64,14 +65,14 @@ impl<S: Storage> Partition<S> {
         };
         if (result.log_start..upper).contains(&offsets.start) {
             let limits = (max_bytes, upper, isolation);
-            read(log, offsets, limits, buffers, &mut result)
+            read_range_from_log(log, offsets, limits, buffers, &mut result)
                 .map_err(|error| self.handle_read_error(&error))?;
         }
         Ok(result)
     }
 }
 
-fn read<S: Storage>(
+fn read_range_from_log<S: Storage>(
     log: &mut PartitionLog<S>,
     offsets: Range<Offset>,
     (max_bytes, upper, isolation): (usize, Offset, FetchIsolation),
@@ -95,7 +96,7 @@ fn read<S: Storage>(
     result.absent.extend((from < slice.first_offset).then_some(from..slice.first_offset));
     result.records = match part {
         Part::Bytes(bytes) => RecordData::Bytes(bytes),
-        file => RecordData::Parts(Few::from_buf([file])),
+        file => RecordData::Parts(InlineVec::from_buf([file])),
     };
     let aborted = if isolation == FetchIsolation::LastStable {
         log.aborted_between(from, result.end)?

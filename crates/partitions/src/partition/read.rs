@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_codec::{Few, FileRange, Part, RecordData};
+use ottla_codec::{FileRange, InlineVec, Part, RecordData};
 use ottla_log::{AbortedTransaction, PartitionLog, ReadBuffers, Storage};
 use ottla_replica::{FollowerFetch, PositionCheck, Replica};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
@@ -30,7 +30,7 @@ impl FetchIsolation {
     }
 
     /// The first offset that is not visible to the reader.
-    pub(super) fn end<S: Storage>(self, replica: &mut Replica<S>) -> Offset {
+    pub(super) fn visible_end_offset<S: Storage>(self, replica: &mut Replica<S>) -> Offset {
         match self {
             Self::LastStable => replica.last_stable_offset(),
             Self::HighWatermark => replica.high_watermark(),
@@ -55,14 +55,14 @@ pub struct ReadSpec {
     /// Epoch of the reader's last record, or -1.
     pub last_fetched_epoch: i32,
     /// The reader.
-    pub reader: Reader,
+    pub reader: ReaderKind,
     /// Whether to omit records that are not in the page cache; see [`ReadOutcome::uncached_range`].
     pub avoids_disk: bool,
 }
 
 /// The kind of reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reader {
+pub enum ReaderKind {
     /// A consumer.
     Consumer {
         /// Whether it may read from a follower (KIP-392).
@@ -125,7 +125,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let PartitionInner { replica, waiting, ineligible_followers, .. } = &mut *state;
         let replica = match spec.reader {
-            Reader::Consumer { may_read_follower: true } => {
+            ReaderKind::Consumer { may_read_follower: true } => {
                 let replica = usable_replica(replica)?;
                 check_epoch(replica.role().epoch(), spec.current_leader_epoch)?;
                 replica
@@ -142,7 +142,7 @@ impl<S: Storage> Partition<S> {
             PositionCheck::Within => None,
         };
         let needs_isr_change = match spec.reader {
-            Reader::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
+            ReaderKind::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
                 fetched.eligible &= !ineligible_followers.contains(&node);
                 let has_epoch = spec.current_leader_epoch >= 0;
                 self.record_follower_fetch(replica, waiting, (&fetched, has_epoch), now)?
@@ -169,8 +169,8 @@ impl<S: Storage> Partition<S> {
             return Ok(outcome);
         }
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
-        let upper = spec.isolation.end(replica);
-        if let (Reader::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
+        let upper = spec.isolation.visible_end_offset(replica);
+        if let (ReaderKind::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
             outcome.caught_up = offset == upper && leader.is_stable_isr_member(node);
         }
         if offset < upper {
@@ -192,7 +192,7 @@ impl<S: Storage> Partition<S> {
         outcome: &mut ReadOutcome,
     ) -> Result<(), ErrorCode> {
         if spec.avoids_disk && (0 < spec.max_bytes || spec.at_least_one) {
-            let range = log.cold_range(offset, spec.max_bytes);
+            let range = log.range_to_prefetch(offset, spec.max_bytes);
             let range = range.map_err(|error| self.handle_read_error(&error))?;
             outcome.uncached_range =
                 range.filter(|it| !ottla_sys::is_resident(&it.file, it.position, it.len));
@@ -215,7 +215,7 @@ impl<S: Storage> Partition<S> {
             }
             outcome.records = match part {
                 Part::Bytes(bytes) => RecordData::Bytes(bytes),
-                file => RecordData::Parts(Few::from_buf([file])),
+                file => RecordData::Parts(InlineVec::from_buf([file])),
             };
         }
         Ok(())

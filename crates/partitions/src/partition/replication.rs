@@ -11,7 +11,7 @@ use ottla_log::{AppendError, Priority, Storage};
 use ottla_metadata::ClusterImage;
 use ottla_replica::{
     Changes, EpochEnd, IsrRequest, IsrResponse, Position, Replica, Replication, RoleChange,
-    TruncateError, Truncated,
+    TruncateError, TruncationOutcome,
 };
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
@@ -53,7 +53,7 @@ impl<S: Storage> Partition<S> {
             return;
         };
         for node in followers.iter().filter(|node| !ineligible_followers.contains(node)) {
-            self.notify_waiters(waiting, &replica.broker_left(*node));
+            self.notify_waiters(waiting, &replica.on_broker_inactive(*node));
         }
         *ineligible_followers = followers;
     }
@@ -103,7 +103,8 @@ impl<S: Storage> Partition<S> {
         is_near: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         self.with_replica(|replica| {
-            let found = replica.leader()?.readable(offset).filter(|(node, _)| is_near(*node));
+            let found =
+                replica.leader()?.readable_followers(offset).filter(|(node, _)| is_near(*node));
             found.max_by_key(|(_, end)| *end).map(|(node, _)| node)
         })?
     }
@@ -116,7 +117,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Checks for lagging followers. Returns true if an ISR change must be requested.
-    pub(crate) fn check_followers(&self, now: MonoTime) -> bool {
+    pub(crate) fn check_lagging_followers(&self, now: MonoTime) -> bool {
         self.update_replica(|replica, _| replica.check_followers(now))
     }
 
@@ -124,7 +125,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn on_broker_inactive(&self, node: NodeId) {
         self.update_replica(|replica, waiting| {
             waiting.replicas.mark_changed();
-            replica.broker_left(node)
+            replica.on_broker_inactive(node)
         });
     }
 
@@ -204,7 +205,7 @@ impl<S: Storage> Partition<S> {
         if replica.log().is_failed() || end <= replica.durable_to() {
             return false;
         }
-        state.waiting.until_durable(end, wait);
+        state.waiting.wake_when_durable(end, wait);
         drop(state);
         self.request_flush(true);
         true
@@ -239,13 +240,13 @@ impl<S: Storage> Partition<S> {
 
     fn apply_truncation(
         &self,
-        truncate: impl FnOnce(&mut Replica<S>) -> Result<Truncated, TruncateError>,
+        truncate: impl FnOnce(&mut Replica<S>) -> Result<TruncationOutcome, TruncateError>,
     ) -> Result<(), FollowError> {
         let mut state = self.state.lock();
         let PartitionInner { replica, waiting, truncating_to, truncations, .. } = &mut *state;
         let replica = replica.as_mut().ok_or(FollowError::Moved)?;
         (*truncating_to, *truncations) = (None, *truncations + 1);
-        let Truncated { end, before, removed, lost, .. } = match truncate(replica) {
+        let TruncationOutcome { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
             Err(TruncateError::Moved) => return Err(FollowError::Moved),
             Err(TruncateError::Log(error)) => {
@@ -255,7 +256,7 @@ impl<S: Storage> Partition<S> {
                 return Err(FollowError::Failed);
             }
         };
-        self.lower_cleaned_to(end);
+        self.lower_cleaned_offset(end);
         // The fetcher for a previous leader may be waiting for records that no longer exist.
         waiting.on_truncated(end);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);

@@ -64,7 +64,7 @@ impl<S: Storage> Partition<S> {
         };
         let Some(job) = replica.log_mut().try_prepare_flush()? else {
             // A move between log directories may already have synced the log.
-            self.notify_waiters(waiting, &replica.advance());
+            self.notify_waiters(waiting, &replica.advance_high_watermark());
             return Ok(true);
         };
         drop(state);

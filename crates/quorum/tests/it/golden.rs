@@ -72,13 +72,18 @@ fn kafka_checkpoints_round_trip_byte_for_byte() {
         let kafka_batches = batches(&bytes);
         for (at, batch) in kafka_batches.iter().enumerate() {
             // Kafka stamps each batch with its own creation time, so rebuild the snapshot with this batch's time.
-            let rebuilt = rebuild(id, batch_timestamp(batch), &snapshot, control);
+            let rebuilt = rebuild_snapshot(id, batch_timestamp(batch), &snapshot, control);
             assert_eq!(batches(&rebuilt)[at].bytes(), batch.bytes(), "{} batch {at}", checkpoint.0);
         }
     }
 }
 
-fn rebuild(id: SnapshotId, now: WallTime, snapshot: &Snapshot, control: &ControlState) -> Bytes {
+fn rebuild_snapshot(
+    id: SnapshotId,
+    now: WallTime,
+    snapshot: &Snapshot,
+    control: &ControlState,
+) -> Bytes {
     let mut builder = SnapshotBuilder::new(id, now, snapshot.last_timestamp, control);
     for batch in &snapshot.batches {
         let records = batch.records(&DecompressLimits::default()).unwrap();

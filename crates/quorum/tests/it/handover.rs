@@ -85,7 +85,7 @@ fn java_election_without_append_triggers_adoption() {
 
 /// A voter in a quorum of three refuses to adopt a Java controller's directory: the others' logs would differ.
 #[test]
-fn only_a_sole_voter_adopts() {
+fn only_a_sole_voter_adopts_a_java_directory() {
     let mut node = TestNode::new(static_voters(&[1, 2, 3]));
     simulate_java_controller(&mut node, 4, true);
     check(

@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use ottla_quorum::{
-    Committed, Control, ControlState, Disk, FileWrite, Input, KRaftVersion, LogEnds, Now, Output,
-    PeerMessage, Persist, Quorum, QuorumConfig, QuorumState, ReplicaKey, Snapshot, SnapshotBuilder,
-    SnapshotId, StateFile, Voter, VoterChange, VoterSet, WalContents, read_control, read_wal,
-    read_wal_append,
+    CommittedBatch, Control, ControlState, DiskContents, FileWrite, Input, KRaftVersion, LogEnds,
+    Now, Output, PeerMessage, PersistRequest, Quorum, QuorumConfig, QuorumState, ReplicaKey,
+    Snapshot, SnapshotBuilder, SnapshotId, StateFile, Voter, VoterChange, VoterSet, WalContents,
+    read_control, read_wal, read_wal_append,
 };
 use ottla_record::{Batch, BatchBuilder, Compression};
 use ottla_types::{DirectoryId, LeaderEpoch, MonoTime, NodeId, Offset, Timestamp, Uuid, WallTime};
@@ -24,7 +24,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    pub(crate) fn disk(&self) -> Disk {
+    pub(crate) fn disk(&self) -> DiskContents {
         let mut control = ControlState::default();
         if let Some((id, bytes)) = &self.snapshot {
             control = Snapshot::read(*id, bytes.clone()).unwrap().control;
@@ -38,7 +38,7 @@ impl Files {
         }
         let snapshot = self.snapshot.as_ref().map(|(id, _)| *id);
         let (state, wal) = (self.state.clone(), self.wal.clone());
-        Disk {
+        DiskContents {
             state,
             wal,
             quorum_state: self.quorum_state.clone(),
@@ -108,7 +108,7 @@ pub(crate) struct TestNode {
     pub(crate) transcript: String,
     /// Messages to other nodes; a single-node script does not deliver them.
     pub(crate) sent: Vec<(NodeId, Bytes)>,
-    held: Vec<Persist>,
+    held: Vec<PersistRequest>,
     hold: bool,
 }
 
@@ -135,13 +135,13 @@ impl TestNode {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             writeln!(self.transcript, "{line}").unwrap();
             let (command, argument) = line.split_once(' ').unwrap_or((line, ""));
-            self.command(command, argument);
-            self.drain();
+            self.run_command(command, argument);
+            self.drain_outputs();
         }
         std::mem::take(&mut self.transcript)
     }
 
-    pub(crate) fn command(&mut self, command: &str, argument: &str) {
+    pub(crate) fn run_command(&mut self, command: &str, argument: &str) {
         let number = || argument.parse::<u64>().unwrap();
         match command {
             "start" => match Quorum::open(self.config.clone(), &self.files.disk(), self.now) {
@@ -174,7 +174,7 @@ impl TestNode {
             "lose-log" => {
                 self.files.log.truncate(usize::try_from(number()).unwrap());
             }
-            "snapshot" => self.snapshot(),
+            "snapshot" => self.write_snapshot(),
             "upgrade" => {
                 let change = VoterChange::Upgrade(dynamic_voters(&[1]));
                 let result = self.quorum.as_mut().unwrap().change_voters(self.now, change);
@@ -192,14 +192,14 @@ impl TestNode {
         writeln!(self.transcript, "  {line}").unwrap();
     }
 
-    fn snapshot(&mut self) {
+    fn write_snapshot(&mut self) {
         let quorum = self.quorum.as_ref().unwrap();
         let (end, epoch) = (quorum.high_watermark(), quorum.epoch());
         let id = SnapshotId { end, epoch };
         let control = quorum.control();
         let bytes = SnapshotBuilder::new(id, self.now.wall, Timestamp(0), control).finish();
         self.files.snapshot = Some((id, bytes));
-        self.input(Input::SnapshotWritten(id));
+        self.handle_input(Input::SnapshotWritten(id));
     }
 
     fn propose(&mut self, count: u64) {
@@ -212,7 +212,7 @@ impl TestNode {
         }
     }
 
-    pub(crate) fn drain(&mut self) {
+    pub(crate) fn drain_outputs(&mut self) {
         while let Some(output) = self.quorum.as_mut().and_then(Quorum::poll_output) {
             let line = render_output(&output);
             self.log_line(&line);
@@ -221,7 +221,7 @@ impl TestNode {
                 Output::Persist(persist) => self.execute_persist(&persist),
                 Output::Append(committed) => self.append(committed),
                 Output::Send { to, message } => self.sent.push((to.node, message)),
-                Output::SyncLog(end) => self.input(Input::LogSynced(end)),
+                Output::SyncLog(end) => self.handle_input(Input::LogSynced(end)),
                 Output::InstallSnapshot(id) => {
                     self.files.log.clear();
                     self.files.log_start = id.end;
@@ -231,20 +231,20 @@ impl TestNode {
         }
     }
 
-    fn append(&mut self, committed: Committed) {
+    fn append(&mut self, committed: CommittedBatch) {
         let end = self.files.disk().log.end;
         assert_eq!(committed.base, end, "the log has a gap");
         self.files.log.push(committed.batch);
     }
 
-    fn execute_persist(&mut self, persist: &Persist) {
+    fn execute_persist(&mut self, persist: &PersistRequest) {
         for write in &persist.writes {
             self.files.write(write);
         }
-        self.input(Input::Persisted(persist.number));
+        self.handle_input(Input::Persisted(persist.number));
     }
 
-    pub(crate) fn input(&mut self, input: Input) {
+    pub(crate) fn handle_input(&mut self, input: Input) {
         if let Err(error) = self.quorum.as_mut().unwrap().handle(self.now, input) {
             self.log_line(&format!("refused: {error}"));
         }
@@ -321,8 +321,8 @@ fn render_entries(contents: &WalContents) -> String {
     entries.map(|e| format!(" {}@{} {}..{}", e.index, e.term, e.base, e.end)).collect()
 }
 
-fn render_append(committed: &Committed) -> String {
-    let Committed { base, end, epoch, .. } = committed;
+fn render_append(committed: &CommittedBatch) -> String {
+    let CommittedBatch { base, end, epoch, .. } = committed;
     let batch = Batch::parse_checked(committed.batch.clone()).unwrap();
     assert_eq!(batch.header().leader_epoch, Some(LeaderEpoch(epoch.0)));
     let mut line = format!("append {base}..{end} epoch {epoch}");

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_quorum::{
-    Disk, Input, Now, Output, PeerEntry, PeerMessage, Quorum, QuorumConfig, ReplicaKey,
+    DiskContents, Input, Now, Output, PeerEntry, PeerMessage, Quorum, QuorumConfig, ReplicaKey,
 };
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, Timestamp, WallTime};
@@ -16,7 +16,7 @@ const APPEND_RESPONSE: u32 = 4;
 const VOTE: u32 = 5;
 const HEARTBEAT: u32 = 8;
 
-fn now(millis: u64) -> Now {
+fn time_at_millis(millis: u64) -> Now {
     let wall = WallTime::from_millis(i64::try_from(millis).unwrap());
     Now { mono: MonoTime::from_millis(millis), wall }
 }
@@ -48,7 +48,7 @@ fn message(kind: u32) -> PeerMessage {
 
 fn deliver(quorum: &mut Quorum, message: &PeerMessage) -> Result<Vec<Output>, String> {
     let input = Input::Message(message.encode_to_vec().into());
-    quorum.handle(now(1), input).map_err(|error| error.to_string())?;
+    quorum.handle(time_at_millis(1), input).map_err(|error| error.to_string())?;
     Ok(drain(quorum))
 }
 
@@ -56,7 +56,7 @@ fn drain(quorum: &mut Quorum) -> Vec<Output> {
     let mut outputs = Vec::new();
     while let Some(output) = quorum.poll_output() {
         if let Output::Persist(persist) = &output {
-            quorum.handle(now(1), Input::Persisted(persist.number)).unwrap();
+            quorum.handle(time_at_millis(1), Input::Persisted(persist.number)).unwrap();
         }
         outputs.push(output);
     }
@@ -66,7 +66,7 @@ fn drain(quorum: &mut Quorum) -> Vec<Output> {
 // A follower of node 2 in epoch 2 with three batches, two of them committed.
 fn follower() -> Quorum {
     let config = QuorumConfig::new("cluster", key(1), static_voters(&[1, 2, 3]), 5);
-    let mut quorum = Quorum::open(config, &Disk::default(), now(0)).unwrap();
+    let mut quorum = Quorum::open(config, &DiskContents::default(), time_at_millis(0)).unwrap();
     let entries = vec![
         PeerEntry { index: 1, term: 2, ..PeerEntry::default() },
         entry(2, 2, 0),
@@ -159,12 +159,12 @@ fn forwarded_proposals_are_rejected() {
 #[test]
 fn a_leader_describes_its_voters_and_observers() {
     let config = QuorumConfig::new("cluster", key(1), static_voters(&[1]), 5);
-    let mut quorum = Quorum::open(config, &Disk::default(), now(0)).unwrap();
+    let mut quorum = Quorum::open(config, &DiskContents::default(), time_at_millis(0)).unwrap();
     deliver(&mut quorum, &message(VOTE)).unwrap();
     let broker = ReplicaKey::of_node(NodeId(7));
-    quorum.observer_fetched(now(1_000), broker, Offset(1));
-    quorum.observer_fetched(now(2_000), broker, Offset(0));
-    let view = quorum.describe(now(5_000)).unwrap();
+    quorum.record_observer_fetch(time_at_millis(1_000), broker, Offset(1));
+    quorum.record_observer_fetch(time_at_millis(2_000), broker, Offset(0));
+    let view = quorum.describe(time_at_millis(5_000)).unwrap();
     let observer = view.observers[0];
     assert_eq!(
         (view.leader, view.epoch, view.high_watermark),
@@ -177,8 +177,8 @@ fn a_leader_describes_its_voters_and_observers() {
         (observer.key, observer.end, times),
         (broker, Some(Offset(0)), (Some(2_000), Some(1_000)))
     );
-    assert!(quorum.describe(now(400_000)).unwrap().observers.is_empty());
-    assert_eq!(follower().describe(now(5)), None);
+    assert!(quorum.describe(time_at_millis(400_000)).unwrap().observers.is_empty());
+    assert_eq!(follower().describe(time_at_millis(5)), None);
 }
 
 prop_compose! {
@@ -238,7 +238,7 @@ proptest! {
         let mut quorum = follower();
         // After enough ticks the node starts an election, and the votes below may make it leader.
         for tick in 1..=ticks {
-            quorum.handle_timeout(now(tick * 100));
+            quorum.handle_timeout(time_at_millis(tick * 100));
             let _ = drain(&mut quorum);
         }
         for message in &messages {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_quorum::{Disk, FileWrite, Input, Now, Output, Persist, Quorum, QuorumConfig};
+use ottla_quorum::{
+    DiskContents, FileWrite, Input, Now, Output, PersistRequest, Quorum, QuorumConfig,
+};
 use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
 use crate::node::{key, static_voters};
@@ -15,7 +17,7 @@ const STEP_MS: u64 = 10;
 struct SlowDiskNode {
     quorum: Quorum,
     sync_ms: u64,
-    writes: Option<(u64, Persist)>,
+    writes: Option<(u64, PersistRequest)>,
     inbox: Vec<Bytes>,
 }
 
@@ -33,7 +35,7 @@ impl SlowDiskNode {
     fn new(node: u32, seed: u64, sync_ms: u64) -> Self {
         let seed = seed * 10 + u64::from(node);
         let config = QuorumConfig::new("cluster", key(node), static_voters(&[1, 2, 3]), seed);
-        let quorum = Quorum::open(config, &Disk::default(), at(0)).unwrap();
+        let quorum = Quorum::open(config, &DiskContents::default(), at(0)).unwrap();
         Self { quorum, sync_ms, writes: None, inbox: Vec::new() }
     }
 

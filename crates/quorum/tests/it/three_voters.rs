@@ -43,7 +43,7 @@ fn check(name: &str) {
     for line in expected.lines().filter(|line| !line.starts_with(' ')) {
         writeln!(cluster.transcript, "{line}").unwrap();
         if !line.starts_with('#') {
-            cluster.command(line);
+            cluster.run_command(line);
             cluster.deliver();
         }
     }
@@ -64,7 +64,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn command(&mut self, line: &str) {
+    fn run_command(&mut self, line: &str) {
         let mut words = line.split(' ');
         let command = words.next().unwrap();
         let numbers: Vec<u32> = words.map(|word| word.parse().unwrap()).collect();
@@ -72,13 +72,13 @@ impl Cluster {
         match command {
             "start" => numbers.into_iter().for_each(|node| self.start(node)),
             "elect" => self.elect(node),
-            "timeout" => self.timeout(node),
+            "timeout" => self.advance_until_output(node),
             "propose" => {
                 let node = self.nodes.get_mut(&node).unwrap();
-                node.command(command, &numbers[1].to_string());
+                node.run_command(command, &numbers[1].to_string());
             }
             "crash" => self.crash(node),
-            "add" => self.add(node, numbers[1]),
+            "add" => self.add_voter(node, numbers[1]),
             _ => panic!("unknown command {command}"),
         }
     }
@@ -91,57 +91,57 @@ impl Cluster {
             node.files.snapshot = formatted;
             node
         });
-        node.command("start", "");
-        self.collect(id);
+        node.run_command("start", "");
+        self.execute_outputs(id);
     }
 
     /// Starts the voters and elects `leader`, discarding the output.
     fn elect(&mut self, leader: u32) {
         let before = self.transcript.len();
         VOTERS.into_iter().for_each(|node| self.start(node));
-        self.timeout(leader);
+        self.advance_until_output(leader);
         self.deliver();
         self.transcript.truncate(before);
     }
 
     /// Advances one node's clock until the node produces output; the other nodes' clocks are paused.
-    fn timeout(&mut self, id: u32) {
+    fn advance_until_output(&mut self, id: u32) {
         let node = self.nodes.get_mut(&id).unwrap();
         while node.transcript.is_empty() {
             let quorum = node.quorum.as_mut().unwrap();
             node.now.mono = quorum.poll_timeout().expect("the node has a pending timer");
             quorum.handle_timeout(node.now);
-            node.drain();
+            node.drain_outputs();
         }
-        self.collect(id);
+        self.execute_outputs(id);
     }
 
     /// Stops a node's process. The other nodes are notified, as if its connections had closed.
     fn crash(&mut self, id: u32) {
-        self.nodes.get_mut(&id).unwrap().command("crash", "");
-        for other in self.running() {
+        self.nodes.get_mut(&id).unwrap().run_command("crash", "");
+        for other in self.running_node_ids() {
             let node = self.nodes.get_mut(&other).unwrap();
-            node.quorum.as_mut().unwrap().peer_ended(node.now, NodeId(id));
-            self.collect(other);
+            node.quorum.as_mut().unwrap().on_peer_exited(node.now, NodeId(id));
+            self.execute_outputs(other);
         }
     }
 
-    fn add(&mut self, leader: u32, id: u32) {
+    fn add_voter(&mut self, leader: u32, id: u32) {
         let node = self.nodes.get_mut(&leader).unwrap();
         let change = VoterChange::Add(Voter::new(key(id), Vec::new()));
         node.quorum.as_mut().unwrap().change_voters(node.now, change).unwrap();
-        self.collect(leader);
+        self.execute_outputs(leader);
     }
 
-    fn running(&self) -> Vec<u32> {
+    fn running_node_ids(&self) -> Vec<u32> {
         let running = self.nodes.iter().filter(|(_, node)| node.quorum.is_some());
         running.map(|(id, _)| *id).collect()
     }
 
     /// Executes a node's outputs, and appends them to the transcript.
-    fn collect(&mut self, id: u32) {
+    fn execute_outputs(&mut self, id: u32) {
         let node = self.nodes.get_mut(&id).unwrap();
-        node.drain();
+        node.drain_outputs();
         self.in_flight.extend(node.sent.drain(..));
         for line in std::mem::take(&mut node.transcript).lines() {
             writeln!(self.transcript, "  {id}: {}", line.trim_start()).unwrap();
@@ -150,14 +150,14 @@ impl Cluster {
 
     /// Delivers messages in order until none is left; messages to a stopped node are dropped.
     fn deliver(&mut self) {
-        for id in self.running() {
-            self.collect(id);
+        for id in self.running_node_ids() {
+            self.execute_outputs(id);
         }
         while let Some((to, message)) = self.in_flight.pop_front() {
             let node = self.nodes.get_mut(&to.0).unwrap();
             if node.quorum.is_some() {
-                node.input(Input::Message(message));
-                self.collect(to.0);
+                node.handle_input(Input::Message(message));
+                self.execute_outputs(to.0);
             }
         }
     }

@@ -34,8 +34,14 @@ impl DecompressLimits {
         Self { output_max: usize::MAX, ratio_free: usize::MAX, ratio_max: usize::MAX };
 
     /// The maximum decompressed size for a compressed input of `input` bytes.
-    pub fn output_for(&self, input: usize) -> usize {
+    pub fn max_output_len(&self, input: usize) -> usize {
         self.output_max.min(self.ratio_free.max(input.saturating_mul(self.ratio_max)))
+    }
+
+    /// Deprecated alias of [`Self::max_output_len`].
+    #[deprecated(since = "0.1.2", note = "renamed to `max_output_len`")]
+    pub fn output_for(&self, input: usize) -> usize {
+        self.max_output_len(input)
     }
 }
 
@@ -71,7 +77,7 @@ pub fn decompress(
     input: &Bytes,
     limits: &DecompressLimits,
 ) -> Result<Bytes, BatchError> {
-    let limit = limits.output_for(input.len());
+    let limit = limits.max_output_len(input.len());
     let output = match codec {
         Compression::None if input.len() > limit => return Err(BatchError::TooLarge { limit }),
         Compression::None => return Ok(input.clone()),

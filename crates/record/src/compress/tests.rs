@@ -40,7 +40,7 @@ fn decompression_bombs_are_rejected() {
     let zeros = vec![0; 2 << 20];
     for codec in CODECS {
         let compressed = Bytes::from(compress(codec.into(), &zeros).unwrap());
-        let limit = limits.output_for(compressed.len());
+        let limit = limits.max_output_len(compressed.len());
         let got = decompress(codec, &compressed, &limits);
         assert_eq!(got, Err(BatchError::TooLarge { limit }), "{}", codec.name());
     }

@@ -5,7 +5,7 @@ use ottla_log::{AppendError, LogError, PartitionLog, Storage};
 use ottla_types::{NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
-use crate::follower::{ends_at_leader_log_start, truncation};
+use crate::follower::{ends_at_leader_log_start, truncation_offset};
 use crate::{EpochEnd, Position, Role};
 
 /// The leader's response to a follower's fetch.
@@ -46,7 +46,7 @@ pub enum TruncateError {
 
 /// The result of a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Truncated {
+pub struct TruncationOutcome {
     /// The new log start offset.
     pub start: Offset,
     /// The new log end offset.
@@ -116,7 +116,7 @@ impl<S: Storage> Replica<S> {
 
     /// The offset to which this follower must truncate its log after its leader has reported a diverging epoch.
     pub fn truncation_point(&self, leader_epoch_end: EpochEnd) -> Offset {
-        truncation(leader_epoch_end, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
+        truncation_offset(leader_epoch_end, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
     }
 
     /// Prepares a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
@@ -145,7 +145,7 @@ impl<S: Storage> Replica<S> {
         sent: &Position,
         to: Offset,
         now: WallTime,
-    ) -> Result<Truncated, TruncateError> {
+    ) -> Result<TruncationOutcome, TruncateError> {
         let shortens = to < self.log.end_offset();
         self.truncate_if_current(sent, shortens, |log| match to < log.log_start_offset() {
             true => log.truncate_fully(to, now),
@@ -162,7 +162,7 @@ impl<S: Storage> Replica<S> {
         sent: &Position,
         start: Offset,
         now: WallTime,
-    ) -> Result<Truncated, TruncateError> {
+    ) -> Result<TruncationOutcome, TruncateError> {
         self.truncate_if_current(sent, true, |log| log.truncate_fully(start, now))
     }
 
@@ -173,7 +173,7 @@ impl<S: Storage> Replica<S> {
         sent: &Position,
         start: Offset,
         now: WallTime,
-    ) -> Result<Truncated, TruncateError> {
+    ) -> Result<TruncationOutcome, TruncateError> {
         self.truncate_fully_and_start_at(sent, start, now)
     }
 
@@ -182,7 +182,7 @@ impl<S: Storage> Replica<S> {
         sent: &Position,
         shortens: bool,
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
-    ) -> Result<Truncated, TruncateError> {
+    ) -> Result<TruncationOutcome, TruncateError> {
         let announced = std::mem::take(&mut self.truncation_pending);
         if !self.role.is_fetch_current(sent, self.log.end_offset()) || (shortens && !announced) {
             return Err(TruncateError::Moved);
@@ -200,7 +200,7 @@ impl<S: Storage> Replica<S> {
         &mut self,
         from: Offset,
         now: WallTime,
-    ) -> Result<Truncated, LogError> {
+    ) -> Result<TruncationOutcome, LogError> {
         self.truncation_pending = false;
         self.apply_truncation(|log| {
             log.quarantine_from(Offset(from.0.saturating_sub(1)), now).map(drop)
@@ -209,7 +209,11 @@ impl<S: Storage> Replica<S> {
 
     /// Deprecated alias of [`Self::truncate_corrupt_tail`].
     #[deprecated(since = "0.1.2", note = "renamed to `truncate_corrupt_tail`")]
-    pub fn give_up_from(&mut self, from: Offset, now: WallTime) -> Result<Truncated, LogError> {
+    pub fn give_up_from(
+        &mut self,
+        from: Offset,
+        now: WallTime,
+    ) -> Result<TruncationOutcome, LogError> {
         self.truncate_corrupt_tail(from, now)
     }
 
@@ -217,13 +221,19 @@ impl<S: Storage> Replica<S> {
     fn apply_truncation(
         &mut self,
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
-    ) -> Result<Truncated, LogError> {
+    ) -> Result<TruncationOutcome, LogError> {
         let (old_start, before) = (self.log.log_start_offset(), self.log.end_offset());
         truncate(&mut self.log)?;
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         let lost = self.high_watermark.0.saturating_sub(end.0);
         self.high_watermark = self.high_watermark.clamp(start, end);
         self.assert_invariants();
-        Ok(Truncated { start, end, before, removed: end < before && old_start < before, lost })
+        Ok(TruncationOutcome {
+            start,
+            end,
+            before,
+            removed: end < before && old_start < before,
+            lost,
+        })
     }
 }

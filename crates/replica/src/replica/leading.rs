@@ -1,6 +1,6 @@
 //! Leader state transitions: appends, follower fetches, and ISR changes.
 
-use ottla_codec::Few;
+use ottla_codec::InlineVec;
 use ottla_log::{AppendError, AppendInfo, PreparedAppend, Storage};
 use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
@@ -37,11 +37,11 @@ impl<S: Storage> Replica<S> {
         &mut self,
         batches: &[PreparedAppend],
         now: WallTime,
-    ) -> Option<(Few<Result<AppendInfo, AppendError>>, Changes)> {
+    ) -> Option<(InlineVec<Result<AppendInfo, AppendError>>, Changes)> {
         let epoch = self.leader()?.epoch();
         let results = self.log.append_batches(batches, epoch, now);
         let grown = results.iter().flatten().any(|info| !info.duplicate);
-        let changes = if grown { self.advance() } else { Changes::default() };
+        let changes = if grown { self.advance_high_watermark() } else { Changes::default() };
         Some((results, Changes { grown, ..changes }))
     }
 
@@ -89,19 +89,25 @@ impl<S: Storage> Replica<S> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         let isr_wanted = leader.shrink(end, &self.settings.rules, now);
-        Changes { isr_wanted, ..self.advance() }
+        Changes { isr_wanted, ..self.advance_high_watermark() }
     }
 
     /// Records that a broker was fenced, is shutting down or was unregistered.
-    pub fn broker_left(&mut self, node: NodeId) -> Changes {
+    pub fn on_broker_inactive(&mut self, node: NodeId) -> Changes {
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.on_broker_inactive(node);
-        self.advance()
+        self.advance_high_watermark()
+    }
+
+    /// Deprecated alias of [`Self::on_broker_inactive`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_broker_inactive`")]
+    pub fn broker_left(&mut self, node: NodeId) -> Changes {
+        self.on_broker_inactive(node)
     }
 
     /// The ISR change to request from the controller, if any.
     pub fn isr_request(&self) -> Option<IsrRequest> {
-        self.leader()?.request()
+        self.leader()?.pending_isr_request()
     }
 
     /// Handles the controller's response to an ISR change request.
@@ -110,7 +116,7 @@ impl<S: Storage> Replica<S> {
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.on_isr_response(request, response);
         // After a rejection, leave it to the next fetch or check to request a change again.
-        if rejected { self.advance() } else { self.advance_and_expand_isr() }
+        if rejected { self.advance_high_watermark() } else { self.advance_and_expand_isr() }
     }
 
     /// Deprecated alias of [`Self::on_isr_response`].
@@ -121,9 +127,15 @@ impl<S: Storage> Replica<S> {
 
     /// The position of a follower that is fetching but not advancing; see
     /// [`Leader::stuck_at`](crate::Leader::stuck_at).
-    pub fn stuck_at(&mut self, now: MonoTime) -> Option<Offset> {
+    pub fn detect_stuck_follower(&mut self, now: MonoTime) -> Option<Offset> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return None };
-        leader.stuck_at(end, &self.settings.rules, now)
+        leader.detect_stuck_follower(end, &self.settings.rules, now)
+    }
+
+    /// Deprecated alias of [`Self::detect_stuck_follower`].
+    #[deprecated(since = "0.1.2", note = "renamed to `detect_stuck_follower`")]
+    pub fn stuck_at(&mut self, now: MonoTime) -> Option<Offset> {
+        self.detect_stuck_follower(now)
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, ensure_no_anomalies, three_nodes_with_topic};
 
 const CLIENT_LIFETIME: Duration = Duration::from_millis(700);
@@ -26,8 +26,12 @@ fn client_churn_causes_no_anomalies() -> Result<()> {
     let clients = env_number_or("OTTLA_CLIENTS", 12)?.max(2);
     let cluster = three_nodes_with_topic(6)?;
     let consumers = clients / 2;
-    let load =
-        Load { producers: clients - consumers, acks_one_producers: 0, consumers, partitions: 6 };
+    let load = WorkloadSpec {
+        producers: clients - consumers,
+        acks_one_producers: 0,
+        consumers,
+        partitions: 6,
+    };
     let workload = Workload::start_with_client_lifetime(CLIENT_LIFETIME, &cluster, TOPIC, load)?;
     let started = Instant::now();
     while started.elapsed() < duration {

@@ -12,7 +12,7 @@ use ottla_client::{
 use ottla_testkit::{Cluster, wait_until};
 use ottla_types::{Offset, PartitionIndex};
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, ensure_no_anomalies, three_nodes_with_topic};
 
 const GROUP: &str = "readers";
@@ -89,7 +89,7 @@ async fn run_member(
 #[test]
 fn auto_commit_never_exceeds_polled_offsets() -> Result<()> {
     let cluster = three_nodes_with_topic(2)?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 0, partitions: 2 };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 0, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut progress = GroupProgress::default();

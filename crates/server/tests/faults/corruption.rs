@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::Value;
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, ensure_no_anomalies, ensure_replicas_equal, first_partition_leader};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -78,7 +78,7 @@ fn corrupt_partitions(cluster: &Cluster, node: u64) -> Result<()> {
 }
 
 /// Whether a node has scrubbed all its closed segments and found no corruption.
-fn is_scrubbed_clean(cluster: &Cluster, node: u64) -> bool {
+fn has_scrubbed_without_corruption(cluster: &Cluster, node: u64) -> bool {
     let Ok(text) = cluster.http_get(node, "/scrub") else { return false };
     let Ok(report) = serde_json::from_str::<Value>(&text) else { return false };
     let partitions = report["partitions"].as_array().into_iter().flatten();
@@ -100,10 +100,10 @@ fn corrupt_replica_is_repaired_from_other_replicas() -> Result<()> {
         ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", "3"];
     let small_segments =
         ["--config", "internal.segment.bytes=4000", "--config", "index.interval.bytes=400"];
-    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &small_segments].concat(), "")?;
     cluster.wait_in_sync(TOPIC)?;
     let partitions = u32::try_from(CORRUPTIONS.len())?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     let first = first_partition_leader(&cluster)?;
     for (node, is_clean_shutdown) in [(first, false), (first % 3 + 1, true)] {
@@ -117,8 +117,10 @@ fn corrupt_replica_is_repaired_from_other_replicas() -> Result<()> {
         workload.wait_progress(60)?;
         cluster.start_node(node)?;
         cluster.wait_ready()?;
-        wait_until("a scrub without findings", TIMEOUT, || is_scrubbed_clean(&cluster, node))
-            .with_context(|| cluster.http_get(node, "/scrub").unwrap_or_default())?;
+        wait_until("a scrub without findings", TIMEOUT, || {
+            has_scrubbed_without_corruption(&cluster, node)
+        })
+        .with_context(|| cluster.http_get(node, "/scrub").unwrap_or_default())?;
         cluster.wait_in_sync(TOPIC)?;
     }
     ensure_no_anomalies(&workload.finish()?, &[])?;
@@ -132,17 +134,18 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     let cluster = crate::start_cluster(3, &["ottla.scrub.bytes.per.second=0"])?;
     let create = ["topic", "create", TOPIC, "--partitions", "1", "--replication-factor", "2"];
     let small_segments = ["--config", "internal.segment.bytes=4000"];
-    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &small_segments].concat(), "")?;
     cluster.wait_in_sync(TOPIC)?;
     for _ in 0..8 {
         let lines: String = (0..200).map(|at| format!("{at}\n")).collect();
-        cluster.ottla(&["produce", TOPIC], &lines)?;
+        cluster.run_ottla(&["produce", TOPIC], &lines)?;
     }
     let leader_id = first_partition_leader(&cluster)?;
     let logs = matching_files(&data_dir(&cluster, leader_id).join(format!("{TOPIC}-0")), ".log")?;
     ensure!(logs.len() > 2, "{logs:?}");
     apply_corruption(&logs[1], CorruptionKind::FlipBit)?;
-    cluster.ottla(&["partition", "move", TOPIC, "--replication-factor", "3", "--no-wait"], "")?;
+    cluster
+        .run_ottla(&["partition", "move", TOPIC, "--replication-factor", "3", "--no-wait"], "")?;
     wait_until("three replicas in sync", TIMEOUT, || {
         cluster.partitions(TOPIC).is_ok_and(|partitions| partitions[0].isr.len() == 3)
     })?;
@@ -163,13 +166,13 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
     let partitions = PARTITIONS.to_string();
     let create =
         ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", "3"];
-    cluster.ottla(&[&create[..], &["--config", "internal.segment.bytes=4000"]].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &["--config", "internal.segment.bytes=4000"]].concat(), "")?;
     cluster.wait_in_sync(TOPIC)?;
     let lines: String = (0..1000).map(|key| format!("{key}:{}\n", "x".repeat(30))).collect();
     let dir = |partition| data_dir(&cluster, 2).join(format!("{TOPIC}-{partition}"));
     let segments = |partition| matching_files(&dir(partition), ".log").unwrap_or_default();
     wait_until("a closed segment in every partition", TIMEOUT, || {
-        cluster.ottla(&["produce", TOPIC, "--key-separator", ":"], &lines).is_ok()
+        cluster.run_ottla(&["produce", TOPIC, "--key-separator", ":"], &lines).is_ok()
             && (0..PARTITIONS).all(|partition| 1 < segments(partition).len())
     })?;
     cluster.wait_in_sync(TOPIC)?;
@@ -206,13 +209,13 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
         "topic create {TOPIC} -p 1 -r 3 --config internal.segment.bytes=4000 --config cleanup.policy=compact \
          --config min.compaction.lag.ms=3600000"
     );
-    cluster.ottla(&Vec::from_iter(create.split(' ')), "")?;
+    cluster.run_ottla(&Vec::from_iter(create.split(' ')), "")?;
     cluster.wait_in_sync(TOPIC)?;
     let dir = data_dir(&cluster, 2).join(format!("{TOPIC}-0"));
     let files = |suffix| matching_files(&dir, suffix).unwrap_or_default();
     let line = format!("k:{}\n", "x".repeat(3000));
     wait_until("five segments", TIMEOUT, || {
-        cluster.ottla(&["produce", TOPIC, "--key-separator", ":"], &line).is_ok()
+        cluster.run_ottla(&["produce", TOPIC, "--key-separator", ":"], &line).is_ok()
             && 4 < files(".log").len()
     })?;
     apply_corruption(&files(".log")[3], CorruptionKind::FlipBit)?;
@@ -227,9 +230,9 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
 #[test]
 fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
     let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;
-    cluster.ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
+    cluster.run_ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
     cluster.wait_in_sync(TOPIC)?;
-    cluster.ottla(&["produce", TOPIC], "one\n")?;
+    cluster.run_ottla(&["produce", TOPIC], "one\n")?;
     let preferred = first_partition_leader(&cluster)?;
     for (node, last_batch) in [(preferred, 0), (preferred % 3 + 1, 1)] {
         cluster.stop_node(node)?;
@@ -241,11 +244,11 @@ fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
         std::fs::write(&log, content)?;
         cluster.start_node(node)?;
         cluster.wait_in_sync(TOPIC)?;
-        cluster.ottla(&["partition", "elect", TOPIC], "")?;
+        cluster.run_ottla(&["partition", "elect", TOPIC], "")?;
         wait_until("the preferred leader", TIMEOUT, || {
             first_partition_leader(&cluster).is_ok_and(|it| it == preferred)
         })?;
-        cluster.ottla(&["produce", TOPIC], "two\n")?;
+        cluster.run_ottla(&["produce", TOPIC], "two\n")?;
         wait_until("the repair", TIMEOUT, || {
             let log = std::fs::read_to_string(data_dir(&cluster, node).with_file_name("log"));
             log.is_ok_and(|it| it.contains("re-replicated the corrupt records"))

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    Cluster, DiskCall, Random, ReplayHint, cases, fail_disk_call, ottla_binary, run_with_timeout,
-    seed,
+    Cluster, DiskCall, Random, ReplayHint, case_count, fail_disk_call, ottla_binary,
+    run_with_timeout, seed,
 };
 use serde_json::Value;
 
 use crate::corruption::data_dir;
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, ensure_no_anomalies, ensure_replicas_equal};
 
 /// How long to wait for a node to make the targeted system call.
@@ -51,7 +51,7 @@ fn verify_logs(cluster: &Cluster, node: u64) -> Result<()> {
 #[test]
 fn single_disk_error_stops_at_most_one_node() -> Result<()> {
     let seed = seed(1);
-    let rounds = cases(0);
+    let rounds = case_count(0);
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={rounds} cargo test --package ottla-server --test faults disk"
     ));
@@ -59,9 +59,9 @@ fn single_disk_error_stops_at_most_one_node() -> Result<()> {
     let cluster = crate::start_cluster(3, &DISK_HEAVY_CONFIGS)?;
     let create = ["topic", "create", TOPIC, "--partitions", "2", "--replication-factor", "3"];
     let small_segments = ["--config", "internal.segment.bytes=20000"];
-    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &small_segments].concat(), "")?;
     cluster.wait_in_sync(TOPIC)?;
-    let load = Load { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 2 };
+    let load = WorkloadSpec { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for _ in 0..rounds.max(1) {
         let mut calls = DiskCall::ALL.to_vec();
@@ -81,8 +81,9 @@ fn single_disk_error_stops_at_most_one_node() -> Result<()> {
                 DiskCall::Write | DiskCall::Sync | DiskCall::Open => random.below(40),
                 DiskCall::Resize | DiskCall::Rename => random.below(2),
                 DiskCall::Remove => {
-                    cluster.ottla(&["topic", "create", "gone", "--replication-factor", "3"], "")?;
-                    cluster.ottla(&["topic", "delete", "gone", "--yes"], "")?;
+                    cluster
+                        .run_ottla(&["topic", "create", "gone", "--replication-factor", "3"], "")?;
+                    cluster.run_ottla(&["topic", "delete", "gone", "--yes"], "")?;
                     0
                 }
             };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, SmallDisk, is_ci, wait_until};
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies, start_with_dedicated_controllers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,8 +58,8 @@ fn node_with_full_disk_resigns_leadership_and_rejoins() -> Result<()> {
     cluster.wait_ready()?;
     cluster.wait_in_sync(TOPIC)?;
     // Restore the preferred leaders, so that the node leads one partition and follows the other two.
-    cluster.ottla(&["partition", "elect", TOPIC], "")?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
+    cluster.run_ottla(&["partition", "elect", TOPIC], "")?;
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(60)?;
     let ballast = fill(&disk)?;
@@ -96,23 +96,23 @@ fn leader_with_full_disk_resigns_below_min_insync_replicas() -> Result<()> {
         return cluster.stop();
     };
     cluster.wait_ready()?;
-    cluster.ottla(&["topic", "create", TOPIC, "-r", "3", "-c", "min.insync.replicas=3"], "")?;
+    cluster.run_ottla(&["topic", "create", TOPIC, "-r", "3", "-c", "min.insync.replicas=3"], "")?;
     cluster.wait_in_sync(TOPIC)?;
-    cluster.ottla(&["partition", "move", TOPIC, "--to", "2,1,3"], "")?;
+    cluster.run_ottla(&["partition", "move", TOPIC, "--to", "2,1,3"], "")?;
     let state = || cluster.partitions(TOPIC).ok()?.pop();
     wait_until("the node to lead", TIMEOUT, || {
-        cluster.ottla(&["partition", "elect", TOPIC], "").is_ok()
+        cluster.run_ottla(&["partition", "elect", TOPIC], "").is_ok()
             && state().is_some_and(|it| it.leader == Some(SMALL_DISK_NODE))
     })?;
     cluster.stop_node(3)?;
     wait_until("the ISR to shrink", TIMEOUT, || state().is_some_and(|it| it.isr.len() == 2))?;
     let produce = ["--timeout", "2", "produce", TOPIC, "--acks", "1"];
     wait_until("a record to be acknowledged", TIMEOUT, || {
-        cluster.ottla(&produce, "uncommitted").is_ok()
+        cluster.run_ottla(&produce, "uncommitted").is_ok()
     })?;
     fill(&disk)?;
     wait_until("the follower to take over", TIMEOUT, || {
-        cluster.ottla(&produce, &"x".repeat(100_000)).is_ok()
+        cluster.run_ottla(&produce, &"x".repeat(100_000)).is_ok()
             && state().is_some_and(|it| it.leader == Some(1))
     })?;
     cluster.stop()

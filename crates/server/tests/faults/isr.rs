@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, ottla_at, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_until};
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{
     TOPIC, count_records, create_topic, ensure_no_anomalies, ensure_replicas_equal,
     first_partition_leader,
@@ -14,7 +14,8 @@ use crate::{
 /// How long to wait for the controller to notice a change.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const LOAD: Load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
+const LOAD: WorkloadSpec =
+    WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
 
 /// Three brokers, and a dedicated controller that the faults do not affect.
 fn start_three_brokers() -> Result<Cluster> {
@@ -23,7 +24,7 @@ fn start_three_brokers() -> Result<Cluster> {
 
 fn wait_isr(cluster: &Cluster, via_node: u64, isr: &[u64]) -> Result<()> {
     wait_until("the ISR to shrink", TIMEOUT, || {
-        let described = cluster.partitions_at(cluster.bootstrap_of(via_node), TOPIC);
+        let described = cluster.partitions_via(cluster.bootstrap_of(via_node), TOPIC);
         described.is_ok_and(|partitions| partitions[0].isr == isr)
     })
 }
@@ -42,13 +43,13 @@ fn leader_below_min_isr_acknowledges_nothing() -> Result<()> {
         cluster.inject_fault(&format!("cut/{leader_id}/{other}"))?;
     }
     wait_isr(&cluster, leader_id, &[leader_id])?;
-    let before = workload.acked();
+    let before = workload.acked_count();
     let produce = ["--timeout", "3", "produce", TOPIC, "--acks", "all"];
     ensure!(
-        cluster.ottla(&produce, "0\n").is_err(),
+        cluster.run_ottla(&produce, "0\n").is_err(),
         "a write was acknowledged with one in-sync replica"
     );
-    ensure!(workload.acked() == before, "a write was acknowledged with one in-sync replica");
+    ensure!(workload.acked_count() == before, "a write was acknowledged with one in-sync replica");
     cluster.kill9(leader_id)?;
     cluster.inject_fault("heal")?;
     cluster.start_node(leader_id)?;
@@ -93,27 +94,27 @@ fn follower_ahead_of_leader_truncates() -> Result<()> {
     let cluster = start_three_brokers()?;
     create_topic(&cluster, 1, 3)?;
     let lower_min_isr = ["config", "alter", "topic", TOPIC, "--set", "min.insync.replicas=1"];
-    cluster.ottla(&lower_min_isr, "")?;
+    cluster.run_ottla(&lower_min_isr, "")?;
     let lines = |count: u32| (0..count).map(|at| format!("{at}\n")).collect::<String>();
-    cluster.ottla(&["produce", TOPIC], &lines(10))?;
+    cluster.run_ottla(&["produce", TOPIC], &lines(10))?;
     let leader_id = first_partition_leader(&cluster)?;
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader_id).collect();
     others.iter().try_for_each(|node| cluster.kill9(*node))?;
     wait_isr(&cluster, leader_id, &[leader_id])?;
     for _ in 0..5 {
-        ottla_at(cluster.bootstrap_of(leader_id), &["produce", TOPIC], &lines(100))?;
+        run_ottla_at(cluster.bootstrap_of(leader_id), &["produce", TOPIC], &lines(100))?;
     }
     cluster.kill9(leader_id)?;
     others.iter().try_for_each(|node| cluster.start_node(*node))?;
     let elected = wait_until("an out-of-sync replica to become leader", TIMEOUT, || {
         let elect = ["partition", "elect", TOPIC, "--unclean", "--yes"];
-        let _ = cluster.ottla(&elect, "");
+        let _ = cluster.run_ottla(&elect, "");
         cluster
             .partitions(TOPIC)
             .is_ok_and(|it| it[0].leader.is_some_and(|current| current != leader_id))
     });
     elected.context("an unclean election")?;
-    cluster.ottla(&["produce", TOPIC], &lines(20))?;
+    cluster.run_ottla(&["produce", TOPIC], &lines(20))?;
     cluster.start_node(leader_id)?;
     cluster.wait_ready()?;
     cluster.wait_in_sync(TOPIC)?;
@@ -127,11 +128,11 @@ fn follower_ahead_of_leader_truncates() -> Result<()> {
 fn reassignment_survives_broker_kills() -> Result<()> {
     let cluster = crate::start_cluster(4, &[])?;
     create_topic(&cluster, 2, 3)?;
-    let load = Load { partitions: 2, ..LOAD };
+    let load = WorkloadSpec { partitions: 2, ..LOAD };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for (brokers, victim) in [("2,3,4", 1), ("1,2,4", 4), ("1,3,4", 2)] {
         workload.wait_progress(60)?;
-        cluster.ottla(&["partition", "move", TOPIC, "--to", brokers, "--no-wait"], "")?;
+        cluster.run_ottla(&["partition", "move", TOPIC, "--to", brokers, "--no-wait"], "")?;
         cluster.kill9(victim)?;
         workload.wait_progress(60)?;
         cluster.start_node(victim)?;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use ottla_history::Anomaly;
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{
     TOPIC, ensure_no_anomalies, ensure_replicas_equal, first_partition_leader,
     three_nodes_with_topic,
@@ -17,7 +17,7 @@ const PROGRESS_RECORDS: u64 = 60;
 #[test]
 fn deposed_leader_acknowledges_nothing() -> Result<()> {
     let cluster = three_nodes_with_topic(2)?;
-    let load = Load { producers: 3, acks_one_producers: 1, consumers: 2, partitions: 2 };
+    let load = WorkloadSpec { producers: 3, acks_one_producers: 1, consumers: 2, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for (fault, repair) in [("pause", "continue/"), ("cut", "heal")] {
         workload.wait_progress(PROGRESS_RECORDS)?;
@@ -41,7 +41,7 @@ fn deposed_leader_acknowledges_nothing() -> Result<()> {
 #[test]
 fn replicas_are_equal_after_rapid_leader_changes() -> Result<()> {
     let cluster = three_nodes_with_topic(1)?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for round in 0..4 {
         if round % 2 == 0 {
@@ -63,9 +63,9 @@ fn replicas_are_equal_after_rapid_leader_changes() -> Result<()> {
 #[test]
 fn rolling_restart_loses_no_records() -> Result<()> {
     let cluster = three_nodes_with_topic(3)?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
-    for node in cluster.ids() {
+    for node in cluster.node_ids() {
         workload.wait_progress(PROGRESS_RECORDS)?;
         cluster.stop_node(node)?;
         workload.wait_progress(PROGRESS_RECORDS)?;

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_history::{Anomaly, Report};
-use ottla_testkit::{Cluster, use_binary};
+use ottla_testkit::{Cluster, set_ottla_binary};
 
 const TOPIC: &str = "facts";
 
@@ -52,7 +52,7 @@ fn binary_under_test() -> PathBuf {
 }
 
 fn select_binary() {
-    use_binary(binary_under_test());
+    set_ottla_binary(binary_under_test());
 }
 
 fn start_cluster(nodes: u32, extra: &[&str]) -> Result<Cluster> {
@@ -61,7 +61,7 @@ fn start_cluster(nodes: u32, extra: &[&str]) -> Result<Cluster> {
 }
 
 /// A cluster with one node for each of these data directories.
-fn start_cluster_on(disks: &[&Path]) -> Result<Cluster> {
+fn start_cluster_on_disks(disks: &[&Path]) -> Result<Cluster> {
     select_binary();
     Cluster::start_on_disks(disks, &FAST_FAILOVER_CONFIGS)
 }
@@ -76,7 +76,7 @@ fn create_topic(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()>
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
     let create_topic =
         ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", &replicas];
-    cluster.ottla(&create_topic, "")?;
+    cluster.run_ottla(&create_topic, "")?;
     cluster.wait_in_sync(TOPIC).map(drop)
 }
 
@@ -96,20 +96,21 @@ fn first_partition_leader(cluster: &Cluster) -> Result<u64> {
 /// Prints the report, and fails if it contains any anomaly that is not allowed.
 fn ensure_no_anomalies(report: &Report, allowed: &[Anomaly]) -> Result<()> {
     eprintln!("{report}");
-    ensure!(report.is_clean_but_for(allowed), "{report}");
+    ensure!(report.has_only_anomalies(allowed), "{report}");
     Ok(())
 }
 
 /// The number of records that a consumer reads.
 fn count_records(cluster: &Cluster) -> Result<usize> {
     let consume = ["consume", TOPIC, "--from-beginning", "--exit-at-end"];
-    Ok(cluster.ottla(&consume, "")?.lines().count())
+    Ok(cluster.run_ottla(&consume, "")?.lines().count())
 }
 
 /// Stops the cluster and compares the replicas of each partition, and of the metadata, byte for byte.
 fn ensure_replicas_equal(cluster: Cluster) -> Result<()> {
     let dir = |node| cluster.node_info(node)["folder"].as_str().unwrap_or_default().to_owned();
-    let brokers = cluster.ids().into_iter().filter(|node| !cluster.bootstrap_of(*node).is_empty());
+    let brokers =
+        cluster.node_ids().into_iter().filter(|node| !cluster.bootstrap_of(*node).is_empty());
     let brokers: Vec<u64> = brokers.collect();
     let partitions = cluster.partitions(TOPIC)?.len();
     for node in &brokers {
@@ -124,7 +125,7 @@ fn ensure_replicas_equal(cluster: Cluster) -> Result<()> {
     let hash = |node: u64, extra: &[&str]| {
         let data = format!("{}/data", dir(node));
         let text =
-            cluster.ottla(&[&["metadata", "hash", &data, "-o", "json"], extra].concat(), "")?;
+            cluster.run_ottla(&[&["metadata", "hash", &data, "-o", "json"], extra].concat(), "")?;
         anyhow::Ok(serde_json::from_str::<serde_json::Value>(&text)?)
     };
     let ends = brokers

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, ottla_at, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -26,7 +26,7 @@ pub(crate) fn check_single_voter_preserves_metadata(
         cluster.pause(node)?;
     }
     let running = [3, 4, 5].map(|node| cluster.bootstrap_of(node)).join(",");
-    let create = |name: &str| ottla_at(&running, &["topic", "create", name], "");
+    let create = |name: &str| run_ottla_at(&running, &["topic", "create", name], "");
     // The leader may be one of the paused nodes, so this is retried.
     wait_until("the topic to be created", TIMEOUT, || create("agreed").is_ok())?;
     crash(3)?;
@@ -38,14 +38,14 @@ pub(crate) fn check_single_voter_preserves_metadata(
         cluster.resume(node)?;
     }
     let has_topic = |node: u64| {
-        let listed = ottla_at(cluster.bootstrap_of(node), &["topic", "list"], "");
+        let listed = run_ottla_at(cluster.bootstrap_of(node), &["topic", "list"], "");
         listed.is_ok_and(|text| text.contains("agreed"))
     };
     for node in [1, 2, 3] {
         wait_until("the topic to appear on the resumed nodes", TIMEOUT, || has_topic(node))?;
     }
     // The topic still exists, so it cannot be created again.
-    let again = ottla_at(cluster.bootstrap_of(1), &["topic", "create", "agreed"], "");
+    let again = run_ottla_at(cluster.bootstrap_of(1), &["topic", "create", "agreed"], "");
     let message = format!("{:#}", again.err().context("the topic was created a second time")?);
     ensure!(message.contains("already exists"), "{message}");
     Ok(())

@@ -10,12 +10,13 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, PowerCutDisk, PowerCutFileSystem, Random, seed, wait_until};
 
 use crate::corruption::{data_dir, matching_files};
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies, first_partition_leader};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-const LOAD: Load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
+const LOAD: WorkloadSpec =
+    WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
 
 /// Truncates the topic's only partition to a killed node's recovery point; returns the number of bytes removed.
 fn truncate_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
@@ -52,7 +53,7 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
     let cluster = crate::start_with_dedicated_controllers(3, 1)?;
     create_topic(&cluster, 1, 3)?;
     let disable_fsync = ["config", "alter", "topic", TOPIC, "--set", "ottla.durability=os"];
-    cluster.ottla(&disable_fsync, "")?;
+    cluster.run_ottla(&disable_fsync, "")?;
     let workload = Workload::start(&cluster, TOPIC, LOAD)?;
     for restarts_first in [false, true] {
         workload.wait_progress(100)?;
@@ -60,7 +61,7 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
         for (node, isr_size) in [(last % 3 + 1, 2), ((last + 1) % 3 + 1, 1)] {
             cluster.inject_fault(&format!("cut/{node}"))?;
             wait_until("the replica to leave the ISR", TIMEOUT, || {
-                let described = cluster.partitions_at(cluster.bootstrap_of(last), TOPIC);
+                let described = cluster.partitions_via(cluster.bootstrap_of(last), TOPIC);
                 described.is_ok_and(|partitions| partitions[0].isr.len() == isr_size)
             })?;
             if isr_size == 2 {
@@ -90,7 +91,7 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
 /// Without fsync, the checkpointed high watermark may be ahead of the data on disk. A log that ends before it is
 /// reported as data loss after a kill (node 2), but is expected after a power cut (node 1, whose boot id changes).
 #[test]
-fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
+fn without_fsync_a_short_log_is_reported_as_loss_unless_power_was_cut() -> Result<()> {
     crate::select_binary();
     let configs = ["ottla.durability=os", "replica.high.watermark.checkpoint.interval.ms=100"];
     let cluster = Cluster::start_with_separate_roles(
@@ -99,7 +100,7 @@ fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
         &[&crate::FAST_FAILOVER_CONFIGS[..], &configs].concat(),
     )?;
     create_topic(&cluster, 1, 3)?;
-    cluster.ottla(&["produce", TOPIC, "--acks", "all"], "one\ntwo\n")?;
+    cluster.run_ottla(&["produce", TOPIC, "--acks", "all"], "one\ntwo\n")?;
     for node in 1..=3 {
         let checkpoint = data_dir(&cluster, node).join("replication-offset-checkpoint");
         wait_until("the high watermark checkpoint", TIMEOUT, || {
@@ -144,7 +145,7 @@ impl PowerCutCluster {
             disks.collect::<Result<Vec<_>>>().context("this test needs root and loop devices")?;
         let paths: Vec<_> = disks.iter().map(PowerCutDisk::path).collect();
         let paths: Vec<&Path> = paths.iter().map(AsRef::as_ref).collect();
-        let cluster = crate::start_cluster_on(&paths)?;
+        let cluster = crate::start_cluster_on_disks(&paths)?;
         Ok(Some((Self { cluster, disks }, cuts.parse()?)))
     }
 
@@ -157,7 +158,7 @@ impl PowerCutCluster {
 
     fn restore_power(&self, nodes: &[u64]) -> Result<()> {
         for node in nodes {
-            self.disk(*node)?.restore()?;
+            self.disk(*node)?.restore_power()?;
             self.cluster.start_node(*node)?;
         }
         Ok(())
@@ -185,10 +186,10 @@ fn acknowledged_records_survive_power_cuts() -> Result<()> {
 /// With many partitions, records are group-committed, so for a while the node's journal is their only durable copy.
 #[test]
 fn acknowledged_records_survive_power_cuts_with_many_partitions() -> Result<()> {
-    run_power_cuts(Load { producers: 24, partitions: 60, ..LOAD })
+    run_power_cuts(WorkloadSpec { producers: 24, partitions: 60, ..LOAD })
 }
 
-fn run_power_cuts(load: Load) -> Result<()> {
+fn run_power_cuts(load: WorkloadSpec) -> Result<()> {
     let Some((powered, cuts)) = PowerCutCluster::start(3)? else { return Ok(()) };
     let seed = seed(1);
     let mut random = Random::new(seed);
@@ -216,7 +217,7 @@ fn one_voter_preserves_committed_metadata_across_power_cut() -> Result<()> {
     let Some((powered, _)) = PowerCutCluster::start(5)? else { return Ok(()) };
     crate::metadata::check_single_voter_preserves_metadata(&powered.cluster, |node| {
         powered.cut_power(&[node])?;
-        powered.disk(node)?.restore()
+        powered.disk(node)?.restore_power()
     })?;
     powered.stop()
 }

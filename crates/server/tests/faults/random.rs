@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use ottla_history::{Anomaly, Report};
-use ottla_testkit::{Cluster, Random, ReplayHint, cases, seed};
+use ottla_testkit::{Cluster, Random, ReplayHint, case_count, seed};
 use serde_json::{Value, json};
 
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies};
 
 /// Maximum number of records between two faults.
@@ -61,7 +61,7 @@ fn random_faults_lose_nothing_and_repeat_nothing() -> Result<()> {
     let mut run = json!({ "seed": seed, "brokers": brokers, "controllers": controllers });
     let mut remaining = Vec::new();
     for (fault, option, variable, default) in FAULTS {
-        let count = env_number(variable)?.unwrap_or_else(|| default * cases(1));
+        let count = env_number(variable)?.unwrap_or_else(|| default * case_count(1));
         run[option] = json!(count);
         remaining.extend((0..count).map(|_| fault));
     }
@@ -75,7 +75,7 @@ fn random_faults_lose_nothing_and_repeat_nothing() -> Result<()> {
         }
     };
     create_topic(&cluster, 3, 3)?;
-    let load = Load { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 3 };
+    let load = WorkloadSpec { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     let mut injector = FaultInjector {
         cluster,
@@ -149,7 +149,7 @@ impl FaultInjector {
     /// Injects these faults at the same time, each on a different node. They are healed either immediately or after the
     /// other nodes have accepted some records.
     fn inject_together(&mut self, faults: &[Fault]) -> Result<()> {
-        let mut nodes = self.cluster.ids();
+        let mut nodes = self.cluster.node_ids();
         self.random.shuffle(&mut nodes);
         if self.random.once_in(4)
             && let Some(leader) = self.cluster.quorum_leader(1 + self.random.below(self.brokers))
@@ -171,7 +171,7 @@ impl FaultInjector {
         }
         if !self.random.once_in(3) {
             let record_count = 1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS);
-            self.workload.wait_progress_at_most(record_count, MAX_FAULT_DURATION);
+            self.workload.wait_progress_or_timeout(record_count, MAX_FAULT_DURATION);
         }
         self.random.shuffle(&mut injected);
         for (fault, node) in &injected {
@@ -188,7 +188,7 @@ impl FaultInjector {
     /// Performs a rolling restart, during which partitions may be reassigned.
     fn rolling_restart(&mut self) -> Result<()> {
         eprintln!("rolling restart");
-        for node in self.cluster.ids() {
+        for node in self.cluster.node_ids() {
             self.workload.wait_progress(1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS))?;
             if self.random.once_in(3) {
                 self.reassign()?;
@@ -209,9 +209,9 @@ impl FaultInjector {
         brokers.truncate(3);
         eprintln!("reassigning to {brokers:?}");
         let to = brokers.join(",");
-        self.cluster.ottla(&["partition", "move", TOPIC, "--to", &to, "--no-wait"], "")?;
+        self.cluster.run_ottla(&["partition", "move", TOPIC, "--to", &to, "--no-wait"], "")?;
         // This may fail, because new replicas that are not in sync yet cannot lead.
-        let _ = self.cluster.ottla(&["partition", "elect", TOPIC], "");
+        let _ = self.cluster.run_ottla(&["partition", "elect", TOPIC], "");
         Ok(())
     }
 }

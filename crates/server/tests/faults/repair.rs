@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, ottla_at, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_until};
 
 use crate::corruption::{data_dir, matching_files};
-use crate::workload::{Load, Workload};
+use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -52,9 +52,9 @@ fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
     create_topic(&cluster, 3, 3)?;
     for number in 0..5 {
         let name = format!("more-{number}");
-        cluster.ottla(&["topic", "create", &name, "--partitions", "20"], "")?;
+        cluster.run_ottla(&["topic", "create", &name, "--partitions", "20"], "")?;
     }
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for (node, truncate) in [(2, false), (3, true)] {
         workload.wait_progress(200)?;
@@ -104,9 +104,9 @@ fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
     create_topic(&cluster, 3, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
     wait_until("every voter to report its endpoints", TIMEOUT, || {
-        cluster.ottla(&upgrade, "").is_ok()
+        cluster.run_ottla(&upgrade, "").is_ok()
     })?;
-    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
+    let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(200)?;
     let node = 2;
@@ -125,11 +125,11 @@ fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
     }
     let id = cluster.id();
     let format = ["storage", "format", "--no-initial-controllers", "--cluster-id", id, "-c"];
-    cluster.ottla(&[&format[..], &[&properties]].concat(), "")?;
+    cluster.run_ottla(&[&format[..], &[&properties]].concat(), "")?;
     cluster.start_node(node)?;
     cluster.wait_ready()?;
-    cluster.ottla(&["quorum", "remove", "2"], "")?;
-    cluster.ottla(&["quorum", "add", &properties], "")?;
+    cluster.run_ottla(&["quorum", "remove", "2"], "")?;
+    cluster.run_ottla(&["quorum", "add", &properties], "")?;
 
     let after = partition_sizes(&cluster, node)?;
     let all_kept =
@@ -139,7 +139,7 @@ fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
     // With the re-added voter, the quorum stays available when another voter is killed.
     cluster.kill9(3)?;
     wait_until("a topic to be created", TIMEOUT, || {
-        ottla_at(cluster.bootstrap_of(1), &["topic", "create", "after"], "").is_ok()
+        run_ottla_at(cluster.bootstrap_of(1), &["topic", "create", "after"], "").is_ok()
     })?;
     cluster.start_node(3)?;
     cluster.wait_ready()?;

@@ -24,14 +24,14 @@ fn all_leaders_match(
 
 fn enable_unclean_election(cluster: &Cluster, topic: &str) -> Result<()> {
     let set = ["config", "alter", "topic", topic, "--set", "unclean.leader.election.enable=true"];
-    cluster.ottla(&set, "").map(drop)
+    cluster.run_ottla(&set, "").map(drop)
 }
 
 /// Sends this many records to each partition.
 fn produce(cluster: &Cluster, topic: &str, count: u32) -> Result<()> {
     let lines: String = (0..count).map(|at| format!("{at}\n")).collect();
     for partition in ["0", "1", "2"] {
-        cluster.ottla(&["produce", topic, "--partition", partition], &lines)?;
+        cluster.run_ottla(&["produce", topic, "--partition", partition], &lines)?;
     }
     Ok(())
 }
@@ -54,7 +54,7 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
         ],
     )?;
     for topic in TOPICS {
-        cluster.ottla(&["topic", "create", topic, "-p", "3", "-r", "3"], "")?;
+        cluster.run_ottla(&["topic", "create", topic, "-p", "3", "-r", "3"], "")?;
         cluster.wait_in_sync(topic)?;
         produce(&cluster, topic, 10)?;
     }
@@ -81,7 +81,7 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
     enable_unclean_election(&cluster, "late")?;
     wait_until("new leaders for the second topic", TIMEOUT, || has_new_leaders("late"))?;
     ensure!(leaderless(crate::TOPIC), "unclean election in a topic that disallows it");
-    cluster.ottla(&["partition", "elect", crate::TOPIC, "--unclean", "--yes"], "")?;
+    cluster.run_ottla(&["partition", "elect", crate::TOPIC, "--unclean", "--yes"], "")?;
     wait_until("new leaders for the third topic", TIMEOUT, || has_new_leaders(crate::TOPIC))?;
     ensure_elections_are_reported(&cluster)?;
 
@@ -93,7 +93,7 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
     for topic in TOPICS {
         cluster.wait_in_sync(topic)?;
         let consume = ["consume", topic, "--from-beginning", "--exit-at-end"];
-        let read = cluster.ottla(&consume, "")?.lines().count();
+        let read = cluster.run_ottla(&consume, "")?.lines().count();
         ensure!(
             read == 60,
             "read {read} records from {topic}, expected the 30 + 30 that the current leaders have"
@@ -117,17 +117,17 @@ fn replica_with_complete_log_leads_after_all_nodes_are_killed() -> Result<()> {
         let leader = cluster.node_info(crate::first_partition_leader(&cluster)?)["folder"]
             .as_str()
             .context("no node directory")?;
-        cluster.ids().into_iter().try_for_each(|node| cluster.kill9(node))?;
+        cluster.node_ids().into_iter().try_for_each(|node| cluster.kill9(node))?;
         if removes_directory {
             std::fs::remove_dir_all(format!("{leader}/data/{}-0", crate::TOPIC))?;
         }
-        cluster.ids().into_iter().try_for_each(|node| cluster.start_node(node))?;
+        cluster.node_ids().into_iter().try_for_each(|node| cluster.start_node(node))?;
         cluster.wait_ready()?;
         cluster.wait_in_sync(crate::TOPIC)?;
         wait_until("all records", TIMEOUT, || {
             crate::count_records(&cluster).is_ok_and(|it| it == 30 * round)
         })?;
-        for node in cluster.ids().into_iter().filter(|_| !removes_directory) {
+        for node in cluster.node_ids().into_iter().filter(|_| !removes_directory) {
             let metrics = cluster.http_get(node, "/metrics")?;
             ensure!(
                 metrics.contains("ottla_leaders_with_losses_total 0\n"),

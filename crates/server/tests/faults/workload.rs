@@ -29,7 +29,7 @@ const RECORDS_PER_SEND: u64 = 10;
 
 /// The clients of a workload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
+pub(crate) struct WorkloadSpec {
     /// Number of producers; each performs one operation at a time.
     pub(crate) producers: u32,
     /// How many of the producers use acks=1.
@@ -49,7 +49,7 @@ pub(crate) struct Workload {
 struct SharedState {
     topic: String,
     bootstrap: String,
-    load: Load,
+    load: WorkloadSpec,
     /// Age at which each client is replaced.
     lifetime: Duration,
     started: Instant,
@@ -62,7 +62,7 @@ struct SharedState {
 
 impl Workload {
     /// Starts the clients on an existing topic.
-    pub(crate) fn start(cluster: &Cluster, topic: &str, load: Load) -> Result<Self> {
+    pub(crate) fn start(cluster: &Cluster, topic: &str, load: WorkloadSpec) -> Result<Self> {
         Self::start_with_client_lifetime(Duration::MAX, cluster, topic, load)
     }
 
@@ -71,7 +71,7 @@ impl Workload {
         lifetime: Duration,
         cluster: &Cluster,
         topic: &str,
-        load: Load,
+        load: WorkloadSpec,
     ) -> Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
@@ -97,23 +97,23 @@ impl Workload {
         Ok(Self { runtime, shared, producers, consumers })
     }
 
-    pub(crate) fn acked(&self) -> u64 {
+    pub(crate) fn acked_count(&self) -> u64 {
         self.shared.acked.load(Ordering::Relaxed)
     }
 
     /// Waits until `count` further records are acknowledged, which shows that the cluster is making progress.
     pub(crate) fn wait_progress(&self, count: u64) -> Result<()> {
-        let goal = self.acked() + count;
+        let goal = self.acked_count() + count;
         ottla_testkit::wait_until("records to be acknowledged", DELIVERY_TIMEOUT, || {
-            self.acked() >= goal
+            self.acked_count() >= goal
         })
     }
 
     /// As [`Self::wait_progress`], but returns after `timeout` without an error.
-    pub(crate) fn wait_progress_at_most(&self, count: u64, timeout: Duration) {
-        let goal = self.acked() + count;
+    pub(crate) fn wait_progress_or_timeout(&self, count: u64, timeout: Duration) {
+        let goal = self.acked_count() + count;
         // A timeout is fine too: the fault has lasted long enough.
-        let _ = ottla_testkit::wait_until("records", timeout, || self.acked() >= goal);
+        let _ = ottla_testkit::wait_until("records", timeout, || self.acked_count() >= goal);
     }
 
     /// Longest time so far without an acknowledged record.
@@ -266,7 +266,7 @@ async fn new_consumer(shared: &SharedState) -> Result<Consumer> {
     Ok(new_consumer)
 }
 
-fn to_poll(records: &[ConsumedRecord]) -> OperationKind {
+fn to_poll_operation(records: &[ConsumedRecord]) -> OperationKind {
     let value = |record: &ConsumedRecord| {
         let text = record.value.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok());
         text.and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -290,7 +290,7 @@ async fn run_consumer(shared: Arc<SharedState>, id: ClientId) {
             let started_at = shared.now();
             match consumer.poll(Duration::from_millis(200)).await {
                 Ok(records) if records.is_empty() => {}
-                Ok(records) => shared.record_operation(id, started_at, to_poll(&records)),
+                Ok(records) => shared.record_operation(id, started_at, to_poll_operation(&records)),
                 Err(error) => {
                     eprintln!("restarting a consumer: {error}");
                     break;
@@ -303,12 +303,12 @@ async fn run_consumer(shared: Arc<SharedState>, id: ClientId) {
 /// Reads all partitions once, from start to end.
 async fn read_all(shared: &SharedState, id: ClientId) -> Result<()> {
     let mut consumer = new_consumer(shared).await?;
-    let ends = consumer.ends().await?;
-    while !consumer.is_past(&ends) {
+    let ends = consumer.fetch_end_offsets().await?;
+    while !consumer.has_read_up_to(&ends) {
         let started_at = shared.now();
         let records = consumer.poll(Duration::from_millis(200)).await?;
         if !records.is_empty() {
-            shared.record_operation(id, started_at, to_poll(&records));
+            shared.record_operation(id, started_at, to_poll_operation(&records));
         }
     }
     Ok(())

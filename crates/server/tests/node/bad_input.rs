@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ottla_testkit::{NodeOptions, TempDir, run_with_timeout};
 
 use crate::support::{
-    binary, check_failure, ottla, ottla_with_input, run_json, run_ok, running_node,
+    binary, check_failure, run_json, run_ok, run_ottla, run_ottla_with_input, running_node,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
     // More lines than fit in one batch, then a line without a key; all have Windows line endings.
     let good: String = (1..=3000).map(|number| format!("k:{number}\r\n")).collect();
     let input = format!("{good}no key\r\nk:after\r\n");
-    let result = ottla_with_input(&["-b", bootstrap, "produce", "keyed", "-K", ":"], &input)?;
+    let result = run_ottla_with_input(&["-b", bootstrap, "produce", "keyed", "-K", ":"], &input)?;
     check_failure(
         "a bad line",
         &result,
@@ -36,8 +36,10 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
 
     // A record that the broker rejects, on a last line without a line ending.
     let large = "x".repeat(2_000_000);
-    let result =
-        ottla_with_input(&["-b", bootstrap, "produce", "large"], &format!("one\ntwo\n{large}"))?;
+    let result = run_ottla_with_input(
+        &["-b", bootstrap, "produce", "large"],
+        &format!("one\ntwo\n{large}"),
+    )?;
     check_failure("a large record", &result, 1, &["line 3: ", "MESSAGE_TOO_LARGE", "2 records"])?;
     ensure!(values("large")? == "one\ntwo\n");
 
@@ -64,7 +66,7 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
         Ok(path.display().to_string())
     };
     let reset = |path: &str| {
-        ottla(&["-b", &hostless, "group", "reset-offsets", "g", "--from-file", path, "--yes"])
+        run_ottla(&["-b", &hostless, "group", "reset-offsets", "g", "--from-file", path, "--yes"])
     };
     let saved = file("saved.csv", "\u{feff}Topic;Partition;Offset\r\norders;0;2\r\n;;\r\n")?;
     let result = reset(&saved)?;

@@ -16,11 +16,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn start_controllers(count: usize, options: &NodeOptions) -> Result<Vec<Node>> {
     binary();
     let prepared = |id: usize| {
-        let options = options.clone().with("process.roles", "controller");
-        Node::prepare(options.with("node.id", &id.to_string()))
+        let options = options.clone().with_property("process.roles", "controller");
+        Node::prepare(options.with_property("node.id", &id.to_string()))
     };
     let mut nodes = (1..=count).map(prepared).collect::<Result<Vec<_>>>()?;
-    let voters = voters(&nodes);
+    let voters = quorum_voters_config(&nodes);
     for node in &nodes {
         let mut file = std::fs::OpenOptions::new().append(true).open(node.properties_file())?;
         writeln!(file, "controller.quorum.voters={voters}")?;
@@ -31,8 +31,8 @@ pub(crate) fn start_controllers(count: usize, options: &NodeOptions) -> Result<V
     Ok(nodes)
 }
 
-pub(crate) fn voters(controllers: &[Node]) -> String {
-    let voter = |(id, node): (usize, &Node)| format!("{id}@{}", node.controller());
+pub(crate) fn quorum_voters_config(controllers: &[Node]) -> String {
+    let voter = |(id, node): (usize, &Node)| format!("{id}@{}", node.controller_address());
     (1..).zip(controllers).map(voter).collect::<Vec<_>>().join(",")
 }
 
@@ -42,8 +42,11 @@ pub(crate) fn formatted_broker(
     controllers: &[Node],
     options: NodeOptions,
 ) -> Result<Node> {
-    let options = options.with("process.roles", "broker").with("node.id", &id.to_string());
-    let node = Node::prepare(options.with("controller.quorum.voters", &voters(controllers)))?;
+    let options =
+        options.with_property("process.roles", "broker").with_property("node.id", &id.to_string());
+    let node = Node::prepare(
+        options.with_property("controller.quorum.voters", &quorum_voters_config(controllers)),
+    )?;
     node.format(NodeKind::Ottla)?;
     Ok(node)
 }
@@ -71,7 +74,7 @@ fn wait_for_topic_on(nodes: &[Node], topic: &str) -> Result<()> {
         wait_until("the topic on each broker", TIMEOUT, || {
             list_topics().is_ok_and(|text| text.contains(topic))
         })
-        .with_context(|| node.tail())?;
+        .with_context(|| node.output_tail())?;
     }
     Ok(())
 }
@@ -153,11 +156,11 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
 fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     // Segments are short, old metadata is deleted immediately, and a fetch returns only part of a snapshot.
     let short_retention = NodeOptions::default()
-        .with("metadata.log.segment.ms", "200")
-        .with("metadata.log.max.record.bytes.between.snapshots", "20000")
-        .with("metadata.max.retention.bytes", "20000")
-        .with("metadata.max.idle.interval.ms", "100")
-        .with("controller.quorum.fetch.snapshot.max.bytes", "4096");
+        .with_property("metadata.log.segment.ms", "200")
+        .with_property("metadata.log.max.record.bytes.between.snapshots", "20000")
+        .with_property("metadata.max.retention.bytes", "20000")
+        .with_property("metadata.max.idle.interval.ms", "100")
+        .with_property("controller.quorum.fetch.snapshot.max.bytes", "4096");
     let mut controllers = start_controllers(1, &short_retention)?;
     let mut first = formatted_broker(11, &controllers, NodeOptions::default())?;
     let mut late = formatted_broker(12, &controllers, NodeOptions::default())?;
@@ -190,8 +193,11 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
 #[test]
 fn broker_with_different_cluster_id_is_rejected() -> Result<()> {
     let controllers = start_controllers(1, &NodeOptions::default())?;
-    let options = NodeOptions::default().with("process.roles", "broker").with("node.id", "11");
-    let options = options.with("controller.quorum.voters", &voters(&controllers));
+    let options = NodeOptions::default()
+        .with_property("process.roles", "broker")
+        .with_property("node.id", "11");
+    let options =
+        options.with_property("controller.quorum.voters", &quorum_voters_config(&controllers));
     let mut node = Node::prepare(options)?;
     let file = node.properties_file().display().to_string();
     let other = ["storage", "format", "--cluster-id", "AAAAAAAAAAAAAAAAAAAAAQ", "--config", &file];

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, ottla_at, wait_for, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_for, wait_until};
 
-use crate::support::{binary, check_failure, metric, ottla};
+use crate::support::{binary, check_failure, metric, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,19 +28,19 @@ fn wait_for_new_leader(cluster: &Cluster, via_node: u64, old_leader: u64) -> Res
 }
 
 fn has_topic(cluster: &Cluster, node: u64, name: &str) -> bool {
-    let listed = ottla_at(cluster.bootstrap_of(node), &["topic", "list"], "");
+    let listed = run_ottla_at(cluster.bootstrap_of(node), &["topic", "list"], "");
     listed.is_ok_and(|text| text.contains(name))
 }
 
 #[test]
 fn three_nodes_agree_on_metadata_after_leader_kills() -> Result<()> {
     let cluster = start_three_nodes()?;
-    cluster.ottla(&["topic", "create", "first", "--partitions", "6"], "")?;
-    for node in cluster.ids() {
+    cluster.run_ottla(&["topic", "create", "first", "--partitions", "6"], "")?;
+    for node in cluster.node_ids() {
         wait_until("the topic on each node", TIMEOUT, || has_topic(&cluster, node, "first"))?;
     }
-    cluster.ottla(&["produce", "first"], "a\nb\nc\n")?;
-    let read = cluster.ottla(&["consume", "first", "--from-beginning", "--exit-at-end"], "")?;
+    cluster.run_ottla(&["produce", "first"], "a\nb\nc\n")?;
+    let read = cluster.run_ottla(&["consume", "first", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read.lines().count() == 3, "{read}");
 
     for round in 0..3 {
@@ -49,7 +49,7 @@ fn three_nodes_agree_on_metadata_after_leader_kills() -> Result<()> {
         let other = leader_id % 3 + 1;
         wait_for_new_leader(&cluster, other, leader_id)?;
         let name = format!("after-{round}");
-        ottla_at(cluster.bootstrap_of(other), &["topic", "create", &name], "")?;
+        run_ottla_at(cluster.bootstrap_of(other), &["topic", "create", &name], "")?;
         cluster.start_node(leader_id)?;
         wait_until("the restarted node to catch up", TIMEOUT, || {
             has_topic(&cluster, leader_id, &name)
@@ -63,10 +63,10 @@ fn all_nodes_have_the_same_metadata_at_an_offset() -> Result<()> {
     binary();
     // Without the periodic no-op records, so that the offsets do not change.
     let cluster = Cluster::start_with_separate_roles(2, 1, &["metadata.max.idle.interval.ms=0"])?;
-    cluster.ottla(&["topic", "create", "t", "--partitions", "6", "-r", "2"], "")?;
+    cluster.run_ottla(&["topic", "create", "t", "--partitions", "6", "-r", "2"], "")?;
     let offset = "kafka_server_brokermetadatametrics_last_applied_record_offset";
     let values_of = |series: &str| -> Vec<_> {
-        cluster.ids().into_iter().map(|node| metric(&cluster, node, series)).collect()
+        cluster.node_ids().into_iter().map(|node| metric(&cluster, node, series)).collect()
     };
     let mut samples = Vec::new();
     wait_until("the same hash", TIMEOUT, || {
@@ -92,7 +92,7 @@ fn partitioned_or_paused_leader_is_replaced() -> Result<()> {
         let other = leader_id % 3 + 1;
         cluster.inject_fault(&format!("{fault}/{leader_id}"))?;
         wait_for_new_leader(&cluster, other, leader_id)?;
-        ottla_at(cluster.bootstrap_of(other), &["topic", "create", fault], "")?;
+        run_ottla_at(cluster.bootstrap_of(other), &["topic", "create", fault], "")?;
         let repair =
             if repair == "heal" { repair.to_owned() } else { format!("{repair}/{leader_id}") };
         cluster.inject_fault(&repair)?;
@@ -119,7 +119,7 @@ fn nodes_exit_with_their_parent_process() -> Result<()> {
 
 #[test]
 fn per_node_configs_cannot_be_overridden() -> Result<()> {
-    let result = ottla(&["dev", "--nodes", "3", "--override", "node.id=7"])?;
+    let result = run_ottla(&["dev", "--nodes", "3", "--override", "node.id=7"])?;
     check_failure("dev", &result, 2, &["node.id", "it is set separately for each node"])
 }
 
@@ -141,16 +141,17 @@ fn ports_of_a_killed_node_stay_reserved() -> Result<()> {
 fn acknowledged_records_survive_leader_kill() -> Result<()> {
     let cluster = start_three_nodes()?;
     let create = ["topic", "create", "kept", "--replication-factor", "3"];
-    cluster.ottla(&[&create[..], &["--config", "min.insync.replicas=2"]].concat(), "")?;
+    cluster.run_ottla(&[&create[..], &["--config", "min.insync.replicas=2"]].concat(), "")?;
     let mut expected = String::new();
     for round in 0..3 {
         let lines: String = (0..100).map(|n| format!("{round}-{n}\n")).collect();
-        cluster.ottla(&["produce", "kept", "--acks", "all"], &lines)?;
+        cluster.run_ottla(&["produce", "kept", "--acks", "all"], &lines)?;
         expected += &lines;
         let leader_id = cluster.partitions("kept")?[0].leader.context("no leader")?;
         cluster.kill9(leader_id)?;
         // Clients wait for the new leader.
-        let read = cluster.ottla(&["consume", "kept", "--from-beginning", "--exit-at-end"], "")?;
+        let read =
+            cluster.run_ottla(&["consume", "kept", "--from-beginning", "--exit-at-end"], "")?;
         ensure!(read == expected, "round {round}: {} lines", read.lines().count());
         cluster.start_node(leader_id)?;
         cluster.wait_in_sync("kept")?;

@@ -159,9 +159,12 @@ impl Fixture {
             std::fs::write(directory.join(file), text)?;
         }
         let taken = TcpListener::bind("127.0.0.1:0")?;
-        let node = running_node(NodeOptions::default().with("auto.create.topics.enable", "false"))?;
-        let three =
-            running_node(NodeOptions::default().with("offsets.topic.replication.factor", "3"))?;
+        let node = running_node(
+            NodeOptions::default().with_property("auto.create.topics.enable", "false"),
+        )?;
+        let three = running_node(
+            NodeOptions::default().with_property("offsets.topic.replication.factor", "3"),
+        )?;
         for bootstrap in [node.bootstrap(), three.bootstrap()] {
             run_ok(&["-b", bootstrap, "topic", "create", "orders", "-p", "1"], "")?;
         }
@@ -173,7 +176,7 @@ impl Fixture {
             ("TAKEN_PORT", taken.local_addr()?.port().to_string()),
             ("RUNNING_DATA", node.data_dir().display().to_string()),
             ("NEW_DATA", new.data_dir().display().to_string()),
-            ("CONTROLLER", node.controller().to_owned()),
+            ("CONTROLLER", node.controller_address().to_owned()),
             ("RUNNING", file(&node)),
             ("STOPPED", file(&stopped)),
             ("THREE", three.bootstrap().to_owned()),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_testkit::{Node, NodeOptions, Process, run_with_timeout, wait_until};
 
 use crate::support::{
-    binary, check_failure, command, formatted_node, ottla, properties_path, run_json, run_ok,
+    binary, check_failure, command, formatted_node, properties_path, run_json, run_ok, run_ottla,
 };
 
 /// Starts a node without a properties file, configured by environment variables with this prefix.
@@ -41,7 +41,7 @@ fn format_arguments_are_read_from_storage_format_args() {
     binary();
     // The bootstrap server is not this node, so the node does not default to `--standalone`.
     let servers = "controller.quorum.bootstrap.servers=127.0.0.1:1\n";
-    let options = NodeOptions::default().with("controller.quorum.voters", "");
+    let options = NodeOptions::default().with_property("controller.quorum.voters", "");
     let node = Node::prepare(options).unwrap();
     let file = properties_path(&node);
     let text = std::fs::read_to_string(&file).unwrap();
@@ -82,7 +82,8 @@ fn format_arguments_are_read_from_storage_format_args() {
 #[test]
 fn config_check_reports_the_same_problems_as_startup() {
     let node =
-        formatted_node(NodeOptions::default().with("ottla.http.listener", "127.0.0.1:0")).unwrap();
+        formatted_node(NodeOptions::default().with_property("ottla.http.listener", "127.0.0.1:0"))
+            .unwrap();
     let file = properties_path(&node);
     let good = std::fs::read(&file).unwrap();
     let write = |extra: &[u8]| std::fs::write(&file, [good.as_slice(), extra].concat()).unwrap();
@@ -93,8 +94,8 @@ fn config_check_reports_the_same_problems_as_startup() {
     assert!(output.contains("unknown key no.such.key"), "{output}");
 
     write(b"ottla.metrics.rules=/no/such.yml\nnum.partitions=613\n");
-    let checked = ottla(&["config", "check", &file]).unwrap();
-    let started = ottla(&["server", &file]).unwrap();
+    let checked = run_ottla(&["config", "check", &file]).unwrap();
+    let started = run_ottla(&["server", &file]).unwrap();
     let expected = "Invalid value /no/such.yml for configuration ottla.metrics.rules: No such file";
     assert!(
         checked.stdout.contains(expected) && started.stderr.contains(expected),

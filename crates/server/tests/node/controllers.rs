@@ -8,10 +8,10 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 use serde_json::Value;
 
 use crate::brokers::{
-    create_topic, describe_quorum, formatted_broker, quorum_leader, start_all, start_controllers,
-    voters,
+    create_topic, describe_quorum, formatted_broker, quorum_leader, quorum_voters_config,
+    start_all, start_controllers,
 };
-use crate::support::{binary, ottla, run_ok};
+use crate::support::{binary, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
@@ -20,7 +20,7 @@ pub(crate) const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 fn five_controllers_fail_over_quickly_after_losing_two() -> Result<()> {
     // The fetch timeout is longer than the test waits, so the followers must notice the leader's loss in another way.
     let long_fetch_timeout =
-        NodeOptions::default().with("controller.quorum.fetch.timeout.ms", "40000");
+        NodeOptions::default().with_property("controller.quorum.fetch.timeout.ms", "40000");
     let mut controllers = start_controllers(5, &long_fetch_timeout)?;
     let mut observer = formatted_broker(11, &controllers, NodeOptions::default())?;
     observer.start_as(NodeKind::Ottla)?;
@@ -49,8 +49,8 @@ pub(crate) fn corrupt_file(path: &Path) -> Result<()> {
 
 #[test]
 fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
-    let frequent_snapshots =
-        NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "2000");
+    let frequent_snapshots = NodeOptions::default()
+        .with_property("metadata.log.max.record.bytes.between.snapshots", "2000");
     let mut controllers = start_controllers(3, &frequent_snapshots)?;
     let mut observer = formatted_broker(11, &controllers, NodeOptions::default())?;
     observer.start_as(NodeKind::Ottla)?;
@@ -110,15 +110,17 @@ impl DynamicQuorum {
     fn prepare(count: usize, configs: &[(&str, &str)]) -> Result<Self> {
         binary();
         let prepared = |id: usize| {
-            let mut options = NodeOptions::default().with("process.roles", "controller");
-            options = options.with("node.id", &id.to_string()).with("controller.quorum.voters", "");
+            let mut options = NodeOptions::default().with_property("process.roles", "controller");
+            options = options
+                .with_property("node.id", &id.to_string())
+                .with_property("controller.quorum.voters", "");
             for (key, value) in configs {
-                options = options.with(key, value);
+                options = options.with_property(key, value);
             }
             Node::prepare(options)
         };
         let nodes = (1..=count).map(prepared).collect::<Result<Vec<_>>>()?;
-        let servers = nodes.iter().map(Node::controller).collect::<Vec<_>>().join(",");
+        let servers = nodes.iter().map(Node::controller_address).collect::<Vec<_>>().join(",");
         for node in &nodes {
             let file = node.properties_file();
             let text = std::fs::read_to_string(&file)?;
@@ -135,13 +137,13 @@ impl DynamicQuorum {
     }
 
     /// Starts a broker that uses these controllers as bootstrap servers.
-    pub(crate) fn broker(&self, id: usize) -> Result<Node> {
-        let servers = self.nodes.iter().map(Node::controller).collect::<Vec<_>>().join(",");
+    pub(crate) fn start_broker(&self, id: usize) -> Result<Node> {
+        let servers = self.nodes.iter().map(Node::controller_address).collect::<Vec<_>>().join(",");
         let options = NodeOptions::default()
-            .with("process.roles", "broker")
-            .with("node.id", &id.to_string())
-            .with("controller.quorum.voters", "")
-            .with("controller.quorum.bootstrap.servers", &servers);
+            .with_property("process.roles", "broker")
+            .with_property("node.id", &id.to_string())
+            .with_property("controller.quorum.voters", "")
+            .with_property("controller.quorum.bootstrap.servers", &servers);
         let mut node = Node::prepare(options)?;
         node.format(NodeKind::Ottla)?;
         node.start_as(NodeKind::Ottla)?;
@@ -178,7 +180,7 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     cluster.format(1, &["--no-initial-controllers"])?;
     cluster.format(2, &["--no-initial-controllers"])?;
     start_all(&mut cluster.nodes)?;
-    let observer = cluster.broker(11)?;
+    let observer = cluster.start_broker(11)?;
     let servers = ["-b", observer.bootstrap()];
     create_topic(&observer, "first", "1")?;
     wait_for_voters(&observer, &[1])?;
@@ -187,15 +189,16 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
         describe_quorum(&observer)
             .is_ok_and(|described| replica_ids(&described, false) == [2, 3, 11])
     })
-    .with_context(|| cluster.nodes[1].tail())?;
+    .with_context(|| cluster.nodes[1].output_tail())?;
     // The command also works against a controller's address.
-    let controllers = ["-b", cluster.nodes[0].controller()];
+    let controllers = ["-b", cluster.nodes[0].controller_address()];
     for (joiner, target) in [(1, &servers), (2, &controllers)] {
         let file = cluster.properties_path(joiner);
         run_ok(&[&target[..], &["quorum", "add", &file]].concat(), "")?;
     }
     wait_for_voters(&observer, &[1, 2, 3])?;
-    let again = ottla(&[&servers[..], &["quorum", "add", &cluster.properties_path(2)]].concat())?;
+    let again =
+        run_ottla(&[&servers[..], &["quorum", "add", &cluster.properties_path(2)]].concat())?;
     ensure!(again.stderr.contains("is already part of the set of voters"), "{}", again.stderr);
 
     // Three voters tolerate one failure: the first, which is the leader, is killed.
@@ -211,11 +214,11 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     wait_until("the removed voter to become an observer", TIMEOUT, || {
         describe_quorum(&observer).is_ok_and(|described| replica_ids(&described, false) == [1, 11])
     })
-    .with_context(|| cluster.nodes[0].tail())?;
+    .with_context(|| cluster.nodes[0].output_tail())?;
 
     // A leader that is removed from the voters resigns.
     let leader_id = quorum_leader(&observer).context("no leader")?;
-    let controllers = ["-b", cluster.nodes[leader_id - 1].controller()];
+    let controllers = ["-b", cluster.nodes[leader_id - 1].controller_address()];
     run_ok(&[&controllers[..], &["quorum", "remove", &leader_id.to_string()]].concat(), "")?;
     let remaining = if leader_id == 2 { 3 } else { 2 };
     wait_for_voters(&observer, &[remaining])?;
@@ -238,7 +241,7 @@ pub(crate) fn start_initial_voters(
     let mut cluster = DynamicQuorum::prepare(count, configs)?;
     let voter_specs = (1..).zip(&cluster.nodes).zip(DIRECTORY_IDS);
     let voter_specs = voter_specs
-        .map(|((id, node), directory)| format!("{id}@{}:{directory}", node.controller()));
+        .map(|((id, node), directory)| format!("{id}@{}:{directory}", node.controller_address()));
     let initial = voter_specs.collect::<Vec<_>>().join(",");
     for index in 0..count {
         cluster.format(index, &["--initial-controllers", &initial])?;
@@ -250,7 +253,7 @@ pub(crate) fn start_initial_voters(
 #[test]
 fn controller_reports_its_changed_endpoint() -> Result<()> {
     let mut cluster = start_initial_voters(3, &[])?;
-    let observer = cluster.broker(11)?;
+    let observer = cluster.start_broker(11)?;
     create_topic(&observer, "first", "1")?;
     // Change the endpoint of a follower first, then of the leader.
     for is_leader in [false, true] {
@@ -259,13 +262,15 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
         cluster.nodes[moved].stop()?;
         cluster.nodes[moved].change_controller_port()?;
         cluster.nodes[moved].restart()?;
-        let address = cluster.nodes[moved].controller().to_owned();
+        let address = cluster.nodes[moved].controller_address().to_owned();
         let mut described = Value::Null;
         wait_until("the controller's new address", TIMEOUT, || {
             described = describe_quorum(&observer).unwrap_or_default();
             described["endpoints"].to_string().contains(&address)
         })
-        .with_context(|| format!("{address}: {described}\n{}", cluster.nodes[moved].tail()))?;
+        .with_context(|| {
+            format!("{address}: {described}\n{}", cluster.nodes[moved].output_tail())
+        })?;
     }
     // The moved controller can still vote: without the leader, it is needed for a majority.
     let leader_id = quorum_leader(&observer).context("no leader")?;
@@ -279,7 +284,7 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
 #[test]
 fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
     let mut cluster = start_initial_voters(3, &[("controller.quorum.auto.join.enable", "true")])?;
-    let observer = cluster.broker(11)?;
+    let observer = cluster.start_broker(11)?;
     create_topic(&observer, "first", "1")?;
     wait_for_voters(&observer, &[1, 2, 3])?;
     let leader_id = quorum_leader(&observer).context("no leader")?;
@@ -295,28 +300,28 @@ fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
         described = describe_quorum(&observer).unwrap_or_default();
         replica_ids(&described, true) == [1, 2, 3] && !described.to_string().contains(old)
     })
-    .with_context(|| format!("{described}\n{}", cluster.nodes[victim].tail()))?;
+    .with_context(|| format!("{described}\n{}", cluster.nodes[victim].output_tail()))?;
     create_topic(&observer, "second", "1")
 }
 
 #[test]
 fn static_quorum_upgrades_to_dynamic_online() -> Result<()> {
     let mut controllers = start_controllers(3, &NodeOptions::default())?;
-    ensure!(!voters(&controllers).is_empty());
+    ensure!(!quorum_voters_config(&controllers).is_empty());
     let mut observer = formatted_broker(11, &controllers, NodeOptions::default())?;
     observer.start_as(NodeKind::Ottla)?;
     let servers = ["-b", observer.bootstrap()];
-    let removal = ottla(&[&servers[..], &["quorum", "remove", "3"]].concat())?;
+    let removal = run_ottla(&[&servers[..], &["quorum", "remove", "3"]].concat())?;
     ensure!(removal.code != Some(0), "a static voter was removed");
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
     wait_until("every voter to report its endpoints", TIMEOUT, || {
-        ottla(&[&servers[..], &upgrade].concat()).is_ok_and(|result| result.code == Some(0))
+        run_ottla(&[&servers[..], &upgrade].concat()).is_ok_and(|result| result.code == Some(0))
     })?;
     run_ok(&[&servers[..], &["quorum", "remove", "3"]].concat(), "")?;
     wait_for_voters(&observer, &[1, 2])?;
     let described = describe_quorum(&observer)?;
     ensure!(
-        described["endpoints"].to_string().contains(controllers[0].controller()),
+        described["endpoints"].to_string().contains(controllers[0].controller_address()),
         "{described}"
     );
     controllers[2].kill9()?;

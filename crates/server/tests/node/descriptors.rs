@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{
-    DescriptorLimit, DiskCall, Node, NodeOptions, fail_disk_call, free_port, ottla_at, wait_until,
+    DescriptorLimit, DiskCall, Node, NodeOptions, fail_disk_call, free_port, run_ottla_at,
+    wait_until,
 };
 
 use crate::support::{http_get, running_node};
@@ -14,21 +15,21 @@ use crate::support::{http_get, running_node};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a topic in which every append rolls a new segment, and the address of its HTTP listener.
-fn start() -> Result<(Node, String)> {
+fn start_node_with_topic() -> Result<(Node, String)> {
     let http = format!("127.0.0.1:{}", free_port()?);
-    let node = running_node(NodeOptions::default().with("ottla.http.listener", &http))?;
-    ottla_at(node.bootstrap(), &["topic", "create", "t", "--config", "segment.ms=1"], "")?;
+    let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
+    run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--config", "segment.ms=1"], "")?;
     Ok((node, http))
 }
 
 fn consume(node: &Node) -> Result<String> {
-    ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
+    run_ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
 }
 
 #[test]
 fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
-    let (mut node, http) = start()?;
-    ottla_at(node.bootstrap(), &["produce", "t"], "before\n")?;
+    let (mut node, http) = start_node_with_topic()?;
+    run_ottla_at(node.bootstrap(), &["produce", "t"], "before\n")?;
     let _limit = DescriptorLimit::lower(node.process()?.pid(), 60)?;
     let flood =
         (0..70).map(|_| TcpStream::connect(node.bootstrap())).collect::<io::Result<Vec<_>>>()?;
@@ -41,7 +42,7 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     ensure!(http_get(&http, "/readyz")?.0 == 200);
     drop(flood);
     wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
-    ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;
+    run_ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;
     ensure!(consume(&node)? == "before\nafter\n");
     node.stop().map(drop)
 }
@@ -51,7 +52,7 @@ fn exhausted_quota_or_file_table_does_not_fail_the_log_directory() -> Result<()>
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     const EDQUOT: i32 = 122;
-    let (mut node, http) = start()?;
+    let (mut node, http) = start_node_with_topic()?;
     let (pid, mut sent) = (node.process()?.pid(), String::new());
     let calls = [
         (DiskCall::Open, ENFILE),
@@ -65,7 +66,7 @@ fn exhausted_quota_or_file_table_does_not_fail_the_log_directory() -> Result<()>
             let tracer = scope.spawn(|| fail_disk_call(pid, (call, 0), error, &dir, TIMEOUT));
             while !tracer.is_finished() {
                 let record = format!("{}\n", sent.len());
-                ottla_at(node.bootstrap(), &["produce", "t"], &record)?;
+                run_ottla_at(node.bootstrap(), &["produce", "t"], &record)?;
                 sent += &record;
             }
             tracer.join().expect("the tracer does not panic")

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::brokers::{formatted_broker, start_all, start_controllers};
 use crate::support::{
-    check_failure, ottla, ottla_with_input, properties_path, run_json, run_ok, running_node,
+    check_failure, properties_path, run_json, run_ok, run_ottla, run_ottla_with_input, running_node,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ fn node_starts_with_an_offline_directory_unless_it_holds_the_metadata() {
     let temp_dir = TempDir::new("dirs").unwrap();
     let [first, second] = ["a", "b"].map(|dir| temp_dir.path().join(dir));
     let dirs = format!("{},{}", first.display(), second.display());
-    let mut node = running_node(NodeOptions::default().with("log.dirs", &dirs)).unwrap();
+    let mut node = running_node(NodeOptions::default().with_property("log.dirs", &dirs)).unwrap();
     node.stop().unwrap();
     let moved_dir = temp_dir.path().join("away");
     std::fs::rename(&second, &moved_dir).unwrap();
@@ -41,13 +41,13 @@ fn node_starts_with_an_offline_directory_unless_it_holds_the_metadata() {
     // With the order reversed, the metadata log would be expected in the wrong directory, and the node would know no
     // topics.
     let order = format!("log.dirs={},{}", second.display(), first.display());
-    let reversed = ottla(&["server", &properties_path(&node), "--override", &order]).unwrap();
+    let reversed = run_ottla(&["server", &properties_path(&node), "--override", &order]).unwrap();
     let expected = format!("this node's metadata log is in {}", first.display());
     check_failure("reversed log.dirs", &reversed, 7, &[&expected, "metadata.log.dir="]).unwrap();
     assert!(first.join("t-0").exists() || second.join("t-0").exists());
     std::fs::rename(&first, &moved_dir).unwrap();
     std::fs::write(&first, "no directory").unwrap();
-    let result = ottla(&["server", &properties_path(&node)]).unwrap();
+    let result = run_ottla(&["server", &properties_path(&node)]).unwrap();
     check_failure("no metadata directory", &result, 1, &["failed to access"]).unwrap();
 }
 
@@ -56,15 +56,15 @@ fn node_exits_when_its_only_directory_fails() {
     let temp_dir = TempDir::new("dirs").unwrap();
     let data = temp_dir.path().join("data");
     let options = NodeOptions::default()
-        .with("log.dirs", &data.display().to_string())
-        .with("log.segment.bytes", "1048576");
+        .with_property("log.dirs", &data.display().to_string())
+        .with_property("log.segment.bytes", "1048576");
     let mut node = running_node(options).unwrap();
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "t"], "").unwrap();
     // Without this directory the next segment cannot be created.
     std::fs::rename(data.join("t-0"), temp_dir.path().join("away")).unwrap();
     let line = format!("{}\n", "x".repeat(100_000));
-    ottla_with_input(&["-b", &bootstrap, "--timeout", "5", "produce", "t"], &line.repeat(30))
+    run_ottla_with_input(&["-b", &bootstrap, "--timeout", "5", "produce", "t"], &line.repeat(30))
         .unwrap();
     let status = node.process().unwrap().wait(Duration::from_secs(30)).unwrap();
     let output = node.process().unwrap().output();
@@ -79,7 +79,7 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
     let temp_dir = TempDir::new("dirs").unwrap();
     let dirs = ["a", "b"].map(|dir| temp_dir.path().join(dir));
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
-    let mut node = running_node(NodeOptions::default().with("log.dirs", &list)).unwrap();
+    let mut node = running_node(NodeOptions::default().with_property("log.dirs", &list)).unwrap();
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "t", "--partitions", "2"], "").unwrap();
     let dir_index = |name: &str| dirs.iter().position(|dir| dir.join(name).exists()).unwrap();
@@ -117,7 +117,7 @@ fn empty_partition_directory_is_not_served_while_the_assigned_log_dir_is_offline
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, moved_dir] = ["a", "b", "away"].map(|dir| temp_dir.path().join(dir));
     let list = format!("{},{}", first.display(), second.display());
-    let mut node = running_node(NodeOptions::default().with("log.dirs", &list))?;
+    let mut node = running_node(NodeOptions::default().with_property("log.dirs", &list))?;
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "t", "--partitions", "2"], "")?;
     let index = if second.join("t-0").exists() { "0" } else { "1" };
@@ -128,7 +128,7 @@ fn empty_partition_directory_is_not_served_while_the_assigned_log_dir_is_offline
     std::fs::rename(&second, &moved_dir)?;
     std::fs::write(&second, "no directory")?;
     node.restart()?;
-    ensure!(ottla_with_input(&produce, "at offset 0 again\n")?.code != Some(0));
+    ensure!(run_ottla_with_input(&produce, "at offset 0 again\n")?.code != Some(0));
     node.stop()?;
     std::fs::remove_file(&second)?;
     std::fs::rename(&moved_dir, &second)?;
@@ -143,7 +143,7 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     let temp_dir = TempDir::new("dirs")?;
     let dirs = ["a", "b"].map(|dir| temp_dir.path().join(dir));
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
-    let mut node = running_node(NodeOptions::default().with("log.dirs", &list))?;
+    let mut node = running_node(NodeOptions::default().with_property("log.dirs", &list))?;
     let bootstrap = node.bootstrap().to_owned();
     // The log start offset is inside a batch, so it cannot be derived from the copied batches.
     for value in ["deleted\n", "deleted\nkept\n"] {
@@ -168,10 +168,10 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, metadata] = ["a", "b", "metadata"].map(|dir| temp_dir.path().join(dir));
     let options = NodeOptions::default()
-        .with("log.dirs", &format!("{},{}", first.display(), second.display()))
-        .with("metadata.log.dir", &metadata.display().to_string())
-        .with("log.segment.bytes", "1048576")
-        .with(MOVE_THROTTLE, "1");
+        .with_property("log.dirs", &format!("{},{}", first.display(), second.display()))
+        .with_property("metadata.log.dir", &metadata.display().to_string())
+        .with_property("log.segment.bytes", "1048576")
+        .with_property(MOVE_THROTTLE, "1");
     let mut node = running_node(options)?;
     let bootstrap = node.bootstrap().to_owned();
     let run = |args: &[&str], input: &str| run_ok(&[&["-b", &bootstrap], args].concat(), input);
@@ -200,7 +200,7 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
         let tracer =
             scope.spawn(|| fail_disk_call(pid, (DiskCall::Sync, 0), error, &source, TIMEOUT));
         while !tracer.is_finished() {
-            ottla_with_input(
+            run_ottla_with_input(
                 &["-b", &bootstrap, "--timeout", "1", "produce", "t", "--key", "z"],
                 "late",
             )?;
@@ -231,13 +231,13 @@ fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, moved_dir] = ["a", "b", "away"].map(|dir| temp_dir.path().join(dir));
     let options = NodeOptions::default()
-        .with("log.dirs", &format!("{},{}", first.display(), second.display()))
-        .with("log.cleaner.backoff.ms", "100")
-        .with("log.cleanup.policy", "compact")
-        .with("log.roll.ms", "100")
-        .with("log.cleaner.delete.retention.ms", "1")
-        .with("log.cleaner.min.cleanable.ratio", "0")
-        .with(MOVE_THROTTLE, "1");
+        .with_property("log.dirs", &format!("{},{}", first.display(), second.display()))
+        .with_property("log.cleaner.backoff.ms", "100")
+        .with_property("log.cleanup.policy", "compact")
+        .with_property("log.roll.ms", "100")
+        .with_property("log.cleaner.delete.retention.ms", "1")
+        .with_property("log.cleaner.min.cleanable.ratio", "0")
+        .with_property(MOVE_THROTTLE, "1");
     let mut node = running_node(options)?;
     let bootstrap = node.bootstrap().to_owned();
     let run = |args: &[&str], input: &str| run_ok(&[&["-b", &bootstrap], args].concat(), input);
@@ -275,7 +275,8 @@ fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
 #[test]
 fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> {
     let mut node = running_node(
-        NodeOptions::default().with("replica.high.watermark.checkpoint.interval.ms", "100"),
+        NodeOptions::default()
+            .with_property("replica.high.watermark.checkpoint.interval.ms", "100"),
     )?;
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "produce", "linked"], "x")?;
@@ -341,9 +342,11 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
     let metadata = temp_dir.path().join("metadata").display().to_string();
     let http = format!("127.0.0.1:{}", free_port()?);
-    let options = NodeOptions::default().with("log.dirs", &list).with("ottla.http.listener", &http);
+    let options = NodeOptions::default()
+        .with_property("log.dirs", &list)
+        .with_property("ottla.http.listener", &http);
     let mut brokers = vec![
-        formatted_broker(11, &controllers, options.with("metadata.log.dir", &metadata))?,
+        formatted_broker(11, &controllers, options.with_property("metadata.log.dir", &metadata))?,
         formatted_broker(12, &controllers, NodeOptions::default())?,
         formatted_broker(13, &controllers, NodeOptions::default())?,
     ];
@@ -396,7 +399,7 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
         described.len() == 12 && described.iter().all(has_failed_over)
     })
     .with_context(|| {
-        format!("expected {lost} offline replicas: {described:?}\n{}", brokers[0].tail())
+        format!("expected {lost} offline replicas: {described:?}\n{}", brokers[0].output_tail())
     })?;
     send()?;
     let broker_dirs = run_json(&["-b", &all, "broker", "describe", "11"])?;
@@ -415,7 +418,7 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     wait_until("all replicas", TIMEOUT, || {
         partitions(&brokers[1], "t").is_ok_and(|it| all_in_sync(&it))
     })
-    .with_context(|| brokers[0].tail())?;
+    .with_context(|| brokers[0].output_tail())?;
     let read = run_ok(&["-b", &all, "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read.lines().count() == sent, "read {} of {sent} records", read.lines().count());
     Ok(())

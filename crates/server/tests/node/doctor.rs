@@ -10,11 +10,11 @@ use std::time::{Duration, SystemTime};
 use ottla_testkit::{DevNode, NodeOptions, Process, TempDir, wait_for};
 use serde_json::Value;
 
-use crate::support::{binary, formatted_node, ottla, properties_path, running_node};
+use crate::support::{binary, formatted_node, properties_path, run_ottla, running_node};
 
 /// Runs `ottla doctor`, and checks its exit code and its findings.
 fn check_doctor(situation: &str, arguments: &[&str], code: i32, expected: &[&str]) {
-    let result = ottla(&[&["doctor"], arguments].concat()).unwrap();
+    let result = run_ottla(&[&["doctor"], arguments].concat()).unwrap();
     assert_eq!(result.code, Some(code), "{situation}: {}{}", result.stdout, result.stderr);
     for text in expected {
         assert!(
@@ -32,7 +32,7 @@ fn healthy_node_passes_by_address_and_by_config_file() {
     let expected = ["clock                 this machine is in sync with node 1", "is reachable at"];
     check_doctor("by address", &["-b", node.bootstrap()], 0, &expected);
     let file = properties_path(&node);
-    let result = ottla(&["doctor", "--config", &file, "-o", "json"]).unwrap();
+    let result = run_ottla(&["doctor", "--config", &file, "-o", "json"]).unwrap();
     let report: Value = serde_json::from_str(&result.stdout).unwrap();
     assert_eq!((&report["healthy"], &report["brokers"]), (&true.into(), &node.bootstrap().into()));
     let findings = report["findings"].as_array().unwrap();
@@ -154,7 +154,7 @@ fn detects_low_open_file_limit() {
 
 #[test]
 fn detects_unsatisfiable_offsets_topic_replication_factor() {
-    let options = NodeOptions::default().with("offsets.topic.replication.factor", "3");
+    let options = NodeOptions::default().with_property("offsets.topic.replication.factor", "3");
     let node = running_node(options).unwrap();
     let expected = ["with 3 replicas on 1 broker", "set offsets.topic.replication.factor to 1"];
     check_doctor("three replicas", &["-b", node.bootstrap()], 10, &expected);

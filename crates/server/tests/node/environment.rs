@@ -8,7 +8,7 @@ use crate::support::{command, formatted_node, properties_path, run_json, run_ok}
 
 /// The number of partitions of a new topic on a node with these settings.
 fn default_partition_count(variables: &[(&str, &str)], overrides: &[&str]) -> u64 {
-    let node = formatted_node(NodeOptions::default().with("num.partitions", "2")).unwrap();
+    let node = formatted_node(NodeOptions::default().with_property("num.partitions", "2")).unwrap();
     let file = properties_path(&node);
     let mut command = command(&["server", &file]);
     for text in overrides {

@@ -3,7 +3,7 @@
 use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::Value;
 
-use crate::support::{binary, check_failure, ottla, properties_path, run_json, run_ok};
+use crate::support::{binary, check_failure, properties_path, run_json, run_ok, run_ottla};
 
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
@@ -20,8 +20,9 @@ fn format_command<'a>(file: &'a str, extra_args: &[&'a str]) -> Vec<&'a str> {
 
 /// A node whose properties list no voters.
 fn dynamic_quorum_node() -> (Node, String) {
-    let (node, file) = prepared_node(NodeOptions::default().with("controller.quorum.voters", ""));
-    let servers = format!("controller.quorum.bootstrap.servers={}\n", node.controller());
+    let (node, file) =
+        prepared_node(NodeOptions::default().with_property("controller.quorum.voters", ""));
+    let servers = format!("controller.quorum.bootstrap.servers={}\n", node.controller_address());
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text + &servers).unwrap();
     (node, file)
@@ -38,20 +39,20 @@ fn feature_level(features: &Value, name: &str) -> i64 {
 #[test]
 fn static_voter_is_formatted_once_and_reformatting_is_rejected() {
     let (mut node, file) = prepared_node(NodeOptions::default());
-    let before = ottla(&["storage", "info", "-c", &file]).unwrap();
+    let before = run_ottla(&["storage", "info", "-c", &file]).unwrap();
     assert_eq!(before.code, Some(1), "{}", before.stdout);
     let output = run_ok(&format_command(&file, &[]), "").unwrap();
     let data = node.data_dir().display().to_string();
     let expected = format!("Formatting metadata directory {data} with metadata.version 4.3-IV0.\n");
     assert_eq!(output, expected);
-    let again = ottla(&format_command(&file, &[])).unwrap();
+    let again = run_ottla(&format_command(&file, &[])).unwrap();
     check_failure("again", &again, 7, &[&data, "--ignore-formatted"]).unwrap();
     run_ok(&format_command(&file, &["--ignore-formatted"]), "").unwrap();
     // With a different cluster id, the error names both ids and nothing is modified.
     let other = "R3Zs5wECQ3CF9YX2dAfAtQ";
     for extra_args in [vec![], vec!["--ignore-formatted"]] {
         let arguments = [vec!["storage", "format", "-c", &file, "-t", other], extra_args].concat();
-        let rejected = ottla(&arguments).unwrap();
+        let rejected = run_ottla(&arguments).unwrap();
         let message = format!("{data} belongs to cluster {CLUSTER_ID}, not {other}");
         check_failure(
             "another cluster",
@@ -75,9 +76,9 @@ fn standalone_and_initial_controllers_create_a_dynamic_quorum() {
     let uuid = "R3Zs5wECQ3CF9YX2dAfAtQ";
     for standalone in [true, false] {
         let (mut node, file) = dynamic_quorum_node();
-        let rejected = ottla(&format_command(&file, &[])).unwrap();
+        let rejected = run_ottla(&format_command(&file, &[])).unwrap();
         check_failure("no voters", &rejected, 2, &["--standalone"]).unwrap();
-        let voters = format!("1@{}:{uuid}", node.controller());
+        let voters = format!("1@{}:{uuid}", node.controller_address());
         let extra_args =
             if standalone { vec!["--standalone"] } else { vec!["--initial-controllers", &voters] };
         run_ok(&format_command(&file, &extra_args), "").unwrap();
@@ -88,7 +89,7 @@ fn standalone_and_initial_controllers_create_a_dynamic_quorum() {
         let endpoint = &quorum["endpoints"][0]["address"];
         assert_eq!(
             (&quorum["leader"], endpoint),
-            (&1.into(), &node.controller().into()),
+            (&1.into(), &node.controller_address().into()),
             "{quorum}"
         );
         if !standalone {
@@ -103,7 +104,7 @@ fn standalone_and_initial_controllers_create_a_dynamic_quorum() {
 fn format_applies_release_version_and_feature_levels() {
     let (mut node, file) = prepared_node(NodeOptions::default());
     let extra_args = ["--release-version", "4.2", "--feature", "group.version=0"];
-    let result = ottla(&format_command(&file, &extra_args)).unwrap();
+    let result = run_ottla(&format_command(&file, &extra_args)).unwrap();
     assert_eq!(result.code, Some(0), "{}", result.stderr);
     assert!(result.stdout.contains("metadata.version 4.2-IV"), "{}", result.stdout);
     node.start_as(NodeKind::Ottla).unwrap();
@@ -120,7 +121,7 @@ fn invalid_arguments_are_rejected_and_format_nothing() {
     let with_cluster_id = |id: &'static str| ["storage", "format", "-c", file.as_str(), "-t", id];
     check_failure(
         "invalid uuid",
-        &ottla(&with_cluster_id("nonsense")).unwrap(),
+        &run_ottla(&with_cluster_id("nonsense")).unwrap(),
         2,
         &["random-uuid"],
     )
@@ -132,8 +133,13 @@ fn invalid_arguments_are_rejected_and_format_nothing() {
         (&["--feature", "metadata.version"], "metadata.version"),
         (&["--feature", "group.version=99"], "group.version"),
     ] {
-        check_failure(message, &ottla(&format_command(&file, extra_args)).unwrap(), 2, &[message])
-            .unwrap();
+        check_failure(
+            message,
+            &run_ottla(&format_command(&file, extra_args)).unwrap(),
+            2,
+            &[message],
+        )
+        .unwrap();
     }
     assert!(!node.data_dir().join("meta.properties").exists());
 }

@@ -5,11 +5,11 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use ottla_client::{Acknowledgement, Client, ClientOptions, HostPort, ShareConsumer, ShareOptions};
 use ottla_testkit::{
-    Ballast, Node, NodeOptions, PowerCutDisk, PowerCutFileSystem, ProgramOutput, SmallDisk,
-    TempDir, free_bytes, free_port, is_ci, ottla_at, wait_until,
+    DiskFiller, Node, NodeOptions, PowerCutDisk, PowerCutFileSystem, ProgramOutput, SmallDisk,
+    TempDir, free_bytes, free_port, is_ci, run_ottla_at, wait_until,
 };
 
-use crate::support::{http_get, ottla_with_input, running_node};
+use crate::support::{http_get, run_ottla_with_input, running_node};
 
 #[test]
 fn a_node_survives_a_full_tmpfs() -> Result<()> {
@@ -46,14 +46,14 @@ fn check_full_disk_recovery_on(file_system: PowerCutFileSystem) -> Result<()> {
 fn check_full_disk_recovery(disk: &Path) -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default()
-        .with("log.dirs", &disk.join("data").display().to_string())
-        .with("offsets.topic.num.partitions", "1")
-        .with("ottla.http.listener", &http);
+        .with_property("log.dirs", &disk.join("data").display().to_string())
+        .with_property("offsets.topic.num.partitions", "1")
+        .with_property("ottla.http.listener", &http);
     let mut fixture = FullDiskNode { node: running_node(options)?, http };
-    let ballast = Ballast::create(disk)?;
+    let ballast = DiskFiller::create(disk)?;
     // Leave a tenth of the disk for records, about three times the broker's disk reserve (1/32 of the disk).
-    ballast.fill((free_bytes(disk)? / 10).max(8 << 20))?;
-    fixture.ottla("produce small", "0\n")?;
+    ballast.fill_until_free((free_bytes(disk)? / 10).max(8 << 20))?;
+    fixture.run_command_line("produce small", "0\n")?;
     let remedies = [
         ("topic alter large0 --config retention.ms=1000", false),
         ("topic trim large1 --before end --yes", true),
@@ -67,7 +67,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
             fixture.produce_until_full(&format!("large{round}"))?;
         }
         fixture.check_full_disk_is_reported()?;
-        let read = fixture.ottla(
+        let read = fixture.run_command_line(
             &format!("consume large{round} --from-beginning --exit-at-end --format %o\\n"),
             "",
         )?;
@@ -75,19 +75,22 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
             acknowledged <= read.lines().count(),
             "{acknowledged} records were acknowledged, but only these offsets were read: {read}"
         );
-        let consumed =
-            fixture.ottla("consume small --group g --from-beginning --exit-at-end", "")?;
+        let consumed = fixture
+            .run_command_line("consume small --group g --from-beginning --exit-at-end", "")?;
         ensure!(
             consumed == format!("{round}\n"),
             "the group must resume at its committed offset: {consumed}"
         );
-        fixture.ottla(remedy, "")?;
+        fixture.run_command_line(remedy, "")?;
         wait_until("a healthy node", TIMEOUT, || {
             http_get(&fixture.http, "/healthz").is_ok_and(|it| it.0 == 200)
         })?;
-        fixture.ottla("produce small", &format!("{}\n", round + 1))?;
+        fixture.run_command_line("produce small", &format!("{}\n", round + 1))?;
     }
-    ensure!(fixture.ottla("consume small --from-beginning --exit-at-end", "")? == "0\n1\n2\n3\n");
+    ensure!(
+        fixture.run_command_line("consume small --from-beginning --exit-at-end", "")?
+            == "0\n1\n2\n3\n"
+    );
     ensure!(fixture.node.process()?.output().contains("the disk has space again"));
     fixture.node.stop().map(drop)
 }
@@ -98,19 +101,19 @@ struct FullDiskNode {
 }
 
 impl FullDiskNode {
-    fn ottla(&self, line: &str, input: &str) -> Result<String> {
-        ottla_at(self.node.bootstrap(), &Vec::from_iter(line.split(' ')), input)
+    fn run_command_line(&self, line: &str, input: &str) -> Result<String> {
+        run_ottla_at(self.node.bootstrap(), &Vec::from_iter(line.split(' ')), input)
     }
 
     fn run(&self, arguments: &[&str], input: &str) -> Result<ProgramOutput> {
-        ottla_with_input(
+        run_ottla_with_input(
             &[&["-b", self.node.bootstrap(), "--timeout", "3"], arguments].concat(),
             input,
         )
     }
 
     fn create_and_fill(&self, topic: &str) -> Result<usize> {
-        self.ottla(&format!("topic create {topic} --config segment.bytes=1048576"), "")?;
+        self.run_command_line(&format!("topic create {topic} --config segment.bytes=1048576"), "")?;
         self.produce_until_full(topic)
     }
 
@@ -165,10 +168,10 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
         return Ok(());
     };
     let http = format!("127.0.0.1:{}", free_port()?);
-    let node = running_node(NodeOptions::default().with("ottla.http.listener", &http))?;
+    let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
     let mut fixture = FullDiskNode { node, http };
-    fixture.ottla("topic create linked --config segment.bytes=1048576", "")?;
-    fixture.ottla("produce linked", "first\n")?;
+    fixture.run_command_line("topic create linked --config segment.bytes=1048576", "")?;
+    fixture.run_command_line("produce linked", "first\n")?;
     fixture.node.stop()?;
     let link = fixture.node.data_dir().join("linked-0");
     ensure!(std::process::Command::new("mv").args([&link, disk.path()]).status()?.success());
@@ -180,14 +183,14 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
         fixture.run(&["produce", "linked"], "small\n")?.code != Some(0),
         "a record was accepted"
     );
-    fixture.ottla("produce other", "record\n")?;
+    fixture.run_command_line("produce other", "record\n")?;
     let (status, text) = http_get(&fixture.http, "/healthz")?;
     ensure!(status == 503 && text.contains("symbolic link"), "{status} {text}");
-    fixture.ottla("topic alter linked --config retention.ms=1000", "")?;
+    fixture.run_command_line("topic alter linked --config retention.ms=1000", "")?;
     wait_until("a healthy node", TIMEOUT, || {
         http_get(&fixture.http, "/healthz").is_ok_and(|it| it.0 == 200)
     })?;
-    fixture.ottla("produce linked", "last\n")?;
+    fixture.run_command_line("produce linked", "last\n")?;
     let output = fixture.node.process()?.output();
     ensure!(!output.contains("or its quota is"), "{output}");
     fixture.node.stop().map(drop)
@@ -201,13 +204,13 @@ fn share_partition_on_a_full_disk_confirms_only_persisted_acknowledgements() {
         return;
     };
     let options = NodeOptions::default()
-        .with("log.dirs", &disk.path().join("data").display().to_string())
-        .with("offsets.topic.num.partitions", "1")
-        .with("share.coordinator.state.topic.num.partitions", "1")
-        .with("share.coordinator.write.timeout.ms", "500");
+        .with_property("log.dirs", &disk.path().join("data").display().to_string())
+        .with_property("offsets.topic.num.partitions", "1")
+        .with_property("share.coordinator.state.topic.num.partitions", "1")
+        .with_property("share.coordinator.write.timeout.ms", "500");
     let mut node = running_node(options).unwrap();
     let ottla = |line: &str, input: &str| {
-        ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), input).unwrap()
+        run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), input).unwrap()
     };
     ottla("produce jobs", &"job\n".repeat(RECORDS));
     ottla("config alter group workers --set share.auto.offset.reset=earliest", "");

@@ -6,13 +6,15 @@ use std::net::{TcpListener, TcpStream};
 use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_port};
 
 use crate::support::{
-    binary, check_failure, formatted_node, http_get, ottla, properties_path, run_ok, running_node,
+    binary, check_failure, formatted_node, http_get, properties_path, run_ok, run_ottla,
+    running_node,
 };
 
 /// A node with two records in the topic `counted`, and the address of its HTTP listener.
 fn node_with_two_records() -> (Node, String) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let node = running_node(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
+    let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &address))
+        .unwrap();
     let bootstrap = node.bootstrap();
     run_ok(&["-b", bootstrap, "topic", "create", "counted"], "").unwrap();
     run_ok(&["-b", bootstrap, "produce", "counted"], "one\ntwo\n").unwrap();
@@ -50,8 +52,8 @@ fn metrics_and_health_are_served() {
 #[test]
 fn only_probes_are_served_without_authentication() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let options = NodeOptions::default().with("ottla.http.listener", &address);
-    let _node = running_node(options.with("ottla.http.password", "hush")).unwrap();
+    let options = NodeOptions::default().with_property("ottla.http.listener", &address);
+    let _node = running_node(options.with_property("ottla.http.password", "hush")).unwrap();
     let status = |path: &str| http_get(&address, path).unwrap().0;
     for path in ["/livez", "/readyz", "/startupz"] {
         assert_eq!(status(path), 200, "{path}");
@@ -70,9 +72,10 @@ fn metric_names_follow_jmx_exporter_rules() {
         "rules: [{pattern: 'kafka.server<type=(.+), name=LeaderCount><>Value', name: 'led_$1'}]";
     std::fs::write(&rules, rule).unwrap();
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let options = NodeOptions::default().with("ottla.http.listener", &address);
+    let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let node =
-        running_node(options.with("ottla.metrics.rules", &rules.display().to_string())).unwrap();
+        running_node(options.with_property("ottla.metrics.rules", &rules.display().to_string()))
+            .unwrap();
     run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
     let (_, text) = http_get(&address, "/metrics").unwrap();
     assert!(
@@ -114,7 +117,8 @@ fn jmx_tools_read_over_jolokia() {
 #[test]
 fn every_metric_in_the_table_is_exported() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let node = running_node(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
+    let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &address))
+        .unwrap();
     let bootstrap = node.bootstrap();
     // Quota metrics exist only for clients that have a quota.
     let mut quotas = vec!["-b", bootstrap, "quota", "alter", "--client-defaults"];
@@ -163,10 +167,10 @@ fn otlp_collector_receives_metrics_and_traces() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", collector.local_addr().unwrap());
     let options = NodeOptions::default()
-        .with("ottla.http.listener", "none")
-        .with("ottla.otlp.endpoint", &endpoint)
-        .with("ottla.otlp.interval.ms", "100")
-        .with("ottla.otlp.trace.every", "1");
+        .with_property("ottla.http.listener", "none")
+        .with_property("ottla.otlp.endpoint", &endpoint)
+        .with_property("ottla.otlp.interval.ms", "100")
+        .with_property("ottla.otlp.trace.every", "1");
     let _node = running_node(options).unwrap();
     let (mut stream, _) = collector.accept().unwrap();
     // The collector rejects compressed data.
@@ -222,7 +226,7 @@ fn reports_client_connections_and_group_history() {
     assert_eq!(changes[..3], ["joined", "rebalance began", "rebalance ended"], "{history}");
     check_failure(
         "an unknown group",
-        &ottla(&["group", "history", "none", "--http", &address]).unwrap(),
+        &run_ottla(&["group", "history", "none", "--http", &address]).unwrap(),
         6,
         &["no history for none", "try the other brokers"],
     )
@@ -232,7 +236,7 @@ fn reports_client_connections_and_group_history() {
 #[test]
 fn disabled_http_listener_opens_no_port() {
     let mut node =
-        running_node(NodeOptions::default().with("ottla.http.listener", "none")).unwrap();
+        running_node(NodeOptions::default().with_property("ottla.http.listener", "none")).unwrap();
     let pid = node.process().unwrap().pid();
     assert_eq!(count_listening_sockets(pid), 2, "one for clients, one for controllers");
 }
@@ -257,7 +261,7 @@ fn http_port_in_use_stops_a_server_but_not_a_dev_node() {
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("ottla.http.listener={}", holder.local_addr().unwrap());
     let node = formatted_node(NodeOptions::default()).unwrap();
-    let result = ottla(&["server", &properties_path(&node), "--override", &taken]).unwrap();
+    let result = run_ottla(&["server", &properties_path(&node), "--override", &taken]).unwrap();
     let expected = ["ottla.http.listener", "set another port", "`none`"];
     check_failure("port in use", &result, 7, &expected).unwrap();
 

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use ottla_testkit::{NodeKind, NodeOptions, Process, TempDir, wait_until};
 
 use crate::support::{
-    check_failure, command, formatted_node, http_get, ottla, properties_path, run_json, run_ok,
+    check_failure, command, formatted_node, http_get, properties_path, run_json, run_ok, run_ottla,
     running_node,
 };
 
@@ -16,16 +16,16 @@ use crate::support::{
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn two_directories(dir: &TempDir) -> (NodeOptions, [std::path::PathBuf; 2]) {
+fn options_with_two_log_dirs(dir: &TempDir) -> (NodeOptions, [std::path::PathBuf; 2]) {
     let directories = ["one", "two"].map(|name| dir.path().join(name));
     let [one, two] = directories.each_ref().map(|path| path.display().to_string());
-    (NodeOptions::default().with("log.dirs", &format!("{one},{two}")), directories)
+    (NodeOptions::default().with_property("log.dirs", &format!("{one},{two}")), directories)
 }
 
 #[test]
 fn sigterm_writes_a_clean_shutdown_marker_in_every_directory() {
     let dir = TempDir::new("directories").unwrap();
-    let (options, directories) = two_directories(&dir);
+    let (options, directories) = options_with_two_log_dirs(&dir);
     let mut node = running_node(options).unwrap();
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "spread", "--partitions", "8"], "").unwrap();
@@ -69,7 +69,7 @@ fn duplicate_signal_shuts_down_cleanly() {
     process.terminate().unwrap();
     process.terminate().unwrap();
     let status = process.wait(STOP_TIMEOUT).unwrap();
-    assert_eq!(status.code(), Some(0), "{}", process.tail());
+    assert_eq!(status.code(), Some(0), "{}", process.output_tail());
     assert!(node.data_dir().join(".kafka_cleanshutdown").exists());
 }
 
@@ -77,7 +77,7 @@ fn duplicate_signal_shuts_down_cleanly() {
 #[test]
 fn shutdown_completes_pending_fetches() {
     let http = format!("127.0.0.1:{}", ottla_testkit::free_port().unwrap());
-    let options = NodeOptions::default().with("ottla.http.listener", &http);
+    let options = NodeOptions::default().with_property("ottla.http.listener", &http);
     let mut node = running_node(options).unwrap();
     let bootstrap = node.bootstrap().to_owned();
     run_ok(&["-b", &bootstrap, "topic", "create", "quiet"], "").unwrap();
@@ -139,8 +139,8 @@ fn sigterm_during_startup_shuts_down_cleanly() {
     })
     .unwrap();
     process.terminate().unwrap();
-    assert_eq!(process.wait(TIMEOUT).unwrap().code(), Some(0), "{}", process.tail());
-    assert!(process.output().contains("stopped"), "{}", process.tail());
+    assert_eq!(process.wait(TIMEOUT).unwrap().code(), Some(0), "{}", process.output_tail());
+    assert!(process.output().contains("stopped"), "{}", process.output_tail());
     // The directory may or may not have a clean-shutdown marker; the next startup must find all data in either case.
     node.restart().unwrap();
     run_ok(&["-b", node.bootstrap(), "produce", "many"], "record").unwrap();
@@ -157,13 +157,13 @@ fn second_signal_exits_immediately() {
     wait_until("the shutdown to begin", TIMEOUT, || process.output().contains("stopping")).unwrap();
     // A signal that follows immediately, as from `timeout`, is not treated as a second signal.
     process.terminate().unwrap();
-    assert!(process.exit_status().is_none(), "{}", process.tail());
+    assert!(process.exit_status().is_none(), "{}", process.output_tail());
     wait_until("the forced exit", TIMEOUT, || {
         process.terminate().is_err() || process.exit_status().is_some()
     })
     .unwrap();
     let status = process.wait(STOP_TIMEOUT).unwrap();
-    assert_eq!(status.code(), Some(130), "{}", process.tail());
+    assert_eq!(status.code(), Some(130), "{}", process.output_tail());
     assert!(!node.data_dir().join(".kafka_cleanshutdown").exists());
 }
 
@@ -211,9 +211,10 @@ fn port_in_use_fails_startup_and_changes_nothing() {
     let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = holder.local_addr().unwrap();
     let node = formatted_node(NodeOptions::default()).unwrap();
-    let listeners = format!("listeners=PLAINTEXT://{address},CONTROLLER://{}", node.controller());
+    let listeners =
+        format!("listeners=PLAINTEXT://{address},CONTROLLER://{}", node.controller_address());
     let arguments = ["server", &properties_path(&node), "--override", &listeners];
-    let result = ottla(&arguments).unwrap();
+    let result = run_ottla(&arguments).unwrap();
     let expected = ["listener PLAINTEXT", &address.to_string(), "in use"];
     check_failure("port in use", &result, 7, &expected).unwrap();
     assert!(!node.data_dir().join("__cluster_metadata-0").exists());
@@ -222,7 +223,7 @@ fn port_in_use_fails_startup_and_changes_nothing() {
 #[test]
 fn locked_log_directory_fails_startup() {
     let node = running_node(NodeOptions::default()).unwrap();
-    let result = ottla(&["server", &properties_path(&node)]).unwrap();
+    let result = run_ottla(&["server", &properties_path(&node)]).unwrap();
     let data = node.data_dir().display().to_string();
     let expected = [&data, "locked by another process", "Stop it, or set different log.dirs"];
     check_failure("a second node", &result, 7, &expected).unwrap();
@@ -254,7 +255,8 @@ fn log_format_json_writes_one_object_per_line() {
 fn broker_exits_when_registration_times_out() {
     let node = formatted_node(NodeOptions::default()).unwrap();
     let short_timeout = "initial.broker.registration.timeout.ms=1";
-    let result = ottla(&["server", &properties_path(&node), "--override", short_timeout]).unwrap();
+    let result =
+        run_ottla(&["server", &properties_path(&node), "--override", short_timeout]).unwrap();
     check_failure(
         "registration timeout",
         &result,
@@ -267,7 +269,7 @@ fn broker_exits_when_registration_times_out() {
 #[test]
 fn controlled_shutdown_runs_only_if_enabled() {
     for (enabled, expects_request) in [("true", true), ("false", false)] {
-        let options = NodeOptions::default().with("controlled.shutdown.enable", enabled);
+        let options = NodeOptions::default().with_property("controlled.shutdown.enable", enabled);
         let mut node = running_node(options).unwrap();
         node.stop().unwrap();
         let log = std::fs::read_to_string(node.dir().join("log")).unwrap();

@@ -2,7 +2,7 @@
 
 use ottla_testkit::{NodeOptions, free_port};
 
-use crate::support::{check_failure, ottla, run_json, running_node};
+use crate::support::{check_failure, run_json, run_ottla, running_node};
 
 #[test]
 fn response_contains_the_endpoint_of_the_receiving_listener() {
@@ -16,11 +16,11 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
         format!("INNER://127.0.0.1:{inner},OUTER://localhost:{outer},HIDDEN://kafka.example:19092");
     let map = "INNER:PLAINTEXT,OUTER:PLAINTEXT,HIDDEN:PLAINTEXT,CONTROLLER:PLAINTEXT";
     let options = NodeOptions::default()
-        .with("listeners", &listeners)
-        .with("advertised.listeners", &advertised)
-        .with("listener.security.protocol.map", map)
-        .with("inter.broker.listener.name", "INNER")
-        .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
+        .with_property("listeners", &listeners)
+        .with_property("advertised.listeners", &advertised)
+        .with_property("listener.security.protocol.map", map)
+        .with_property("inter.broker.listener.name", "INNER")
+        .with_property("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
     // `Node::start_as` would wait on the default listener, which this node does not have, so start it directly.
     let node = crate::support::formatted_node(options).unwrap();
     let arguments = ["server", &crate::support::properties_path(&node)];
@@ -44,7 +44,7 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
     }
     // `ottla doctor` detects and explains the most common mistake: an advertised address that clients cannot reach.
     let address = format!("127.0.0.1:{hidden}");
-    let result = ottla(&["-b", &address, "--timeout", "5", "doctor"]).unwrap();
+    let result = run_ottla(&["-b", &address, "--timeout", "5", "doctor"]).unwrap();
     assert_eq!(result.code, Some(10), "{}{}", result.stdout, result.stderr);
     let output = format!("{}{}", result.stdout, result.stderr);
     assert!(
@@ -53,7 +53,7 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
     );
     // A client with this problem prints the same explanation.
     let result =
-        ottla(&["-b", &address, "--timeout", "5", "produce", "t", "-P", "/dev/null"]).unwrap();
+        run_ottla(&["-b", &address, "--timeout", "5", "produce", "t", "-P", "/dev/null"]).unwrap();
     if result.code != Some(0) {
         check_failure("produce", &result, 4, &["advertised.listeners"]).unwrap();
     }
@@ -62,7 +62,8 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
 #[test]
 fn controller_listener_rejects_client_requests() {
     let node = running_node(NodeOptions::default()).unwrap();
-    let result = ottla(&["-b", node.controller(), "--timeout", "5", "topic", "list"]).unwrap();
+    let result =
+        run_ottla(&["-b", node.controller_address(), "--timeout", "5", "topic", "list"]).unwrap();
     assert_ne!(result.code, Some(0), "{}", result.stdout);
     assert!(result.stderr.starts_with("error: "), "{}", result.stderr);
 }
@@ -83,7 +84,7 @@ fn startup_with_a_port_in_use_formats_nothing() {
         ];
         let mut arguments = vec!["server"];
         arguments.extend(properties.iter().flat_map(|property| ["--override", property.as_str()]));
-        let result = ottla(&arguments).unwrap();
+        let result = run_ottla(&arguments).unwrap();
         check_failure(&properties[0], &result, 7, &[&taken.to_string()]).unwrap();
         assert!(!data.join("meta.properties").exists(), "{properties:?}");
     }

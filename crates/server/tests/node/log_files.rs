@@ -9,14 +9,14 @@ use anyhow::{Result, ensure};
 use ottla_testkit::{Node, NodeOptions, wait_until};
 use serde_json::json;
 
-use crate::support::{check_failure, http_get, ottla, run_json, run_ok, running_node};
+use crate::support::{check_failure, http_get, run_json, run_ok, run_ottla, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node with a topic of keyed records, in which keys repeat.
 fn node_with_records(options: NodeOptions) -> Result<Node> {
     // Disable the cleaner, which in a slow test would rewrite or reject a corrupt segment.
-    let node = running_node(options.with("log.cleaner.enable", "false"))?;
+    let node = running_node(options.with_property("log.cleaner.enable", "false"))?;
     let bootstrap = ["-b", node.bootstrap()];
     let create = ["topic", "create", "t", "--config", "cleanup.policy=compact", "--config"];
     run_ok(&[&bootstrap[..], &create, &["segment.bytes=1048576"]].concat(), "")?;
@@ -52,13 +52,13 @@ fn last_file(node: &Node, suffix: &str) -> Result<PathBuf> {
 fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     let (_, text) = partition_dir(&node);
-    let result = ottla(&["log", "verify", &text])?;
+    let result = run_ottla(&["log", "verify", &text])?;
     ensure!(
         result.stdout.contains("t-0: ") && result.stderr.contains("A running node is using"),
         "{result:?}"
     );
     for command in [&["repair"][..], &["compact"], &["index", "rebuild"]] {
-        let result = ottla(&[&["log"], command, &[text.as_str()]].concat())?;
+        let result = run_ottla(&[&["log"], command, &[text.as_str()]].concat())?;
         check_failure(
             "in use",
             &result,
@@ -72,9 +72,9 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
         partitions.iter().any(|p| p["partition"] == "t-0" && p["findings"] == json!([]))
     });
     ensure!(found, "{report}");
-    let result = ottla(&["log", "verify", &node.dir().join("nothing").display().to_string()])?;
+    let result = run_ottla(&["log", "verify", &node.dir().join("nothing").display().to_string()])?;
     check_failure("missing path", &result, 6, &["No such file"])?;
-    let result = ottla(&["log", "repair", &node.data_dir().display().to_string()])?;
+    let result = run_ottla(&["log", "repair", &node.data_dir().display().to_string()])?;
     check_failure("not a partition directory", &result, 2, &["is not a partition directory"])
 }
 
@@ -87,10 +87,10 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     let active = last_file(&node, "log")?;
     let len = active.metadata()?.len();
     OpenOptions::new().append(true).open(&active)?.write_all(&[0x5a; 100])?;
-    let result = ottla(&["log", "verify", &text])?;
+    let result = run_ottla(&["log", "verify", &text])?;
     check_failure("torn", &result, 10, &["1 of 1 partition is corrupt"])?;
     ensure!(result.stdout.contains("a torn tail of 100 bytes"), "{result:?}");
-    let result = ottla(&["log", "repair", "--dry-run", &text])?;
+    let result = run_ottla(&["log", "repair", "--dry-run", &text])?;
     ensure!(result.code == Some(0) && result.stdout.contains("truncates it"), "{result:?}");
     ensure!(active.metadata()?.len() == len + 100, "a dry run changed the file");
     let repaired = run_json(&["log", "repair", &text])?;
@@ -107,7 +107,7 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     content[200] ^= 1;
     std::fs::write(&active, content)?;
     for arguments in [&["log", "repair", "--dry-run", &text], &["log", "index", "rebuild", &text]] {
-        check_failure("corruption", &ottla(arguments)?, 10, &[])?;
+        check_failure("corruption", &run_ottla(arguments)?, 10, &[])?;
     }
     let accepted = run_json(&["log", "repair", "--accept-damage", &text])?;
     ensure!(accepted["cut_off_bytes"].as_u64() > Some(100), "{accepted}");
@@ -132,7 +132,7 @@ fn repair_oldest_segment(corrupt: fn(&mut [u8])) -> Result<()> {
     let mut content = std::fs::read(&oldest)?;
     corrupt(&mut content);
     std::fs::write(&oldest, content)?;
-    check_failure("corruption", &ottla(&["log", "repair", &text])?, 10, &["--accept-damage"])?;
+    check_failure("corruption", &run_ottla(&["log", "repair", &text])?, 10, &["--accept-damage"])?;
     let plan = run_json(&["log", "repair", "--dry-run", "--accept-damage", &text])?;
     let repaired = run_json(&["log", "repair", "--accept-damage", &text])?;
     ensure!(repaired["end_offset"] == plan["first_corrupt_offset"], "{plan} {repaired}");
@@ -153,7 +153,7 @@ fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
     let mut corrupt = original.clone();
     corrupt[15] ^= 0x40;
     std::fs::write(&index, corrupt)?;
-    check_failure("index", &ottla(&["log", "verify", &text])?, 10, &[])?;
+    check_failure("index", &run_ottla(&["log", "verify", &text])?, 10, &[])?;
     let rebuilt = run_json(&["log", "index", "rebuild", &text])?;
     ensure!(rebuilt["end_offset"] == 40_000, "{rebuilt}");
     ensure!(std::fs::read(&index)? == original, "the rebuilt index differs from the original");
@@ -164,7 +164,7 @@ fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
     ensure!(after < before / 2, "{compacted}");
     let again = run_json(&["log", "compact", &text])?;
     ensure!(again["cleaned_to"] == json!(null), "{again}");
-    ensure!(ottla(&["log", "verify", &text])?.code == Some(0));
+    ensure!(run_ottla(&["log", "verify", &text])?.code == Some(0));
     node.restart()?;
     let values = consume_all(&node)?;
     for key in 0..100 {
@@ -178,8 +178,8 @@ fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
 fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<()> {
     let http = format!("127.0.0.1:{}", ottla_testkit::free_port()?);
     let options = NodeOptions::default()
-        .with("ottla.http.listener", &http)
-        .with("log.initial.task.delay.ms", "0");
+        .with_property("ottla.http.listener", &http)
+        .with_property("log.initial.task.delay.ms", "0");
     let mut node = node_with_records(options)?;
     // The new scrub interval must take effect at once, not after the default interval has elapsed.
     let lower = ["config", "alter", "broker", "--set", "ottla.scrub.interval.ms=50"];
@@ -201,9 +201,9 @@ fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<(
         metric("ottla_scrub_damaged_partitions") == Some(1.0)
     })?;
     wait_until("the corruption to be logged", TIMEOUT, || {
-        node.tail().contains("scrub found corruption in a log")
+        node.output_tail().contains("scrub found corruption in a log")
     })?;
-    ensure!(node.tail().contains("00000000000000000000.log"), "{}", node.tail());
+    ensure!(node.output_tail().contains("00000000000000000000.log"), "{}", node.output_tail());
     wait_until("the scrub result", TIMEOUT, || {
         http_get(&http, "/scrub").is_ok_and(|(_, text)| text.contains(r#""whole":false"#))
     })?;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, NodeOptions, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeOptions, run_ottla_at, wait_until};
 
 use crate::brokers::{formatted_broker, start_all, start_controllers};
-use crate::support::{ottla, run_json, run_ok};
+use crate::support::{run_json, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -20,20 +20,20 @@ struct StoppedCluster {
 impl StoppedCluster {
     fn new() -> Result<Self> {
         let controllers = start_controllers(1, &NodeOptions::default())?;
-        let options = NodeOptions::default().with("log.cleaner.enable", "false");
+        let options = NodeOptions::default().with_property("log.cleaner.enable", "false");
         let brokers = [11, 12].map(|id| formatted_broker(id, &controllers, options.clone()));
         let mut brokers = brokers.into_iter().collect::<Result<Vec<_>>>()?;
         start_all(&mut brokers)?;
         let create = "topic create t -r 2 -c cleanup.policy=compact -c segment.bytes=1048576 -c min.insync.replicas=2";
         let create = Vec::from_iter(create.split(' '));
         wait_until("both brokers", TIMEOUT, || {
-            ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
+            run_ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
         })?;
         // Each segment gets a unique key and then a repeated key, so compaction leaves gaps between segments.
         for segment in 0..4 {
             for key in [segment.to_string(), "overwritten".to_owned()] {
                 let record = format!("{key}:{}\n", "x".repeat(500_000));
-                ottla_at(
+                run_ottla_at(
                     brokers[0].bootstrap(),
                     &["produce", "t", "--key-separator", ":"],
                     &record,
@@ -51,7 +51,8 @@ impl StoppedCluster {
     fn start_and_read_offsets(&mut self) -> Result<String> {
         start_all(&mut self.brokers)?;
         let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%o "];
-        ottla_at(self.brokers[0].bootstrap(), &consume, "").with_context(|| self.brokers[0].tail())
+        run_ottla_at(self.brokers[0].bootstrap(), &consume, "")
+            .with_context(|| self.brokers[0].output_tail())
     }
 }
 
@@ -111,7 +112,7 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
         for command in
             [&["log", "repair"][..], &["log", "repair", "--dry-run"], &["log", "compact"]]
         {
-            let ran = ottla(&[command, &[&directory]].concat())?;
+            let ran = run_ottla(&[command, &[&directory]].concat())?;
             ensure!(ran.code == Some(10) && ran.stderr.contains("--accept-damage"), "{ran:?}");
         }
         run_ok(&["log", "repair", "--accept-damage", &directory], "")?;
@@ -141,9 +142,9 @@ fn a_corrupt_replica_is_not_truncated_while_its_leader_is_dead() -> Result<()> {
     leader.kill9()?;
     follower.restart()?;
     wait_until("the session to expire", TIMEOUT, || leader_id(follower.bootstrap()) == Some(None))?;
-    ensure!(later_segment.exists(), "intact records were removed:\n{}", follower.tail());
+    ensure!(later_segment.exists(), "intact records were removed:\n{}", follower.output_tail());
     let warning = "the repair of a corrupt replica is waiting for the leader";
-    ensure!(follower.tail().contains(warning), "no warning:\n{}", follower.tail());
+    ensure!(follower.output_tail().contains(warning), "no warning:\n{}", follower.output_tail());
     leader.restart()?;
     wait_until("the repair", TIMEOUT, || segment.exists() && later_segment.exists())
 }

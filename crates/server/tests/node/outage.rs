@@ -47,7 +47,7 @@ fn check_consumer(group: &[&str]) -> Result<()> {
             let consumed = records(&consumer);
             if group.is_empty() { consumed == all } else { consumed.ends_with(&all) }
         };
-        wait_until("all records", TIMEOUT, all_arrived).with_context(|| consumer.tail())?;
+        wait_until("all records", TIMEOUT, all_arrived).with_context(|| consumer.output_tail())?;
         if round == 0 {
             node.kill9()?;
             let noticed = || consumer.output().contains("trying again");
@@ -55,9 +55,9 @@ fn check_consumer(group: &[&str]) -> Result<()> {
             node.restart()?;
         }
     }
-    ensure!(consumer.exit_status().is_none(), "the consumer exited: {}", consumer.tail());
+    ensure!(consumer.exit_status().is_none(), "the consumer exited: {}", consumer.output_tail());
     let report_count = consumer.output().matches("trying again").count();
-    ensure!(report_count == 1, "the outage must be reported once: {}", consumer.tail());
+    ensure!(report_count == 1, "the outage must be reported once: {}", consumer.output_tail());
     Ok(())
 }
 

@@ -3,23 +3,23 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeOptions, ottla_at};
+use ottla_testkit::{Node, NodeOptions, run_ottla_at};
 
-use crate::support::{ottla, running_node};
+use crate::support::{run_ottla, running_node};
 
 const RECORDS: &str = "one\ntwo\n";
 
 /// A stopped node with two records in `t-0`, and the path of that directory.
 fn stopped_node() -> Result<(Node, PathBuf)> {
     let mut node = running_node(NodeOptions::default())?;
-    ottla_at(node.bootstrap(), &["produce", "t"], RECORDS)?;
+    run_ottla_at(node.bootstrap(), &["produce", "t"], RECORDS)?;
     node.stop()?;
     let directory = node.data_dir().join("t-0");
     Ok((node, directory))
 }
 
 fn consume(node: &Node) -> Result<String> {
-    ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
+    run_ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
 }
 
 #[test]
@@ -30,13 +30,13 @@ fn symlinked_partition_is_offline_until_its_target_exists() -> Result<()> {
     std::os::unix::fs::symlink(&target, &directory)?;
     node.restart()?;
     let result =
-        ottla(&["-b", node.bootstrap(), "--timeout", "2", "consume", "t", "--exit-at-end"])?;
+        run_ottla(&["-b", node.bootstrap(), "--timeout", "2", "consume", "t", "--exit-at-end"])?;
     ensure!(result.code != Some(0) && !target.exists(), "an empty log was created");
     node.stop()?;
 
     std::fs::rename(&unmounted, &target)?;
     node.restart()?;
-    ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
+    run_ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
     ensure!(consume(&node)? == format!("{RECORDS}three\n") && directory.is_symlink());
     node.stop().map(drop)
 }
@@ -48,7 +48,7 @@ fn crashed_log_behind_a_dangling_link_is_neither_skipped_nor_marked_clean() -> R
     std::fs::rename(&directory, &target)?;
     std::os::unix::fs::symlink(&target, &directory)?;
     node.restart()?;
-    ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
+    run_ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
     let mut names = std::fs::read_dir(&target)?.flatten().map(|entry| entry.file_name());
     ensure!(
         !names.any(|name| name.to_string_lossy().ends_with(".journal")),
@@ -81,7 +81,7 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
                 .success()
         );
         node.restart()?;
-        ottla_at(node.bootstrap(), &["topic", "delete", "t", "--yes"], "")?;
+        run_ottla_at(node.bootstrap(), &["topic", "delete", "t", "--yes"], "")?;
         ottla_testkit::wait_until("the deletion", std::time::Duration::from_secs(60), || {
             !directory.exists()
         })?;
@@ -89,7 +89,7 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
             std::fs::remove_file(backup.join("partition.metadata"))?;
         }
         std::fs::rename(&backup, &directory)?;
-        ottla_at(node.bootstrap(), &["produce", "t"], "new\n")?;
+        run_ottla_at(node.bootstrap(), &["produce", "t"], "new\n")?;
         ensure!(consume(&node)? == "new\n");
         let mut names =
             std::fs::read_dir(node.data_dir())?.flatten().map(|entry| entry.file_name());

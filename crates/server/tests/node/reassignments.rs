@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, NodeOptions, PartitionState, wait_until};
 use serde_json::Value;
 
-use crate::support::{binary, check_failure, metric, ottla, run_json, run_ok, running_node};
+use crate::support::{binary, check_failure, metric, run_json, run_ok, run_ottla, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -40,7 +40,7 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
         (vec!["partition", "move", "t", "-p", "7", "--to", "1"], 6, "no partition 7"),
         (vec!["partition", "list", "tt"], 6, "topic tt does not exist"),
     ] {
-        check_failure(&args.join(" "), &ottla(&with_bootstrap(&args))?, code, &[expected])?;
+        check_failure(&args.join(" "), &run_ottla(&with_bootstrap(&args))?, code, &[expected])?;
     }
     Ok(())
 }
@@ -54,7 +54,7 @@ fn produce(cluster: &Cluster, topic: &str, stop: &AtomicBool) -> Vec<u64> {
         }
         let numbers = first..first + 50;
         let lines: String = numbers.clone().map(|number| format!("{number}\n")).collect();
-        if cluster.ottla(&["produce", topic, "--acks", "all"], &lines).is_ok() {
+        if cluster.run_ottla(&["produce", topic, "--acks", "all"], &lines).is_ok() {
             acknowledged.extend(numbers);
         }
     }
@@ -65,7 +65,7 @@ fn produce(cluster: &Cluster, topic: &str, stop: &AtomicBool) -> Vec<u64> {
 fn reassignment_under_load_loses_no_records() -> Result<()> {
     binary();
     let cluster = Cluster::start(3, &[])?;
-    let run = |args: &[&str]| cluster.ottla(args, "");
+    let run = |args: &[&str]| cluster.run_ottla(args, "");
     run(&["topic", "create", "t", "-p", "3", "-r", "2", "-c", "min.insync.replicas=2"])?;
     let stop = AtomicBool::new(false);
     let (reassigned, acknowledged) = std::thread::scope(|scope| {
@@ -96,7 +96,7 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
 
     let copied = |direction: &str| -> f64 {
         let series = format!("kafka_server_brokertopicmetrics_reassignmentbytes{direction}_total");
-        cluster.ids().into_iter().filter_map(|node| metric(&cluster, node, &series)).sum()
+        cluster.node_ids().into_iter().filter_map(|node| metric(&cluster, node, &series)).sum()
     };
     // Leader and follower learn at different times that a reassignment has completed, so the sums may differ.
     ensure!(0.0 < copied("in") && 0.0 < copied("out"), "reassignment bytes were not counted");
@@ -106,7 +106,7 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     cluster.stop_node(2)?;
     let is_fenced = || run(&["broker", "list"]).is_ok_and(|text| text.contains("fenced"));
     wait_until("the broker to be fenced", TIMEOUT, is_fenced)?;
-    let health = ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
+    let health = run_ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
     ensure!(
         health.code == Some(10) && health.stdout.contains("but fenced: 2"),
         "{}",
@@ -132,7 +132,7 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
     // The follower checks its quota again after each backoff.
     let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
     let cluster = Cluster::start(2, &[one_batch, timing].concat())?;
-    let run = |args: &[&str]| cluster.ottla(args, "");
+    let run = |args: &[&str]| cluster.run_ottla(args, "");
     run(&["topic", "create", "free", "-r", "2"])?;
     run(&["partition", "move", "free", "--to", "1,2"])?;
     run(&["partition", "elect", "free"])?;
@@ -141,13 +141,13 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
     {
         run(&["topic", "create", topic, "-r", "1"])?;
         // Each command may contact a different broker, so all brokers must know the topic.
-        for node in cluster.ids() {
-            let knows_topic = || cluster.partitions_at(cluster.bootstrap_of(node), topic).is_ok();
+        for node in cluster.node_ids() {
+            let knows_topic = || cluster.partitions_via(cluster.bootstrap_of(node), topic).is_ok();
             wait_until("the topic on each broker", TIMEOUT, knows_topic)?;
         }
         run(&["partition", "move", topic, "--to", "1"])?;
         for _ in 0..3 {
-            cluster.ottla(&["produce", topic], &"x".repeat(1000))?;
+            cluster.run_ottla(&["produce", topic], &"x".repeat(1000))?;
         }
         if side == "both" {
             let throttle = ["-r", "2", "--throttle", "1", "--no-wait"];
@@ -165,7 +165,7 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
         wait_until("the new replica to start fetching", TIMEOUT, has_started).context(side)?;
         // Meanwhile, the unthrottled topic `free` must keep replicating between the same brokers.
         for _ in 0..5 {
-            cluster.ottla(&["produce", "free", "--acks", "all"], "y\n")?;
+            cluster.run_ottla(&["produce", "free", "--acks", "all"], "y\n")?;
         }
         let end = log_end_offset(&cluster, topic);
         ensure!(end == Some(batches), "{side}: the throttled replica ends at offset {end:?}");
@@ -180,7 +180,7 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
 fn election_restores_preferred_leaders() -> Result<()> {
     binary();
     let cluster = Cluster::start(3, &["auto.leader.rebalance.enable=false"])?;
-    cluster.ottla(&["topic", "create", "t", "-p", "3", "-r", "3"], "")?;
+    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "-r", "3"], "")?;
     let partitions = cluster.wait_in_sync("t")?;
     let leader_id =
         partitions.first().and_then(|partition| partition.leader).context("no leader")?;
@@ -193,7 +193,7 @@ fn election_restores_preferred_leaders() -> Result<()> {
         cluster.wait_in_sync("t")?.iter().any(is_not_preferred),
         "the restarted broker regained leadership without an election"
     );
-    let elected = cluster.ottla(&["partition", "elect", "t"], "")?;
+    let elected = cluster.run_ottla(&["partition", "elect", "t"], "")?;
     ensure!(elected.contains("elected"), "{elected}");
     let all_preferred =
         || cluster.partitions("t").is_ok_and(|all| !all.iter().any(is_not_preferred));
@@ -204,7 +204,7 @@ fn election_restores_preferred_leaders() -> Result<()> {
 
 /// Checks that each broker exports metrics, under Kafka's names, for its replica fetchers from the other two brokers.
 fn check_fetcher_metrics(cluster: &Cluster) -> Result<()> {
-    cluster.ottla(&["produce", "t"], &"x\n".repeat(30))?;
+    cluster.run_ottla(&["produce", "t"], &"x\n".repeat(30))?;
     for (node, other) in [(1, 2), (2, 3), (3, 1)] {
         let text = cluster.http_get(node, "/metrics")?;
         let fetcher =

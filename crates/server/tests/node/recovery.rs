@@ -43,7 +43,7 @@ fn reformat_and_rejoin(cluster: &mut DynamicQuorum, index: usize, servers: &str)
 #[test]
 fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
     let mut cluster = start_initial_voters(5, &[])?;
-    let observer = cluster.broker(11)?;
+    let observer = cluster.start_broker(11)?;
     for number in 0..5 {
         create_topic(&observer, &format!("before-{number}"), "20")?;
     }
@@ -97,7 +97,7 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
         let mut file = std::fs::OpenOptions::new().append(true).open(all[0].properties_file())?;
         Ok(writeln!(file, "{text}")?)
     };
-    append_config(&format!("controller.quorum.voters=1@{}", all[0].controller()))?;
+    append_config(&format!("controller.quorum.voters=1@{}", all[0].controller_address()))?;
     all[0].start_as(NodeKind::Ottla)?;
     broker_node.start_as(NodeKind::Ottla)?;
     let servers = broker_node.bootstrap().to_owned();
@@ -108,7 +108,7 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     // Upgrade to a dynamic quorum, so that controllers can be added.
     let upgrade = ["-b", &servers, "cluster", "features", "--upgrade", "kraft.version=1"];
     wait_until("the voter to report its endpoints", TIMEOUT, || run_ok(&upgrade, "").is_ok())?;
-    let first = all[0].controller().to_owned();
+    let first = all[0].controller_address().to_owned();
     for joiner in &mut all[1..] {
         let file = joiner.properties_file();
         let text = std::fs::read_to_string(&file)?;

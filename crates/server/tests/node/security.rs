@@ -37,11 +37,11 @@ impl SecuredNode {
         let listeners = format!("CLIENTS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}");
         let map = format!("CLIENTS:{protocol},CONTROLLER:{controller_protocol}");
         let options = options
-            .with("listeners", &listeners)
-            .with("advertised.listeners", &format!("CLIENTS://127.0.0.1:{port}"))
-            .with("listener.security.protocol.map", &map)
-            .with("inter.broker.listener.name", "CLIENTS")
-            .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
+            .with_property("listeners", &listeners)
+            .with_property("advertised.listeners", &format!("CLIENTS://127.0.0.1:{port}"))
+            .with_property("listener.security.protocol.map", &map)
+            .with_property("inter.broker.listener.name", "CLIENTS")
+            .with_property("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
         let node = formatted_node(options)?;
         let arguments = ["server", &properties_path(&node)];
         let process = Process::start(&mut command(&arguments), &node.dir().join("own.log"))?;
@@ -94,9 +94,9 @@ fn plain_authentication_requires_a_valid_password() -> Result<()> {
         "{PLAIN_LOGIN_MODULE} required username=\"admin\" password=\"admin's\" user_admin=\"admin's\" user_ada=\"hush\";"
     );
     let options = NodeOptions::default()
-        .with("sasl.enabled.mechanisms", "PLAIN")
-        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
-        .with("listener.name.clients.plain.sasl.jaas.config", &users);
+        .with_property("sasl.enabled.mechanisms", "PLAIN")
+        .with_property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with_property("listener.name.clients.plain.sasl.jaas.config", &users);
     let node = SecuredNode::start("SASL_PLAINTEXT", options)?;
     let settings = |user, password| plain_client_config(user, password);
     let client = |name: &str, settings: &[String]| {
@@ -126,9 +126,9 @@ fn plain_authentication_requires_a_valid_password() -> Result<()> {
 #[test]
 fn tools_read_credentials_from_a_jaas_file_or_config_provider() -> Result<()> {
     let options = NodeOptions::default()
-        .with("sasl.enabled.mechanisms", "PLAIN")
-        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
-        .with(
+        .with_property("sasl.enabled.mechanisms", "PLAIN")
+        .with_property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with_property(
             "sasl.jaas.config",
             &format!("{PLAIN_LOGIN_MODULE} required username=ada password=hush user_ada=hush;"),
         );
@@ -172,12 +172,12 @@ fn store_path(name: &str) -> String {
 #[test]
 fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     let options = NodeOptions::default()
-        .with("ssl.keystore.location", &store_path("server.jks"))
-        .with("ssl.keystore.password", "secret")
-        .with("ssl.key.password", "key-secret")
-        .with("ssl.truststore.location", &store_path("trust.jks"))
-        .with("ssl.truststore.password", "secret")
-        .with("ssl.client.auth", "required");
+        .with_property("ssl.keystore.location", &store_path("server.jks"))
+        .with_property("ssl.keystore.password", "secret")
+        .with_property("ssl.key.password", "key-secret")
+        .with_property("ssl.truststore.location", &store_path("trust.jks"))
+        .with_property("ssl.truststore.password", "secret")
+        .with_property("ssl.client.auth", "required");
     let node = SecuredNode::start("SSL", options)?;
     let trust = format!("ssl.truststore.location={}", store_path("trust.p12"));
     let keystore = format!("ssl.keystore.location={}", store_path("client.p12"));
@@ -218,9 +218,9 @@ fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
 #[test]
 fn scram_users_added_by_format_exist_at_first_startup() -> Result<()> {
     let mut options = NodeOptions::default()
-        .with("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
-        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
-        .with(
+        .with_property("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
+        .with_property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with_property(
             "listener.name.clients.plain.sasl.jaas.config",
             &format!("{PLAIN_LOGIN_MODULE} required username=\"broker\" password=\"b\" user_broker=\"b\";"),
         );
@@ -311,21 +311,24 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
         "{PLAIN_LOGIN_MODULE} required username=\"node\" password=\"n\" user_node=\"n\" user_ada=\"hush\";"
     );
     let options = NodeOptions::default()
-        .with("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL")
-        .with("sasl.enabled.mechanisms", "PLAIN")
-        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
-        .with("sasl.mechanism.controller.protocol", "PLAIN")
-        .with("sasl.jaas.config", &users)
-        .with("connections.max.reauth.ms", "1000")
-        .with("ssl.keystore.location", &store_path("server.jks"))
-        .with("ssl.keystore.password", "secret")
-        .with("ssl.key.password", "key-secret")
-        .with("ssl.truststore.location", &store_path("trust.jks"))
-        .with("ssl.truststore.password", "secret")
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("super.users", "User:node;User:ada")
-        .with("broker.session.timeout.ms", "3000")
-        .with("broker.heartbeat.interval.ms", "500");
+        .with_property("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL")
+        .with_property("sasl.enabled.mechanisms", "PLAIN")
+        .with_property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with_property("sasl.mechanism.controller.protocol", "PLAIN")
+        .with_property("sasl.jaas.config", &users)
+        .with_property("connections.max.reauth.ms", "1000")
+        .with_property("ssl.keystore.location", &store_path("server.jks"))
+        .with_property("ssl.keystore.password", "secret")
+        .with_property("ssl.key.password", "key-secret")
+        .with_property("ssl.truststore.location", &store_path("trust.jks"))
+        .with_property("ssl.truststore.password", "secret")
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property("super.users", "User:node;User:ada")
+        .with_property("broker.session.timeout.ms", "3000")
+        .with_property("broker.heartbeat.interval.ms", "500");
     binary();
     let nodes = Node::prepare_quorum(3, &options)?;
     let start = |node: &Node| {

@@ -11,7 +11,7 @@ use ottla_testkit::{
     Java, Process, ProgramOutput, TempDir, free_port, report_skip, run_with_timeout, wait_until,
 };
 
-use crate::support::{check_failure, command, http_get, ottla, run_json, run_ok};
+use crate::support::{check_failure, command, http_get, run_json, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -104,14 +104,19 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
         let is_secret = ["PRIVATE KEY", "password"].iter().any(|word| text.contains(word));
         ensure!(*mode == if is_secret { 0o600 } else { 0o644 }, "{} {mode:o}", path.display());
     }
-    check_failure("a second run", &ottla(&init)?, 7, &["is not empty", "specify a new directory"])?;
+    check_failure(
+        "a second run",
+        &run_ottla(&init)?,
+        7,
+        &["is not empty", "specify a new directory"],
+    )?;
     let three = ["security", "init", "new", "--nodes", "3", "--hosts", "a,b"];
-    check_failure("too few hosts", &ottla(&three)?, 2, &["3 nodes but 2 hosts"])?;
+    check_failure("too few hosts", &run_ottla(&three)?, 2, &["3 nodes but 2 hosts"])?;
 
     // The node is not running, but its certificate can still be checked.
     let file = format!("{directory}/node-1/server.properties");
     let doctor = |expected: &str| -> Result<()> {
-        let result = ottla(&["doctor", "--config", &file, "--timeout", "1"])?;
+        let result = run_ottla(&["doctor", "--config", &file, "--timeout", "1"])?;
         ensure!(result.stdout.contains(expected), "{expected}: {}", result.stdout);
         Ok(())
     };
@@ -197,13 +202,13 @@ fn metrics_require_tls_and_authentication() -> Result<()> {
     let trusting = [&get[..], &["--http-ca", &ca]].concat();
     check_failure(
         "no credentials",
-        &ottla(&trusting)?,
+        &run_ottla(&trusting)?,
         5,
         &["authentication required", "OTTLA_HTTP_TOKEN_FILE"],
     )?;
     let other = format!("{}/../tls/tests/stores/ca.pem", env!("CARGO_MANIFEST_DIR"));
     let distrusting = [&get[..], &["--http-ca", &other]].concat();
-    check_failure("untrusted certificate", &ottla(&distrusting)?, 4, &["certificate"])?;
+    check_failure("untrusted certificate", &run_ottla(&distrusting)?, 4, &["certificate"])?;
     let idle = (0..200).map(|_| std::net::TcpStream::connect(&node.http));
     let _idle = idle.collect::<Result<Vec<_>, _>>()?;
     let metrics = run_ok(&[&trusting[..], &["--http-token-file", &token]].concat(), "")?;

@@ -4,14 +4,15 @@ use std::net::TcpListener;
 
 use ottla_testkit::{NodeOptions, TempDir};
 
-use crate::support::{check_failure, formatted_node, ottla, properties_path, running_node};
+use crate::support::{check_failure, formatted_node, properties_path, run_ottla, running_node};
 
 /// Kafka's properties files set no metrics port, so two nodes would use the same default port.
 #[test]
 fn default_metrics_port_in_use_does_not_stop_the_node() {
     // If this fails, another process holds the port, which works just as well for the test.
     let _holder = TcpListener::bind("127.0.0.1:9404");
-    let mut node = running_node(NodeOptions::default().with("ottla.http.listener", "")).unwrap();
+    let mut node =
+        running_node(NodeOptions::default().with_property("ottla.http.listener", "")).unwrap();
     let output = node.process().unwrap().output();
     assert!(
         output.contains("metrics and health checks are unavailable")
@@ -34,7 +35,7 @@ fn zookeeper_directory_is_not_modified_until_migrated() {
     for arguments in
         [&["server", &file][..], &format, &[&format[..], &["--ignore-formatted"]].concat()]
     {
-        let result = ottla(arguments).unwrap();
+        let result = run_ottla(arguments).unwrap();
         let expected = ["ran with ZooKeeper", "Apache Kafka 3.9"];
         check_failure(&arguments.join(" "), &result, 7, &expected).unwrap();
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), old);
@@ -58,6 +59,6 @@ fn directory_listed_twice_is_reported_as_a_duplicate() {
     std::fs::create_dir(&data).unwrap();
     std::os::unix::fs::symlink(&data, &link).unwrap();
     let dirs = format!("log.dirs={},{}", data.display(), link.display());
-    let result = ottla(&["server", "--override", &dirs]).unwrap();
+    let result = run_ottla(&["server", "--override", &dirs]).unwrap();
     check_failure(&dirs, &result, 7, &["are the same", "List the directory only once"]).unwrap();
 }

@@ -2,7 +2,7 @@
 
 use ottla_testkit::{Node, NodeKind, NodeOptions};
 
-use crate::support::{binary, check_failure, formatted_node, ottla, properties_path};
+use crate::support::{binary, check_failure, formatted_node, properties_path, run_ottla};
 
 /// Invalid properties, and the expected error; the exit code is always 2.
 const INVALID_CONFIGS: &[(&str, &str)] = &[
@@ -26,7 +26,8 @@ const INVALID_CONFIGS: &[(&str, &str)] = &[
 fn invalid_or_unsupported_config_fails_startup() {
     let node = formatted_node(NodeOptions::default()).unwrap();
     for (property, expected) in INVALID_CONFIGS {
-        let result = ottla(&["server", &properties_path(&node), "--override", property]).unwrap();
+        let result =
+            run_ottla(&["server", &properties_path(&node), "--override", property]).unwrap();
         check_failure(property, &result, 2, &[expected]).unwrap();
     }
     // The failed startups wrote no files.
@@ -35,13 +36,13 @@ fn invalid_or_unsupported_config_fails_startup() {
 
 #[test]
 fn an_error_names_the_file_and_the_line() {
-    let options = NodeOptions::default().with("num.io.threads", "many");
+    let options = NodeOptions::default().with_property("num.io.threads", "many");
     let node = Node::prepare(options).unwrap();
     let file = properties_path(&node);
     let text = std::fs::read_to_string(&file).unwrap();
     let line = 1 + text.lines().position(|line| line.starts_with("num.io.threads")).unwrap();
     for arguments in [vec!["server", &file], vec!["config", "check", &file]] {
-        let result = ottla(&arguments).unwrap();
+        let result = run_ottla(&arguments).unwrap();
         assert!(matches!(result.code, Some(1 | 2)), "{arguments:?}: {result:?}");
         let output = format!("{}{}", result.stdout, result.stderr);
         assert!(output.contains(&format!("{file}:{line}: Invalid value many")), "{output}");
@@ -50,9 +51,10 @@ fn an_error_names_the_file_and_the_line() {
 
 #[test]
 fn an_unknown_key_is_a_warning_and_with_strict_an_error() {
-    let node = formatted_node(NodeOptions::default().with("log.retention.hour", "3")).unwrap();
+    let node =
+        formatted_node(NodeOptions::default().with_property("log.retention.hour", "3")).unwrap();
     let file = properties_path(&node);
-    let result = ottla(&["server", &file, "--strict"]).unwrap();
+    let result = run_ottla(&["server", &file, "--strict"]).unwrap();
     let expected = ["unknown key log.retention.hour; did you mean log.retention.hours?"];
     check_failure("--strict", &result, 2, &expected).unwrap();
     let mut node = node;
@@ -65,7 +67,7 @@ fn an_unknown_key_is_a_warning_and_with_strict_an_error() {
 
 #[test]
 fn ignored_key_is_logged_once() {
-    let options = NodeOptions::default().with("zookeeper.connect", "here:2181");
+    let options = NodeOptions::default().with_property("zookeeper.connect", "here:2181");
     let mut node = formatted_node(options).unwrap();
     node.start_as(NodeKind::Ottla).unwrap();
     let output = node.process().unwrap().output();
@@ -75,7 +77,7 @@ fn ignored_key_is_logged_once() {
 
 #[test]
 fn missing_config_file_fails_startup() {
-    let result = ottla(&["server", "/nowhere/server.properties"]).unwrap();
+    let result = run_ottla(&["server", "/nowhere/server.properties"]).unwrap();
     check_failure("no file", &result, 6, &["failed to read /nowhere/server.properties"]).unwrap();
 }
 
@@ -86,7 +88,7 @@ fn unformatted_or_mismatched_directories_fail_startup() {
     let (file, data) = (properties_path(&node), node.data_dir());
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("somebody"), "else's").unwrap();
-    let result = ottla(&["server", &file]).unwrap();
+    let result = run_ottla(&["server", &file]).unwrap();
     let expected = ["is not formatted", "`ottla storage format "];
     check_failure("not formatted", &result, 1, &expected).unwrap();
 
@@ -94,12 +96,12 @@ fn unformatted_or_mismatched_directories_fail_startup() {
     let meta = data.join("meta.properties");
     let good = std::fs::read_to_string(&meta).unwrap();
     std::fs::write(&meta, good.replace("node.id=1", "node.id=4")).unwrap();
-    let result = ottla(&["server", &file]).unwrap();
+    let result = run_ottla(&["server", &file]).unwrap();
     check_failure("another node's directory", &result, 7, &["belongs to node 4, not 1", "node.id"])
         .unwrap();
 
     std::fs::write(&meta, "no properties at all").unwrap();
-    let result = ottla(&["server", &file]).unwrap();
+    let result = run_ottla(&["server", &file]).unwrap();
     check_failure("nonsense", &result, 1, &["meta.properties"]).unwrap();
     std::fs::write(&meta, &good).unwrap();
 
@@ -109,7 +111,7 @@ fn unformatted_or_mismatched_directories_fail_startup() {
     let other_cluster = good.replace(cluster, "cluster.id=AAAAAAAAQACAAAAAAAAAAw");
     std::fs::write(other.join("meta.properties"), other_cluster).unwrap();
     let both = format!("log.dirs={},{}", data.display(), other.display());
-    let result = ottla(&["server", &file, "--override", &both]).unwrap();
+    let result = run_ottla(&["server", &file, "--override", &both]).unwrap();
     let expected = ["belongs to cluster AAAAAAAAQACAAAAAAAAAAw, not", "log.dirs"];
     check_failure("another cluster's directory", &result, 7, &expected).unwrap();
     assert_eq!(std::fs::read_to_string(data.join("somebody")).unwrap(), "else's");
@@ -129,7 +131,7 @@ fn broker_without_a_reachable_controller_exits() {
     let file = properties_path(&node);
     let mut arguments = vec!["server", &file];
     arguments.extend(overrides.iter().flatten().map(String::as_str));
-    let result = ottla(&arguments).unwrap();
+    let result = run_ottla(&arguments).unwrap();
     let expected = ["unable to register with the controller quorum within 500 ms"];
     check_failure("broker without a controller", &result, 1, &expected).unwrap();
 }

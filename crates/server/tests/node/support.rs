@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 pub(crate) use ottla_testkit::http_get;
 use ottla_testkit::{
-    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, use_binary,
+    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, set_ottla_binary,
 };
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The binary built with these tests. Calling this also makes `ottla_testkit` use that binary.
 pub(crate) fn binary() -> PathBuf {
     let path = PathBuf::from(env!("CARGO_BIN_EXE_ottla"));
-    use_binary(path.clone());
+    set_ottla_binary(path.clone());
     path
 }
 
@@ -29,17 +29,17 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 }
 
 /// Runs a command to completion.
-pub(crate) fn ottla(arguments: &[&str]) -> Result<ProgramOutput> {
-    ottla_with_input(arguments, "")
+pub(crate) fn run_ottla(arguments: &[&str]) -> Result<ProgramOutput> {
+    run_ottla_with_input(arguments, "")
 }
 
-pub(crate) fn ottla_with_input(arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
+pub(crate) fn run_ottla_with_input(arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
     run_with_timeout(&mut command(arguments), stdin, TIMEOUT)
 }
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn run_ok(arguments: &[&str], stdin: &str) -> Result<String> {
-    let result = ottla_with_input(arguments, stdin)?;
+    let result = run_ottla_with_input(arguments, stdin)?;
     ensure!(
         result.code == Some(0),
         "{arguments:?} exited with {:?}: {}",

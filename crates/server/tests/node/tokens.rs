@@ -22,17 +22,20 @@ fn oauth_node_options(provider: &IdentityProvider) -> NodeOptions {
     let module = format!("{PACKAGE}.OAuthBearerLoginModule required;");
     let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     NodeOptions::default()
-        .with("sasl.enabled.mechanisms", "OAUTHBEARER")
-        .with("sasl.mechanism.inter.broker.protocol", "OAUTHBEARER")
-        .with("sasl.mechanism.controller.protocol", "OAUTHBEARER")
-        .with("sasl.jaas.config", &module)
-        .with("listener.name.clients.oauthbearer.sasl.server.callback.handler.class", &handler)
-        .with("sasl.oauthbearer.jwks.endpoint.url", &provider.keys_url())
-        .with("sasl.oauthbearer.expected.audience", "kafka")
-        .with("sasl.oauthbearer.expected.issuer", "test")
-        .with("sasl.oauthbearer.token.endpoint.url", &provider.token_url())
-        .with("sasl.oauthbearer.client.credentials.client.id", "node")
-        .with("sasl.oauthbearer.client.credentials.client.secret", "node's")
+        .with_property("sasl.enabled.mechanisms", "OAUTHBEARER")
+        .with_property("sasl.mechanism.inter.broker.protocol", "OAUTHBEARER")
+        .with_property("sasl.mechanism.controller.protocol", "OAUTHBEARER")
+        .with_property("sasl.jaas.config", &module)
+        .with_property(
+            "listener.name.clients.oauthbearer.sasl.server.callback.handler.class",
+            &handler,
+        )
+        .with_property("sasl.oauthbearer.jwks.endpoint.url", &provider.keys_url())
+        .with_property("sasl.oauthbearer.expected.audience", "kafka")
+        .with_property("sasl.oauthbearer.expected.issuer", "test")
+        .with_property("sasl.oauthbearer.token.endpoint.url", &provider.token_url())
+        .with_property("sasl.oauthbearer.client.credentials.client.id", "node")
+        .with_property("sasl.oauthbearer.client.credentials.client.secret", "node's")
 }
 
 /// Properties for a client that requests tokens from the provider.
@@ -55,14 +58,14 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn client(&mut self, settings: &[String]) -> Result<PathBuf> {
+    fn write_client_config(&mut self, settings: &[String]) -> Result<PathBuf> {
         self.client_count += 1;
         let lines: Vec<&str> = settings.iter().map(String::as_str).collect();
         self.node.write_client_config(&format!("client-{}", self.client_count), &lines)
     }
 
     fn list_topics(&mut self, settings: &[String]) -> Result<ProgramOutput> {
-        let client = self.client(settings)?;
+        let client = self.write_client_config(settings)?;
         self.node.run(&client, &["topic", "list"], "")
     }
 
@@ -95,12 +98,12 @@ fn listener_accepts_only_valid_tokens_from_the_provider() -> Result<()> {
     let expected = "failed to fetch the JWKS; no client can authenticate";
     ensure!(fixture.log().contains(expected), "{}", fixture.log());
     provider.set_down(false);
-    let ada = fixture.client(&oauth_client_config(&provider, "ada", "hush"))?;
-    let token_requests = provider.requests("/token");
+    let ada = fixture.write_client_config(&oauth_client_config(&provider, "ada", "hush"))?;
+    let token_requests = provider.request_count("/token");
     let produced = fixture.node.run(&ada, &["produce", "t"], "a\n")?;
     ensure!(produced.code == Some(0), "{}", produced.stderr);
     ensure!(
-        provider.requests("/token") == token_requests + 1,
+        provider.request_count("/token") == token_requests + 1,
         "one token must be reused for all connections"
     );
     let result = fixture.list_topics(&oauth_client_config(&provider, "ada", "hash"))?;
@@ -146,7 +149,7 @@ fn key_rotation_and_provider_outage_are_tolerated() -> Result<()> {
     );
     check_failure("a retired key", &fixture.list_topics_with_token(&old)?, 5, &["invalid_token"])?;
 
-    let fetched = provider.requests("/keys");
+    let fetched = provider.request_count("/keys");
     for _ in 0..8 {
         // The provider has never published these keys.
         (0..3).try_for_each(|_| other_provider.rotate_key())?;
@@ -157,7 +160,7 @@ fn key_rotation_and_provider_outage_are_tolerated() -> Result<()> {
             &[],
         )?;
     }
-    let extra_fetches = provider.requests("/keys") - fetched;
+    let extra_fetches = provider.request_count("/keys") - fetched;
     ensure!(extra_fetches <= 4, "unknown keys caused {extra_fetches} JWKS fetches");
     provider.set_down(true);
     let result = fixture.list_topics_with_token(&new)?;
@@ -176,7 +179,8 @@ fn jwks_can_be_read_from_a_file() -> Result<()> {
     let file = dir.path().join("keys.json");
     fs::write(&file, provider.keys())?;
     let url = format!("file://{}", file.display());
-    let options = oauth_node_options(&provider).with("sasl.oauthbearer.jwks.endpoint.url", &url);
+    let options =
+        oauth_node_options(&provider).with_property("sasl.oauthbearer.jwks.endpoint.url", &url);
     let mut fixture =
         Fixture { node: SecuredNode::start("SASL_PLAINTEXT", options)?, client_count: 0 };
     for _ in 0..2 {
@@ -185,7 +189,7 @@ fn jwks_can_be_read_from_a_file() -> Result<()> {
         provider.rotate_key()?;
         fs::write(&file, provider.keys())?;
     }
-    ensure!(provider.requests("/keys") == 0, "the JWKS must be read only from the file");
+    ensure!(provider.request_count("/keys") == 0, "the JWKS must be read only from the file");
     Ok(())
 }
 
@@ -194,11 +198,11 @@ fn nodes_authenticate_to_each_other_with_tokens() -> Result<()> {
     let provider = IdentityProvider::start(&[("node", "node's"), ("ada", "hush")])?;
     provider.set_token_lifetime(Duration::from_secs(10));
     let options = oauth_node_options(&provider)
-        .with(
+        .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         )
-        .with("connections.max.reauth.ms", "2000");
+        .with_property("connections.max.reauth.ms", "2000");
     binary();
     let nodes = Node::prepare_quorum(3, &options)?;
     let start = |node: &Node| {
@@ -209,7 +213,7 @@ fn nodes_authenticate_to_each_other_with_tokens() -> Result<()> {
     let processes = nodes.iter().map(start).collect::<Result<Vec<_>>>()?;
     for process in &processes {
         wait_until("all nodes to be ready", TIMEOUT, || process.output().contains(" ready"))
-            .with_context(|| process.tail())?;
+            .with_context(|| process.output_tail())?;
     }
     let client = nodes[0].dir().join("ada");
     fs::write(&client, oauth_client_config(&provider, "ada", "hush").join("\n"))?;

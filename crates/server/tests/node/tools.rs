@@ -88,13 +88,13 @@ fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> 
 #[test]
 fn offset_reset_from_a_file_changes_nothing_if_a_partition_has_no_leader() -> Result<()> {
     let cluster = Cluster::start(3, &[])?;
-    cluster.ottla(&["topic", "create", "t", "-p", "3", "-r", "1"], "")?;
+    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "-r", "1"], "")?;
     // Creates `__consumer_offsets` while all its replicas can be placed.
-    cluster.ottla(&["consume", "t", "--group", "other", "--exit-at-end"], "")?;
+    cluster.run_ottla(&["consume", "t", "--group", "other", "--exit-at-end"], "")?;
     cluster.stop_node(3)?;
     let bootstrap = cluster.bootstrap_of(1);
     wait_until("a partition without a leader", TIMEOUT, || {
-        let partitions = cluster.partitions_at(bootstrap, "t").unwrap_or_default();
+        let partitions = cluster.partitions_via(bootstrap, "t").unwrap_or_default();
         partitions.iter().any(|partition| partition.leader.is_none())
     })?;
     let dir = TempDir::new("tools")?;

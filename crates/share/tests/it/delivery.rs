@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_share::{Ack, Member, Mode, ShareError, SharePartition, SharePartitionConfig};
+use ottla_share::{Ack, AcquireMode, Member, ShareError, SharePartition, SharePartitionConfig};
 use ottla_types::{MonoTime, Offset};
 
 struct Fixture {
@@ -21,7 +21,7 @@ impl Fixture {
     }
 
     /// Acquires records and formats each range with its delivery count: `0..3x1` is offsets 0 to 2, first delivery.
-    fn fetch(&mut self, member: &str, mode: Mode, records: u32) -> String {
+    fn fetch(&mut self, member: &str, mode: AcquireMode, records: u32) -> String {
         let Some(wanted) = self.partition.range_to_read(&self.rules, records) else {
             return String::new();
         };
@@ -42,7 +42,7 @@ impl Fixture {
     }
 
     fn save(&mut self) {
-        self.partition.saved(self.partition.unsaved().unwrap().0);
+        self.partition.mark_saved(self.partition.unsaved_update().unwrap().0);
     }
 
     fn advance_time(&mut self, seconds: u64) {
@@ -55,28 +55,28 @@ impl Fixture {
 fn acquisition_respects_mode_and_in_flight_limit() {
     let mut fixture = Fixture::new();
     fixture.rules.in_flight_max = 25;
-    assert_eq!(fixture.fetch("a", Mode::RecordLimit, 3), "0..3x1");
-    assert_eq!(fixture.fetch("b", Mode::BatchOptimized, 3), "3..10x1");
-    assert_eq!(fixture.fetch("c", Mode::BatchOptimized, 500), "10..30x1");
+    assert_eq!(fixture.fetch("a", AcquireMode::RecordLimit, 3), "0..3x1");
+    assert_eq!(fixture.fetch("b", AcquireMode::BatchOptimized, 3), "3..10x1");
+    assert_eq!(fixture.fetch("c", AcquireMode::BatchOptimized, 500), "10..30x1");
     fixture.ack("c", &[(10, 30, Ack::Accept)]).unwrap();
     assert_eq!(
-        fixture.fetch("c", Mode::BatchOptimized, 500),
+        fixture.fetch("c", AcquireMode::BatchOptimized, 500),
         "",
         "the oldest incomplete record should block the in-flight window"
     );
     fixture.ack("b", &[(3, 5, Ack::Release), (5, 10, Ack::Reject)]).unwrap();
     assert_eq!(
-        fixture.fetch("c", Mode::BatchOptimized, 500),
+        fixture.fetch("c", AcquireMode::BatchOptimized, 500),
         "",
         "a release must be persisted before redelivery"
     );
-    let update = fixture.partition.unsaved().unwrap().1;
+    let update = fixture.partition.unsaved_update().unwrap().1;
     assert_eq!(
         (update.start, update.complete, update.batches.len()),
         (Some(Offset(0)), Some(25), 3)
     );
     fixture.save();
-    assert_eq!(fixture.fetch("c", Mode::BatchOptimized, 500), "3..5x2");
+    assert_eq!(fixture.fetch("c", AcquireMode::BatchOptimized, 500), "3..5x2");
     fixture.partition.advance_to_log_start(Offset(4));
     fixture.ack("a", &[(0, 3, Ack::Accept)]).unwrap();
     fixture.ack("c", &[(3, 5, Ack::Accept)]).unwrap();
@@ -86,19 +86,19 @@ fn acquisition_respects_mode_and_in_flight_limit() {
 #[test]
 fn acknowledgements_are_atomic() {
     let mut fixture = Fixture::new();
-    fixture.fetch("a", Mode::RecordLimit, 4);
-    fixture.fetch("b", Mode::RecordLimit, 4);
+    fixture.fetch("a", AcquireMode::RecordLimit, 4);
+    fixture.fetch("b", AcquireMode::RecordLimit, 4);
     assert_eq!(
         fixture.ack("a", &[(0, 2, Ack::Accept), (3, 5, Ack::Accept)]),
         Err(ShareError::NotHeld)
     );
     assert_eq!(fixture.ack("b", &[(4, 9, Ack::Accept)]), Err(ShareError::NeverDelivered));
-    assert_eq!(fixture.partition.unsaved(), None);
+    assert_eq!(fixture.partition.unsaved_update(), None);
     fixture.advance_time(20);
     fixture.ack("a", &[(1, 3, Ack::Renew)]).unwrap();
     fixture.advance_time(20);
     fixture.save();
-    assert_eq!(fixture.fetch("c", Mode::RecordLimit, 7), "0..1x2 3..8x2 8..9x1");
+    assert_eq!(fixture.fetch("c", AcquireMode::RecordLimit, 7), "0..1x2 3..8x2 8..9x1");
     assert_eq!(fixture.ack("b", &[(4, 8, Ack::Accept)]), Err(ShareError::NotHeld));
     fixture.rules.renews = false;
     assert_eq!(fixture.ack("a", &[(1, 3, Ack::Renew)]), Err(ShareError::NoRenewals));
@@ -110,7 +110,7 @@ fn poison_record_is_archived_without_its_neighbors() {
     while fixture.partition.in_flight().start < Offset(10) {
         fetches.push(fixture.fetch(
             "a",
-            Mode::RecordLimit,
+            AcquireMode::RecordLimit,
             10 - u32::try_from(fixture.partition.in_flight().start.0).unwrap(),
         ));
         let (first, end) =
@@ -131,14 +131,14 @@ fn poison_record_is_archived_without_its_neighbors() {
 fn huge_gap_is_skipped_in_one_step() {
     let mut fixture = Fixture::new();
     fixture.partition.archive_undeliverable(Offset(0)..Offset(1 << 40));
-    assert_eq!(fixture.fetch("a", Mode::RecordLimit, 1), "1099511627776..1099511627777x1");
+    assert_eq!(fixture.fetch("a", AcquireMode::RecordLimit, 1), "1099511627776..1099511627777x1");
 }
 
 #[test]
 fn admin_can_release_or_dead_letter_a_record() {
     let mut fixture = Fixture::new();
     (fixture.rules.deliveries_max, fixture.rules.dead_letters) = (1, true);
-    fixture.fetch("a", Mode::RecordLimit, 3);
+    fixture.fetch("a", AcquireMode::RecordLimit, 3);
     let mut overrule = |at, rejects| {
         fixture
             .partition
@@ -155,7 +155,7 @@ fn admin_can_release_or_dead_letter_a_record() {
         "no dead letter is due before the state is persisted"
     );
     fixture.save();
-    assert_eq!(fixture.fetch("b", Mode::RecordLimit, 1), "1..2x2");
+    assert_eq!(fixture.fetch("b", AcquireMode::RecordLimit, 1), "1..2x2");
     let letters = fixture.partition.dead_letters(&fixture.rules);
     let causes = letters.iter().map(|it| (it.records.offsets.start.0, it.are_rejected));
     assert_eq!(Vec::from_iter(causes), [(0, true), (2, false)]);
@@ -166,7 +166,7 @@ fn admin_can_release_or_dead_letter_a_record() {
         (Offset(1), 8)
     );
     assert_eq!(
-        Vec::from_iter(fixture.partition.pending().map(|it| it.1)),
+        Vec::from_iter(fixture.partition.unacknowledged_ranges().map(|it| it.1)),
         [Some(&Member::from("b"))]
     );
 }

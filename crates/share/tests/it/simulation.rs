@@ -14,10 +14,10 @@ use bytes::Bytes;
 use ottla_coordinator::{Driver, Log, Output, Record, Writer, replay};
 use ottla_record::Compression;
 use ottla_share::{
-    Ack, Member, Mode, PruneOffset, Revision, ShardConfig, ShareKey, SharePartition,
+    Ack, AcquireMode, Member, PruneOffset, Revision, ShardConfig, ShareKey, SharePartition,
     SharePartitionConfig, ShareShard, StateEpoch, StateRequest,
 };
-use ottla_testkit::{Random, ReplayHint, cases, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, seed};
 use ottla_types::{
     AppendFailure, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId, WallTime,
 };
@@ -131,7 +131,7 @@ impl World {
             (key(), StateRequest::Initialize(Some(StateEpoch(1)), Some(Offset(0)))),
             Caller::default(),
         );
-        world.drive();
+        world.drive_coordinator();
         world.log.committed = world.log.end();
         world
     }
@@ -147,11 +147,11 @@ impl World {
         }
         self.log.committed = self.log.end();
         self.coordinator = Driver::new(shard(), LeaderEpoch::default());
-        self.coordinator.replayed(machine, self.log.end());
-        self.drive();
+        self.coordinator.on_replayed(machine, self.log.end());
+        self.drive_coordinator();
     }
 
-    fn drive(&mut self) {
+    fn drive_coordinator(&mut self) {
         while let Some(output) = self.coordinator.poll(self.now, &mut self.log) {
             match output {
                 Output::Effect(PruneOffset(before)) => {
@@ -169,7 +169,7 @@ impl World {
                         });
                         continue;
                     };
-                    self.leader.as_mut().unwrap().saved(revision);
+                    self.leader.as_mut().unwrap().mark_saved(revision);
                     for (_, all) in self.unconfirmed.extract_if(..=revision, |_, _| true) {
                         all.iter()
                             .flat_map(indexes)
@@ -190,11 +190,11 @@ impl World {
             return;
         };
         let end = Offset(wanted.end.0.next_multiple_of(5).min(RECORDS));
-        let mode = *self.random.choose(&[Mode::BatchOptimized, Mode::RecordLimit]);
+        let mode = *self.random.choose(&[AcquireMode::BatchOptimized, AcquireMode::RecordLimit]);
         let acquired =
             leader.acquire(self.now.mono, &self.rules, &member(number), mode, wanted, end);
         assert!(
-            mode != Mode::RecordLimit
+            mode != AcquireMode::RecordLimit
                 || acquired.iter().flat_map(|it| indexes(&it.offsets)).count() <= records as usize
         );
         for range in acquired {
@@ -270,12 +270,14 @@ impl World {
     fn send_state_request(&mut self) {
         match &self.leader {
             None => self.network.push(((self.epoch, None), StateRequest::Read(Some(self.epoch)))),
-            Some(leader) => self.network.extend(leader.unsaved().map(|(revision, update)| {
-                (
-                    (self.epoch, Some(revision)),
-                    StateRequest::Write(Some(StateEpoch(1)), Some(self.epoch), update),
-                )
-            })),
+            Some(leader) => {
+                self.network.extend(leader.unsaved_update().map(|(revision, update)| {
+                    (
+                        (self.epoch, Some(revision)),
+                        StateRequest::Write(Some(StateEpoch(1)), Some(self.epoch), update),
+                    )
+                }))
+            }
         }
     }
 
@@ -330,7 +332,7 @@ impl World {
             _ => {}
         }
         self.log.fail_appends = has_faults && self.random.once_in(20);
-        self.drive();
+        self.drive_coordinator();
     }
 
     fn is_done(&self) -> bool {
@@ -343,7 +345,7 @@ impl World {
 #[test]
 fn no_record_is_lost_or_redelivered_after_confirmation() {
     let (first, mut pruned) = (seed(1), 0);
-    for seed in first..first + cases(300) {
+    for seed in first..first + case_count(300) {
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-share --test it"
         ));

@@ -122,7 +122,7 @@ impl Broker {
             high_watermarks: checkpoint(Checkpoint::HighWatermarks),
         };
         self.process = Some(Process {
-            incarnation: IncarnationId(Uuid::from_parts(random.bits(), random.bits())),
+            incarnation: IncarnationId(Uuid::from_parts(random.next_u64(), random.next_u64())),
             previous_epoch: marker.and_then(|marker| marker.broker_epoch),
             epoch: None,
             fenced: true,
@@ -207,7 +207,7 @@ impl Broker {
     pub(super) fn send_heartbeat(&mut self, now: MonoTime, out: &mut StepOutput) {
         let Some(process) = &self.process else { return };
         let request = match process.epoch {
-            None => process.registration(self.node),
+            None => process.registration_request(self.node),
             Some(epoch) => Request::Heartbeat(Heartbeat {
                 node: self.node,
                 epoch,
@@ -261,7 +261,7 @@ impl Broker {
     }
 
     /// Applies a new metadata image, like the real metadata publisher.
-    pub(super) fn publish(
+    pub(super) fn publish_metadata(
         &mut self,
         image: ClusterImage,
         now: Now,
@@ -292,7 +292,7 @@ impl Broker {
             let replication = to_replication(state, *node);
             let is_open = process.replicas.contains_key(&id);
             if !is_open {
-                let replica = process.open(&name, id, &replication, cluster_settings, now);
+                let replica = process.open_replica(&name, id, &replication, cluster_settings, now);
                 process.replicas.insert(id, replica);
             }
             let replica = process.replicas.get_mut(&id).expect("the replica was opened above");
@@ -419,7 +419,7 @@ impl Broker {
     /// Handles the coordinators' deadlines and executes their outputs.
     fn drive_coordinators(&mut self, now: Now, out: &mut StepOutput) {
         // This runs first because it may send a request to the group coordinator.
-        self.drive_shares(now, out);
+        self.drive_share_groups(now, out);
         let Self { node_index, generation, process: Some(process), .. } = self else { return };
         let (node_index, generation) = (*node_index, *generation);
         let Process { groups, transactions, replicas, .. } = process;
@@ -444,7 +444,7 @@ impl Broker {
 }
 
 impl Process {
-    fn registration(&self, node: NodeId) -> Request {
+    fn registration_request(&self, node: NodeId) -> Request {
         let port = 9092 + u16::try_from(node.0).expect("node ids are small");
         let endpoint = Endpoint {
             name: "PLAINTEXT".to_owned(),
@@ -466,7 +466,7 @@ impl Process {
         })
     }
 
-    fn open(
+    fn open_replica(
         &self,
         name: &TopicPartition,
         id: Partition,
@@ -529,7 +529,7 @@ impl Process {
             let state = topic.and_then(|topic| topic.partitions.get(&name.partition));
             if !state.is_some_and(|state| state.replicas.contains(&node)) {
                 let unique = Uuid::from_parts(image.end().0, node.0.into());
-                let result = self.directory.set_stray(name, &found.path, unique);
+                let result = self.directory.rename_to_stray(name, &found.path, unique);
                 result.expect("the simulated disk does not fail");
             }
         }
@@ -538,7 +538,7 @@ impl Process {
     /// Deletes a replica; returns whether it existed.
     fn delete_replica(&mut self, id: Partition, name: &TopicPartition) -> bool {
         let Some(replica) = self.replicas.remove(&id) else { return false };
-        self.fetchers.values_mut().for_each(|fetcher| fetcher.core.leave(id));
+        self.fetchers.values_mut().for_each(|fetcher| fetcher.core.stop_following(id));
         let unique = Uuid::from_parts(replica.log().end_offset().0, self.image.end().0);
         let path = replica.into_log().delete(unique).expect("the simulated disk does not fail");
         let removed = self.directory.storage().remove_dir_all(&path);

@@ -82,7 +82,7 @@ impl Clients {
     }
 
     /// For each input, the highest position that either of its two copiers knows to be committed.
-    pub(super) fn copy_positions(&self) -> Vec<u64> {
+    pub(super) fn committed_copier_positions(&self) -> Vec<u64> {
         let inputs = self.copiers.len() / 2;
         let (first_half, second_half) = self.copiers.split_at(inputs);
         first_half
@@ -173,7 +173,7 @@ impl Clients {
         let to = super::broker_index(leader);
         let mut batch = BatchBuilder::new(Compression::None);
         for _ in 0..1 + random.below(4) {
-            let value = random.bits().to_be_bytes();
+            let value = random.next_u64().to_be_bytes();
             batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(&value));
         }
         let records = batch.build().expect("the batch is small");
@@ -218,7 +218,7 @@ impl Clients {
         let Some(process) = metadata_source else { return };
         let (from, copier) = (self.nodes + client, &mut self.copiers[client - FIRST_COPIER]);
         let requests = copier.poll_requests(from, now, &process.image, random);
-        if let Some(attempt) = copier.committing_attempt().filter(|_| !requests.is_empty()) {
+        if let Some(attempt) = copier.committing_attempt_id().filter(|_| !requests.is_empty()) {
             out.events.push(Event::CommitRequested { attempt });
         }
         for (to, message) in requests {

@@ -36,7 +36,7 @@ impl CoordinatorConnection {
     }
 
     /// Cancels the request in flight if it has timed out, and returns whether it did.
-    pub(super) fn expire(&mut self, now: MonoTime) -> bool {
+    pub(super) fn cancel_if_timed_out(&mut self, now: MonoTime) -> bool {
         self.deadline.take_if(|deadline| *deadline <= now).is_some()
     }
 
@@ -65,15 +65,15 @@ impl CoordinatorConnection {
 
     /// Marks the request in flight as delivered; returns false if `request_id` is a duplicate or is no longer awaited.
     pub(super) fn admit_request(&mut self, request_id: u64) -> bool {
-        self.awaits(request_id) && !std::mem::replace(&mut self.delivered, true)
+        self.is_awaiting(request_id) && !std::mem::replace(&mut self.delivered, true)
     }
 
     /// Completes the request in flight; returns false if the response is a duplicate or arrives too late.
     pub(super) fn admit_response(&mut self, request_id: u64) -> bool {
-        self.awaits(request_id) && self.deadline.take().is_some()
+        self.is_awaiting(request_id) && self.deadline.take().is_some()
     }
 
-    fn awaits(&self, request_id: u64) -> bool {
+    fn is_awaiting(&self, request_id: u64) -> bool {
         self.deadline.is_some() && request_id == self.last_request_id
     }
 }

@@ -72,7 +72,7 @@ impl<M: SimCoordinator> Coordinator<M> {
             next = replay(&mut machine, next, bytes).expect("the log holds valid batches");
         }
         let mut driver = Driver::new(M::create(settings), epoch);
-        driver.replayed(machine, end);
+        driver.on_replayed(machine, end);
         Self { driver, partition, admission: Admission::default(), scheduled_deadline: None }
     }
 

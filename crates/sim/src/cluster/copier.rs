@@ -96,12 +96,12 @@ impl Copier {
     }
 
     /// The attempt id that tags the current transaction's records, if the transaction is about to be committed.
-    pub(super) fn committing_attempt(&self) -> Option<u64> {
+    pub(super) fn committing_attempt_id(&self) -> Option<u64> {
         let is_committing = matches!(self.stage, Stage::EndTxn { outcome: Outcome::Commit, .. });
-        is_committing.then(|| self.attempt())
+        is_committing.then(|| self.attempt_id())
     }
 
-    fn attempt(&self) -> u64 {
+    fn attempt_id(&self) -> u64 {
         (self.client as u64) << 32 | self.attempts
     }
 
@@ -128,7 +128,7 @@ impl Copier {
             let numbers = *next..*next + 1 + random.below(MAX_NUMBERS_PER_TRANSACTION);
             *next = numbers.end;
             self.attempts += 1;
-            let attempt = self.attempt();
+            let attempt = self.attempt_id();
             self.stage = match self.build_batches(attempt, numbers.clone(), image) {
                 Some(batches) => Stage::Produce { next: numbers.end, batches },
                 None => Stage::FetchPosition,
@@ -297,7 +297,7 @@ impl Copier {
             .map(|(part, _)| *part);
         let Some(part) = part else { return };
         self.in_flight.remove(&part);
-        match self.transition(part, response) {
+        match self.transition_for_response(part, response) {
             Transition::Stay => {}
             Transition::Advance(stage) => {
                 self.stage = stage;
@@ -312,7 +312,7 @@ impl Copier {
         }
     }
 
-    fn transition(&mut self, part: usize, response: CopierResponse) -> Transition {
+    fn transition_for_response(&mut self, part: usize, response: CopierResponse) -> Transition {
         match (&mut self.stage, response) {
             (
                 Stage::InitProducerId,

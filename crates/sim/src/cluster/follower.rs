@@ -32,7 +32,7 @@ impl Process {
     pub(super) fn follow(&mut self, id: Partition, leader: Option<NodeId>) -> Option<NodeId> {
         for (node, fetcher) in &mut self.fetchers {
             if Some(*node) != leader {
-                fetcher.core.leave(id);
+                fetcher.core.stop_following(id);
             }
         }
         let fetcher = self.fetchers.entry(leader?).or_default();
@@ -73,7 +73,8 @@ impl Broker {
         fetcher.last_fetch_id += 1;
         let fetch_id = fetcher.last_fetch_id;
         fetcher.in_flight = Some(fetch_id);
-        let positions = plan.fetch.iter().filter_map(|id| Some((*id, fetcher.core.sent(*id)?)));
+        let positions =
+            plan.fetch.iter().filter_map(|id| Some((*id, fetcher.core.last_sent_position(*id)?)));
         let positions = positions.collect();
         let (node, epoch) = (self.node, *epoch);
         let request =
@@ -123,12 +124,12 @@ impl Broker {
         for (id, sent, response) in responses {
             let Some(replica) = replicas.get_mut(&id) else { continue };
             match replica.apply_fetch_response(&sent, response.clone(), now.wall) {
-                FetchOutcome::Unchanged | FetchOutcome::Stale => fetcher.core.succeeded(id),
+                FetchOutcome::Unchanged | FetchOutcome::Stale => fetcher.core.record_success(id),
                 FetchOutcome::Appended => {
-                    fetcher.core.succeeded(id);
+                    fetcher.core.record_success(id);
                     fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
                 }
-                FetchOutcome::Failed => fetcher.core.failed(id, now.mono, BACKOFF),
+                FetchOutcome::Failed => fetcher.core.record_failure(id, now.mono, BACKOFF),
                 FetchOutcome::Truncate(truncation) => {
                     replica.begin_truncation();
                     truncations.push((id, sent, truncation, None));

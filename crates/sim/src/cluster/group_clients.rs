@@ -11,21 +11,21 @@ use ottla_types::{MonoTime, Offset};
 use super::broker::Broker;
 use super::clients::DATA_TOPIC;
 use super::connection::CoordinatorConnection;
-use super::share::{Lifetime, ShareConsumer, ShareFetchResponse};
+use super::share::{GroupLifetime, ShareConsumer, ShareFetchResponse};
 use super::streams::{self, StreamsMember};
 use super::{Cluster, Step, StepOutput};
 use crate::event::{Event, Partition};
 use crate::group_event::{ShareEvent, StreamsEvent};
-use crate::world::{Action, Violation, World};
+use crate::world::{ScheduledAction, Violation, World};
 
 /// The network address of the first share or streams client; brokers and other clients have lower addresses.
 pub(super) const FIRST_ADDRESS: usize = 100;
-const SHARE_CONSUMERS: [Lifetime; 5] = [
-    Lifetime::Permanent,
-    Lifetime::Permanent,
-    Lifetime::Permanent,
-    Lifetime::Temporary,
-    Lifetime::Temporary,
+const SHARE_CONSUMERS: [GroupLifetime; 5] = [
+    GroupLifetime::Permanent,
+    GroupLifetime::Permanent,
+    GroupLifetime::Permanent,
+    GroupLifetime::Temporary,
+    GroupLifetime::Temporary,
 ];
 /// The index of the process that runs each stream thread.
 const STREAM_THREAD_PROCESSES: [usize; 5] = [0, 1, 1, 2, 2];
@@ -43,7 +43,7 @@ pub(super) struct ClientContext<'a> {
 
 impl ClientContext<'_> {
     /// Returns true with probability `1 / one_in` until the faults stop, and false afterwards.
-    pub(super) fn fault_once_in(&mut self, one_in: u64) -> bool {
+    pub(super) fn should_inject_fault(&mut self, one_in: u64) -> bool {
         self.has_faults && self.random.once_in(one_in)
     }
 }
@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     fn final_events(&self, targets: Vec<(Partition, Offset)>, time: MonoTime) -> Vec<Event> {
-        let group = Lifetime::Permanent.group_at(time);
+        let group = GroupLifetime::Permanent.group_at(time);
         let shares = targets.into_iter().map(|(Partition(topic, partition), offset)| {
             let key = ShareKey { group: (*group).into(), topic, partition };
             Event::Share { key, time, event: ShareEvent::RunEnded(offset) }
@@ -167,7 +167,7 @@ impl World {
         let count = self.cluster.as_ref().map_or(0, |it| it.group_clients.clients.len());
         for address in FIRST_ADDRESS..FIRST_ADDRESS + count {
             let wait = self.random.below(2_000_000_000);
-            self.schedule(wait, Action::Cluster(Step::GroupClient { address }));
+            self.schedule(wait, ScheduledAction::Cluster(Step::GroupClient { address }));
         }
     }
 

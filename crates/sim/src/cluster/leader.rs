@@ -117,8 +117,11 @@ impl Broker {
             let response = match process.replicas.get_mut(id) {
                 None => PartitionResponse::Rejected,
                 Some(replica) => {
-                    let (response, needs_isr_change) =
-                        replica.serve(position, is_first_read.then_some(&follower_state), now.mono);
+                    let (response, needs_isr_change) = replica.serve_follower_fetch(
+                        position,
+                        is_first_read.then_some(&follower_state),
+                        now.mono,
+                    );
                     if needs_isr_change {
                         process.pending_isr_changes.insert(*id);
                     }

@@ -19,7 +19,7 @@ impl Cluster {
                 *end = replica.high_watermark().max(*end);
             }
         }
-        self.recovery_start_copy_positions = self.clients.copy_positions();
+        self.recovery_start_copy_positions = self.clients.committed_copier_positions();
     }
 
     /// Describes a transaction or copier that has made no progress in the recovery phase, if there is one.
@@ -37,7 +37,7 @@ impl Cluster {
                 }
             }
         }
-        let copied = self.clients.copy_positions();
+        let copied = self.clients.committed_copier_positions();
         let is_stalled = self.settings.has_transactions
             && copied.iter().zip(&self.recovery_start_copy_positions).any(|(a, b)| a <= b);
         is_stalled.then(|| {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::storage::SimStorage;
-use ottla_log::{Admission, AppendError, AppendOrigin, Expiry, FlushJob, PartitionLog};
+use ottla_log::{
+    Admission, AppendError, AppendOrigin, FlushJob, PartitionLog, PendingSegmentDeletion,
+};
 use ottla_record::{Batch, Batches};
 use ottla_replica::{
     Changes, Durability, EpochEnd, FollowError, FollowerFetch, IsrRequest, IsrResponse,
@@ -61,11 +63,11 @@ pub(crate) struct NewBatch {
     pub(crate) admission: Admission,
 }
 
-type Core = ottla_replica::Replica<SimStorage>;
+type RealReplica = ottla_replica::Replica<SimStorage>;
 
 /// A simulated replica. It dereferences to the real one, whose own methods record no events.
 pub(crate) struct Replica {
-    core: Core,
+    core: RealReplica,
     /// The sync in progress.
     pub(crate) sync: Option<FlushJob<SimStorage>>,
     pub(crate) delayed_produces: Vec<DelayedProduce>,
@@ -74,15 +76,15 @@ pub(crate) struct Replica {
 }
 
 impl Deref for Replica {
-    type Target = Core;
+    type Target = RealReplica;
 
-    fn deref(&self) -> &Core {
+    fn deref(&self) -> &RealReplica {
         &self.core
     }
 }
 
 impl DerefMut for Replica {
-    fn deref_mut(&mut self) -> &mut Core {
+    fn deref_mut(&mut self) -> &mut RealReplica {
         &mut self.core
     }
 }
@@ -95,7 +97,7 @@ impl Replica {
         checkpoint: Offset,
         now: MonoTime,
     ) -> Self {
-        let core = Core::new(log, replication, settings, Some(checkpoint), now);
+        let core = RealReplica::new(log, replication, settings, Some(checkpoint), now);
         let mut replica =
             Self { core, sync: None, delayed_produces: Vec::new(), broker_events: Vec::new() };
         let (start, end) = (replica.log().log_start_offset(), replica.log().end_offset());
@@ -176,7 +178,7 @@ impl Replica {
         }
         let config = Arc::clone(self.log().config());
         let prepared = config.prepare(records, origin, now).expect("the batch is valid");
-        let appended = self.core.append(&[prepared.admitted(admission)], now);
+        let appended = self.core.append(&[prepared.with_admission(admission)], now);
         let (mut results, changes) = appended.ok_or(ErrorCode::NotLeaderOrFollower)?;
         let info = results
             .pop()
@@ -203,7 +205,7 @@ impl Replica {
 
     /// Serves a follower's fetch; the flag is true if an ISR change must be requested. `follower_state` is `None` when
     /// a delayed fetch is read again, because the follower's position was recorded when the fetch arrived.
-    pub(crate) fn serve(
+    pub(crate) fn serve_follower_fetch(
         &mut self,
         position: &Position,
         follower_state: Option<&FollowerFetch>,
@@ -305,12 +307,12 @@ impl Replica {
     }
 
     /// Finds the segments that contain only deleted records.
-    pub(crate) fn find_expired(&mut self, now: WallTime) -> Option<Expiry> {
+    pub(crate) fn find_expired(&mut self, now: WallTime) -> Option<PendingSegmentDeletion> {
         let committed = self.high_watermark();
         self.log_mut().expire(now, committed).expect("the simulated disk does not fail")
     }
 
-    pub(crate) fn delete_expired(&mut self, expiry: Expiry) {
+    pub(crate) fn delete_expired(&mut self, expiry: PendingSegmentDeletion) {
         let expired = self.log_mut().delete_expired(expiry);
         if let Some(files) = expired.expect("the simulated disk does not fail") {
             files.remove().expect("the simulated disk does not fail");
@@ -359,7 +361,7 @@ impl Replica {
 
     /// Handles a broker that was fenced or removed.
     pub(crate) fn handle_broker_gone(&mut self, node: NodeId) {
-        let changes = self.core.broker_left(node);
+        let changes = self.core.on_broker_inactive(node);
         self.record_changes(&changes);
     }
 

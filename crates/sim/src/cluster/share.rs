@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ottla_group::{GroupId, GroupShard, ShareStatePartitions};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_metadata::{ClusterImage, ImageDelta};
-use ottla_share::{Group, Member, ShareError, ShareKey, ShareShard, StateRequest, Stored};
+use ottla_share::{Group, Member, PersistedState, ShareError, ShareKey, ShareShard, StateRequest};
 use ottla_types::{ErrorCode, MonoTime, NodeId, Now};
 
 use super::broker::Broker;
@@ -28,7 +28,7 @@ use super::replica::{NewBatch, Replica};
 use super::{ClusterSettings, GroupSettings, Message, Step, StepOutput};
 use crate::event::{Event, Partition};
 use crate::group_event::ShareEvent;
-pub(super) use consumer::{Lifetime, ShareConsumer};
+pub(super) use consumer::{GroupLifetime, ShareConsumer};
 pub(super) use coordinator::SHARE_STATE_TOPIC;
 pub(super) use dead_letters::DEAD_LETTER_TOPIC;
 use fetch::{DelayedResponse, FetchRequest, FetchResponse, Session};
@@ -45,7 +45,7 @@ pub(crate) enum ShareMessage {
     /// A request to the share coordinator.
     StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: StateRequest },
     /// The share coordinator's response.
-    StateResponse { request_id: u64, result: Result<Stored, ShareError> },
+    StateResponse { request_id: u64, result: Result<PersistedState, ShareError> },
     /// A produce request to the dead-letter topic, with acks=all.
     DeadLetters { from: usize, request_id: u64, partition: Partition, records: Bytes },
 }
@@ -160,7 +160,7 @@ impl ShareBroker {
 
 impl Broker {
     /// Runs `action` if this broker is running and has share groups.
-    fn with_shares(
+    fn with_share_broker(
         &mut self,
         now: Now,
         out: &mut StepOutput,
@@ -216,7 +216,7 @@ impl Broker {
                 let batch = NewBatch { records, origin, admission };
                 self.append_and_respond((from, request_id), partition, batch, now, out);
             }
-            message => self.with_shares(now, out, |shares, cx| shares.handle(message, cx)),
+            message => self.with_share_broker(now, out, |shares, cx| shares.handle(message, cx)),
         }
         self.process_outputs(now, out);
     }
@@ -231,7 +231,7 @@ impl Broker {
     ) {
         // After an error, the write is retried when it times out.
         if result.is_ok() {
-            self.with_shares(now, out, |shares, cx| {
+            self.with_share_broker(now, out, |shares, cx| {
                 shares.leaders.values_mut().for_each(|it| it.complete_dead_letters(request_id, cx));
             });
         }
@@ -245,16 +245,16 @@ impl Broker {
         now: Now,
         out: &mut StepOutput,
     ) {
-        self.with_shares(now, out, |shares, _| {
+        self.with_share_broker(now, out, |shares, _| {
             shares.initializers.push(Initializer::new(group, work, now.mono));
         });
         self.process_outputs(now, out);
     }
 
     /// Does all share group work that is due, and schedules a step for the next deadline.
-    pub(super) fn drive_shares(&mut self, now: Now, out: &mut StepOutput) {
+    pub(super) fn drive_share_groups(&mut self, now: Now, out: &mut StepOutput) {
         let (node_index, generation) = (self.node_index, self.generation);
-        self.with_shares(now, out, |shares, cx| {
+        self.with_share_broker(now, out, |shares, cx| {
             let coordinator_deadline = shares.drive_coordinator(cx);
             shares.scheduled_deadline.take_if(|scheduled_deadline| *scheduled_deadline <= now.mono);
             let next = shares

@@ -6,8 +6,8 @@ use ottla_group::{EndTransaction, Request as GroupRequest, TransactionProducer, 
 use ottla_log::{Admission, AppendOrigin, TransactionGuard, TransactionalWrite};
 use ottla_record::TransactionMarker;
 use ottla_txn::{
-    Markers, Outcome, Partitions, ProducerIdAndEpoch, Request, Response, TransactionVersion,
-    TransactionalId, TxnError,
+    AddPartitionsToTxn, Markers, Outcome, ProducerIdAndEpoch, Request, Response,
+    TransactionVersion, TransactionalId, TxnError,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Now, Offset, Sequence};
 
@@ -67,7 +67,7 @@ impl Broker {
             }
         };
         let Some(coordinator) = leader_of(&process.image, TRANSACTION_STATE_TOPIC) else { return };
-        let request = Box::new(Request::AddPartitions(Partitions {
+        let request = Box::new(Request::AddPartitions(AddPartitionsToTxn {
             id: write.transactional_id.clone(),
             producer: write.producer,
             partitions: [replica.log().topic_partition().clone()].into(),

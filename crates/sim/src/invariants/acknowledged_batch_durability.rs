@@ -62,19 +62,25 @@ impl Invariant for AcknowledgedBatchDurability {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{appended, batch, disk, feed, started};
+    use super::super::testing::{appended_event, batch, disk, first_violation, started_event};
     use super::*;
 
     #[test]
     fn detects_leader_without_acknowledged_batch() {
-        let check = |events: &[Event]| feed(AcknowledgedBatchDurability::default(), events);
+        let check =
+            |events: &[Event]| first_violation(AcknowledgedBatchDurability::default(), events);
         let acknowledged = Event::Acknowledged { batch: batch(0, 2, 1) };
         let elected = Event::BecameLeader { disk: disk(2), epoch: 2, end: 2 };
-        assert!(check(&[started(2, &[]), acknowledged.clone(), elected.clone()]).is_some());
-        let other = appended(2, batch(0, 2, 9));
-        assert!(check(&[started(2, &[]), acknowledged.clone(), other, elected.clone()]).is_some());
-        let same = appended(2, batch(0, 2, 1));
-        assert_eq!(check(&[started(2, &[]), acknowledged.clone(), same, elected.clone()]), None);
+        assert!(check(&[started_event(2, &[]), acknowledged.clone(), elected.clone()]).is_some());
+        let other = appended_event(2, batch(0, 2, 9));
+        assert!(
+            check(&[started_event(2, &[]), acknowledged.clone(), other, elected.clone()]).is_some()
+        );
+        let same = appended_event(2, batch(0, 2, 1));
+        assert_eq!(
+            check(&[started_event(2, &[]), acknowledged.clone(), same, elected.clone()]),
+            None
+        );
         let installed = Event::Installed { disk: disk(2), end: 2, state: 0 };
         assert_eq!(check(&[acknowledged, installed, elected]), None);
     }

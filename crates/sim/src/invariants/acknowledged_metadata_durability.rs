@@ -131,7 +131,7 @@ mod tests {
     use std::slice;
     use std::sync::Arc;
 
-    use super::super::testing::{disk, feed};
+    use super::super::testing::{disk, first_violation};
     use super::*;
 
     const A: Uuid = Uuid([7; 16]);
@@ -144,7 +144,7 @@ mod tests {
         let events: Vec<_> = machine_events
             .map(|machine_events| Event::Machine { disk: disk(1), machine_event: machine_events })
             .collect();
-        feed(AcknowledgedMetadataDurability::default(), &events).is_none()
+        first_violation(AcknowledgedMetadataDurability::default(), &events).is_none()
     }
 
     #[test]

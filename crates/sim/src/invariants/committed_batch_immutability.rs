@@ -20,7 +20,11 @@ pub struct CommittedBatchImmutability {
 }
 
 impl CommittedBatchImmutability {
-    fn compare(&mut self, partition: Partition, batch: &BatchId) -> Result<(), String> {
+    fn check_or_record_batch(
+        &mut self,
+        partition: Partition,
+        batch: &BatchId,
+    ) -> Result<(), String> {
         if self.deleted.get(&partition).is_some_and(|deleted| batch.end <= *deleted) {
             return Ok(());
         }
@@ -63,13 +67,13 @@ impl Invariant for CommittedBatchImmutability {
                     log.batches[first..].iter().take_while(|batch| batch.end <= *to);
                 let newly_committed: Vec<BatchId> = newly_committed.copied().collect();
                 for batch in &newly_committed {
-                    self.compare(partition, batch)
+                    self.check_or_record_batch(partition, batch)
                         .map_err(|problem| format!("{problem} (on broker {node})"))?;
                 }
             }
             BrokerEvent::Read(batches) => {
                 for batch in batches {
-                    self.compare(partition, batch)
+                    self.check_or_record_batch(partition, batch)
                         .map_err(|problem| format!("{problem} (read from broker {node})"))?;
                 }
             }
@@ -81,15 +85,17 @@ impl Invariant for CommittedBatchImmutability {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, replica};
+    use super::super::testing::{batch, first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_replaced_committed_batch() {
-        let check = |events: &[Event]| feed(CommittedBatchImmutability::default(), events);
-        let written = |node, epoch| replica(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
+        let check =
+            |events: &[Event]| first_violation(CommittedBatchImmutability::default(), events);
+        let written =
+            |node, epoch| replica_event(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
         let committed = |node| {
-            replica(
+            replica_event(
                 node,
                 BrokerEvent::Committed { to: 2, leader_epoch: None, requires_sync: false },
             )
@@ -98,8 +104,8 @@ mod tests {
         let with = |more: &[Event]| check(&[&first, more].concat());
         assert!(with(&[written(2, 2), committed(2)]).is_some());
         assert_eq!(with(&[written(2, 1), committed(2)]), None);
-        assert!(with(&[replica(2, BrokerEvent::Read(vec![batch(0, 2, 3)]))]).is_some());
-        assert!(with(&[replica(2, BrokerEvent::Read(vec![batch(1, 2, 1)]))]).is_some());
+        assert!(with(&[replica_event(2, BrokerEvent::Read(vec![batch(0, 2, 3)]))]).is_some());
+        assert!(with(&[replica_event(2, BrokerEvent::Read(vec![batch(1, 2, 1)]))]).is_some());
         // Uncommitted batches may be lost.
         assert_eq!(check(&[written(1, 1), written(2, 2), committed(2)]), None);
     }

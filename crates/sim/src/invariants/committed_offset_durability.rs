@@ -46,15 +46,16 @@ impl Invariant for CommittedOffsetDurability {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_fetch_below_committed_offset() {
-        let check = |events: &[Event]| feed(CommittedOffsetDurability::default(), events);
+        let check =
+            |events: &[Event]| first_violation(CommittedOffsetDurability::default(), events);
         let committed = |offset| {
             let (partition_index, client, epoch, leader_epoch) = (0, 1, 1, 3);
-            replica(
+            replica_event(
                 1,
                 BrokerEvent::OffsetCommitted {
                     partition_index,
@@ -66,7 +67,10 @@ mod tests {
             )
         };
         let fetched = |offset, leader_epoch| {
-            replica(2, BrokerEvent::OffsetFetched { partition_index: 0, offset, leader_epoch })
+            replica_event(
+                2,
+                BrokerEvent::OffsetFetched { partition_index: 0, offset, leader_epoch },
+            )
         };
         assert!(check(&[committed(5), fetched(4, 4)]).is_some());
         assert_eq!(check(&[committed(5), fetched(4, 2), fetched(5, 4), committed(6)]), None);

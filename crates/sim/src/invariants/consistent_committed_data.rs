@@ -46,16 +46,16 @@ impl Invariant for ConsistentCommittedData {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{appended, batch, feed, started};
+    use super::super::testing::{appended_event, batch, first_violation, started_event};
     use super::*;
 
     #[test]
     fn detects_conflicting_committed_batches() {
-        let check = |events: &[Event]| feed(ConsistentCommittedData::default(), events);
-        let (one, other) = (appended(1, batch(0, 2, 1)), appended(2, batch(0, 2, 2)));
+        let check = |events: &[Event]| first_violation(ConsistentCommittedData::default(), events);
+        let (one, other) = (appended_event(1, batch(0, 2, 1)), appended_event(2, batch(0, 2, 2)));
         assert!(check(&[one.clone(), other]).is_some());
-        assert!(check(&[one.clone(), appended(2, batch(1, 2, 1))]).is_some());
-        assert!(check(&[one.clone(), started(2, &[batch(0, 1, 1)])]).is_some());
-        assert_eq!(check(&[one, started(1, &[batch(0, 2, 1)])]), None);
+        assert!(check(&[one.clone(), appended_event(2, batch(1, 2, 1))]).is_some());
+        assert!(check(&[one.clone(), started_event(2, &[batch(0, 1, 1)])]).is_some());
+        assert_eq!(check(&[one, started_event(1, &[batch(0, 2, 1)])]), None);
     }
 }

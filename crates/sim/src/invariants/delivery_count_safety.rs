@@ -69,16 +69,16 @@ impl Invariant for DeliveryCountSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::acquired;
-    use super::super::testing::feed;
+    use super::super::group_fixtures::acquired_event;
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_count_that_exceeds_the_limit_stalls_jumps_or_falls() {
         let check = |deliveries: &[(u32, u16)]| {
             let events =
-                deliveries.iter().map(|(epoch, count)| acquired(*epoch, "a", 0..2, *count));
-            feed(DeliveryCountSafety::new(3), &Vec::from_iter(events))
+                deliveries.iter().map(|(epoch, count)| acquired_event(*epoch, "a", 0..2, *count));
+            first_violation(DeliveryCountSafety::new(3), &Vec::from_iter(events))
         };
         assert_eq!(check(&[(1, 1), (2, 1), (2, 2), (1, 1), (3, 3)]), None);
         assert!(check(&[(1, 1), (1, 2), (1, 3), (1, 4)]).is_some());

@@ -51,7 +51,7 @@ impl Invariant for ExactlyOnceCopy {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
     use crate::event::{CopiedRecord, TxnBatch};
 
@@ -69,7 +69,7 @@ mod tests {
                 high_watermark: 9,
                 batches,
             };
-            feed(ExactlyOnceCopy::default(), &[replica(1, broker_event)])
+            first_violation(ExactlyOnceCopy::default(), &[replica_event(1, broker_event)])
         };
         assert_eq!(read(&[(0, true), (1, false), (1, true), (2, true)]), None);
         assert!(read(&[(0, true), (2, true)]).is_some());

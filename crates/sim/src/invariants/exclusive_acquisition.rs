@@ -78,32 +78,41 @@ impl Invariant for ExclusiveAcquisition {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::{acknowledged, acquired, at_second, leader, start_offset};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{
+        acknowledged_event, acquired_event, at_second, leader_event, start_offset_event,
+    };
+    use super::super::testing::first_violation;
     use super::*;
 
     /// Member `a` acquires offsets 0 to 4 for ten seconds; then the events follow.
     fn check(events: &[Event]) -> Option<String> {
-        let events = [&[acquired(1, "a", 0..5, 1)], events].concat();
-        feed(ExclusiveAcquisition::new(Duration::from_secs(10)), &events)
+        let events = [&[acquired_event(1, "a", 0..5, 1)], events].concat();
+        first_violation(ExclusiveAcquisition::new(Duration::from_secs(10)), &events)
     }
 
     #[test]
     fn detects_acquisition_of_locked_record() {
-        let again = |second| at_second(second, acquired(1, "b", 4..6, 2));
+        let again = |second| at_second(second, acquired_event(1, "b", 4..6, 2));
         assert!(check(&[again(9)]).is_some());
         assert!(
-            check(&[at_second(5, acknowledged(1, "a", 0..5, Ack::Renew)), again(14)]).is_some()
+            check(&[at_second(5, acknowledged_event(1, "a", 0..5, Ack::Renew)), again(14)])
+                .is_some()
         );
         assert_eq!(check(&[again(10)]), None);
-        assert_eq!(check(&[acknowledged(1, "a", 4..5, Ack::Release), again(1)]), None);
-        assert_eq!(check(&[leader(1, LeaderEvent::SessionClosed("a".into())), again(1)]), None);
-        assert_eq!(check(&[acquired(2, "b", 0..5, 1)]), None);
+        assert_eq!(check(&[acknowledged_event(1, "a", 4..5, Ack::Release), again(1)]), None);
+        assert_eq!(
+            check(&[leader_event(1, LeaderEvent::SessionClosed("a".into())), again(1)]),
+            None
+        );
+        assert_eq!(check(&[acquired_event(2, "b", 0..5, 1)]), None);
     }
 
     #[test]
     fn detects_acknowledgement_by_another_member() {
-        assert!(check(&[acknowledged(1, "b", 0..1, Ack::Accept)]).is_some());
-        assert_eq!(check(&[start_offset(1, 1), acknowledged(1, "b", 0..1, Ack::Accept)]), None);
+        assert!(check(&[acknowledged_event(1, "b", 0..1, Ack::Accept)]).is_some());
+        assert_eq!(
+            check(&[start_offset_event(1, 1), acknowledged_event(1, "b", 0..1, Ack::Accept)]),
+            None
+        );
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn offsets(range: Range<u64>) -> Range<Offset> {
 }
 
 /// An event of the only share-partition, at time zero.
-pub(super) fn share(event: ShareEvent) -> Event {
+pub(super) fn share_event(event: ShareEvent) -> Event {
     let (topic, partition) = (TopicId::default(), PartitionIndex(0));
     Event::Share {
         key: ShareKey { group: "g".into(), topic, partition },
@@ -30,21 +30,29 @@ pub(super) fn at_second(second: u64, mut event: Event) -> Event {
     event
 }
 
-pub(super) fn leader(epoch: u32, event: LeaderEvent) -> Event {
-    share(ShareEvent::Leader(LeaderEpoch(epoch), event))
+pub(super) fn leader_event(epoch: u32, event: LeaderEvent) -> Event {
+    share_event(ShareEvent::Leader(LeaderEpoch(epoch), event))
 }
 
-pub(super) fn start_offset(epoch: u32, offset: u64) -> Event {
-    leader(epoch, LeaderEvent::StartOffset(Offset(offset)))
+pub(super) fn start_offset_event(epoch: u32, offset: u64) -> Event {
+    leader_event(epoch, LeaderEvent::StartOffset(Offset(offset)))
 }
 
-pub(super) fn acquired(epoch: u32, member: &str, range: Range<u64>, delivery_count: u16) -> Event {
+pub(super) fn acquired_event(
+    epoch: u32,
+    member: &str,
+    range: Range<u64>,
+    delivery_count: u16,
+) -> Event {
     let (member, offsets) = (member.into(), offsets(range));
-    leader(epoch, LeaderEvent::Acquired { member, offsets, delivery_count })
+    leader_event(epoch, LeaderEvent::Acquired { member, offsets, delivery_count })
 }
 
-pub(super) fn acknowledged(epoch: u32, member: &str, range: Range<u64>, ack: Ack) -> Event {
-    leader(epoch, LeaderEvent::Acknowledged { member: member.into(), offsets: offsets(range), ack })
+pub(super) fn acknowledged_event(epoch: u32, member: &str, range: Range<u64>, ack: Ack) -> Event {
+    leader_event(
+        epoch,
+        LeaderEvent::Acknowledged { member: member.into(), offsets: offsets(range), ack },
+    )
 }
 
 pub(super) fn task(partition: i32) -> Task {
@@ -55,13 +63,17 @@ fn tasks(all: &[(TaskRole, i32)]) -> Tasks {
     all.iter().map(|(role, partition)| (*role, task(*partition))).collect()
 }
 
-pub(super) fn owner(member: &str, process: usize, owned: &[(TaskRole, i32)]) -> TaskOwner {
+pub(super) fn task_owner(member: &str, process: usize, owned: &[(TaskRole, i32)]) -> TaskOwner {
     TaskOwner { member: member.into(), process, tasks: tasks(owned) }
 }
 
 /// A heartbeat that lists no tasks, and its response from the coordinator of epoch 1.
-pub(super) fn assignment(member: &str, process: usize, assigned: &[(TaskRole, i32)]) -> Vec<Event> {
-    let sent = StreamsEvent::HeartbeatSent { owner: owner(member, process, &[]), request: 1 };
+pub(super) fn assignment_events(
+    member: &str,
+    process: usize,
+    assigned: &[(TaskRole, i32)],
+) -> Vec<Event> {
+    let sent = StreamsEvent::HeartbeatSent { owner: task_owner(member, process, &[]), request: 1 };
     let (member, tasks, coordinator_epoch) = (member.into(), tasks(assigned), LeaderEpoch(1));
     let response = StreamsEvent::Assigned { member, request: 1, tasks, coordinator_epoch };
     vec![Event::Streams(sent), Event::Streams(response)]

@@ -63,27 +63,30 @@ impl Invariant for HighWatermarkSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, metadata, replica};
+    use super::super::testing::{batch, first_violation, metadata_event, replica_event};
     use super::*;
 
     #[test]
     fn detects_high_watermark_that_regresses_or_passes_the_isr() {
-        let check = |events: &[Event]| feed(HighWatermarkSafety::default(), events);
+        let check = |events: &[Event]| first_violation(HighWatermarkSafety::default(), events);
         let written =
-            |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1), batch(2, 4, 1)]));
+            |node| replica_event(node, BrokerEvent::Appended(vec![batch(0, 2, 1), batch(2, 4, 1)]));
         let to = |to| {
-            replica(1, BrokerEvent::Committed { to, leader_epoch: Some(1), requires_sync: false })
+            replica_event(
+                1,
+                BrokerEvent::Committed { to, leader_epoch: Some(1), requires_sync: false },
+            )
         };
-        assert!(check(&[metadata(1, 1, &[1, 2]), written(1), to(2)]).is_some());
-        assert_eq!(check(&[metadata(1, 1, &[1, 2]), written(1), written(2), to(2)]), None);
-        assert_eq!(check(&[metadata(1, 1, &[1]), written(1), to(2)]), None);
+        assert!(check(&[metadata_event(1, 1, &[1, 2]), written(1), to(2)]).is_some());
+        assert_eq!(check(&[metadata_event(1, 1, &[1, 2]), written(1), written(2), to(2)]), None);
+        assert_eq!(check(&[metadata_event(1, 1, &[1]), written(1), to(2)]), None);
         assert!(check(&[written(1), to(4), to(2)]).is_some());
-        let durable_commit = replica(
+        let durable_commit = replica_event(
             1,
             BrokerEvent::Committed { to: 4, leader_epoch: Some(1), requires_sync: true },
         );
-        let synced = |node| replica(node, BrokerEvent::Synced { to: 4 });
-        let both = [metadata(1, 1, &[1, 2]), written(1), written(2), synced(1)];
+        let synced = |node| replica_event(node, BrokerEvent::Synced { to: 4 });
+        let both = [metadata_event(1, 1, &[1, 2]), written(1), written(2), synced(1)];
         let with = |more: &[Event]| check(&[&both, more].concat());
         assert!(with(std::slice::from_ref(&durable_commit)).is_some());
         assert_eq!(with(&[synced(2), durable_commit]), None);

@@ -41,20 +41,23 @@ impl Invariant for IsrCompleteness {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, metadata, replica};
+    use super::super::testing::{batch, first_violation, metadata_event, replica_event};
     use super::*;
 
     #[test]
     fn detects_lagging_replica_in_isr() {
-        let check = |events: &[Event]| feed(IsrCompleteness::default(), events);
-        let written = |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
-        let committed = replica(
+        let check = |events: &[Event]| first_violation(IsrCompleteness::default(), events);
+        let written = |node| replica_event(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
+        let committed = replica_event(
             1,
             BrokerEvent::Committed { to: 2, leader_epoch: Some(1), requires_sync: false },
         );
-        let first = [written(1), committed, metadata(1, 1, &[1])];
+        let first = [written(1), committed, metadata_event(1, 1, &[1])];
         let with = |more: &[Event]| check(&[&first, more].concat());
-        assert!(with(&[metadata(1, 1, &[1, 2])]).is_some());
-        assert_eq!(with(&[written(2), metadata(1, 1, &[1, 2]), metadata(2, 2, &[2])]), None);
+        assert!(with(&[metadata_event(1, 1, &[1, 2])]).is_some());
+        assert_eq!(
+            with(&[written(2), metadata_event(1, 1, &[1, 2]), metadata_event(2, 2, &[2])]),
+            None
+        );
     }
 }

@@ -48,14 +48,14 @@ impl Invariant for LastStableOffsetSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_last_stable_offset_that_regresses_or_exceeds_high_watermark() {
         let read = |last_stable_offset, high_watermark| {
             let batches = Vec::new();
-            replica(
+            replica_event(
                 1,
                 BrokerEvent::ReadCommitted {
                     reader: 1,
@@ -65,10 +65,10 @@ mod tests {
                 },
             )
         };
-        let check = |events: &[Event]| feed(LastStableOffsetSafety::default(), events);
+        let check = |events: &[Event]| first_violation(LastStableOffsetSafety::default(), events);
         assert!(check(&[read(5, 4)]).is_some());
         assert!(check(&[read(5, 6), read(4, 6)]).is_some());
-        let truncated = replica(1, BrokerEvent::Truncated { start: 0, end: 2 });
+        let truncated = replica_event(1, BrokerEvent::Truncated { start: 0, end: 2 });
         assert_eq!(check(&[read(4, 6), read(5, 6), truncated, read(2, 2)]), None);
     }
 }

@@ -69,18 +69,21 @@ impl Invariant for LeaderCompleteness {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, replica};
+    use super::super::testing::{batch, first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_new_leader_without_committed_records() {
-        let check = |events: &[Event]| feed(LeaderCompleteness::default(), events);
-        let written = |node, epoch| replica(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
+        let check = |events: &[Event]| first_violation(LeaderCompleteness::default(), events);
+        let written =
+            |node, epoch| replica_event(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
         let acknowledged =
             BrokerEvent::Acknowledged { batch: batch(0, 2, 1), min_isr: 2, requires_sync: false };
-        let first_election = replica(1, BrokerEvent::BecameLeader { epoch: 1 });
-        let (acknowledged, second_election) =
-            (replica(1, acknowledged), replica(2, BrokerEvent::BecameLeader { epoch: 2 }));
+        let first_election = replica_event(1, BrokerEvent::BecameLeader { epoch: 1 });
+        let (acknowledged, second_election) = (
+            replica_event(1, acknowledged),
+            replica_event(2, BrokerEvent::BecameLeader { epoch: 2 }),
+        );
         assert!(
             check(&[first_election, written(1, 1), acknowledged.clone(), second_election.clone()])
                 .is_some()
@@ -93,7 +96,7 @@ mod tests {
             check(&[written(1, 1), written(2, 1), acknowledged, second_election.clone()]),
             None
         );
-        let committed = replica(
+        let committed = replica_event(
             1,
             BrokerEvent::Committed { to: 2, leader_epoch: Some(1), requires_sync: false },
         );

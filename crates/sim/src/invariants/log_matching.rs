@@ -82,14 +82,15 @@ impl Invariant for LogMatching {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, replica};
+    use super::super::testing::{batch, first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_gaps_decreasing_epochs_and_diverging_logs() {
-        let check = |events: &[Event]| feed(LogMatching::default(), events);
-        let written =
-            |node, batches: &[BatchId]| replica(node, BrokerEvent::Appended(batches.to_vec()));
+        let check = |events: &[Event]| first_violation(LogMatching::default(), events);
+        let written = |node, batches: &[BatchId]| {
+            replica_event(node, BrokerEvent::Appended(batches.to_vec()))
+        };
         let (first, other, second) = (batch(0, 2, 1), batch(0, 2, 2), batch(2, 3, 3));
         let with_gap = written(1, &[first, batch(3, 4, 3)]);
         assert!(check(std::slice::from_ref(&with_gap)).is_some());
@@ -100,10 +101,10 @@ mod tests {
         let one = written(1, &[first, second]);
         assert!(check(&[one.clone(), written(2, &[other, second])]).is_some());
         assert_eq!(check(&[one.clone(), written(2, &[first, second])]), None);
-        let cut = replica(2, BrokerEvent::Truncated { start: 0, end: 0 });
+        let cut = replica_event(2, BrokerEvent::Truncated { start: 0, end: 0 });
         assert_eq!(check(&[one, written(2, &[other]), cut, written(2, &[first, second])]), None);
         assert_eq!(
-            check(&[replica(1, BrokerEvent::DeletionRequested { before: 3 }), with_gap]),
+            check(&[replica_event(1, BrokerEvent::DeletionRequested { before: 3 }), with_gap]),
             None
         );
     }

@@ -55,18 +55,18 @@ impl Invariant for LogStartOffsetBound {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_unrequested_deletion_and_decreasing_log_start() {
-        let check = |events: &[Event]| feed(LogStartOffsetBound::default(), events);
-        let requested = |before| replica(1, BrokerEvent::DeletionRequested { before });
-        let deleted = |start| replica(2, BrokerEvent::LogStartAdvanced { start });
+        let check = |events: &[Event]| first_violation(LogStartOffsetBound::default(), events);
+        let requested = |before| replica_event(1, BrokerEvent::DeletionRequested { before });
+        let deleted = |start| replica_event(2, BrokerEvent::LogStartAdvanced { start });
         assert!(check(&[requested(5), deleted(6)]).is_some());
         assert!(check(&[requested(5), deleted(5), deleted(4)]).is_some());
         let opened =
-            replica(2, BrokerEvent::Opened { start: 3, synced_to: 3, batches: Vec::new() });
+            replica_event(2, BrokerEvent::Opened { start: 3, synced_to: 3, batches: Vec::new() });
         assert_eq!(check(&[requested(5), deleted(5), opened, deleted(4)]), None);
     }
 }

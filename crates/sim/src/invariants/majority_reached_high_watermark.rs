@@ -66,14 +66,14 @@ impl Invariant for MajorityReachedHighWatermark {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, disk, feed};
+    use super::super::testing::{batch, disk, first_violation};
     use super::*;
 
-    fn stored(n: u32, batch: BatchId) -> Event {
+    fn stored_event(n: u32, batch: BatchId) -> Event {
         Event::Stored { disk: disk(n), batches: vec![batch], replaces_all: false }
     }
 
-    fn committed(batch: BatchId) -> Event {
+    fn committed_event(batch: BatchId) -> Event {
         let voters = vec![disk(1), disk(2), disk(3)];
         let voters = Some([voters.clone(), voters]);
         Event::Appended { disk: disk(1), batch, state: 0, voters }
@@ -82,17 +82,21 @@ mod tests {
     #[test]
     fn detects_commit_without_majority() {
         let (b, other) = (batch(0, 2, 2), batch(0, 2, 1));
-        let check = |events: &[Event]| feed(MajorityReachedHighWatermark::default(), events);
-        assert!(check(&[stored(1, b), committed(b)]).is_some());
-        assert!(check(&[stored(1, b), stored(2, other), committed(b)]).is_some());
-        let replaced = [stored(1, b), stored(2, b), stored(2, other), committed(b)];
+        let check =
+            |events: &[Event]| first_violation(MajorityReachedHighWatermark::default(), events);
+        assert!(check(&[stored_event(1, b), committed_event(b)]).is_some());
+        assert!(check(&[stored_event(1, b), stored_event(2, other), committed_event(b)]).is_some());
+        let replaced =
+            [stored_event(1, b), stored_event(2, b), stored_event(2, other), committed_event(b)];
         assert!(check(&replaced).is_some());
-        let outsider = [stored(1, b), stored(4, b), committed(b)];
+        let outsider = [stored_event(1, b), stored_event(4, b), committed_event(b)];
         assert!(check(&outsider).is_some());
         let cleared = Event::Stored { disk: disk(2), batches: Vec::new(), replaces_all: true };
-        assert!(check(&[stored(1, b), stored(2, b), cleared, committed(b)]).is_some());
-        assert_eq!(check(&[stored(2, b), stored(3, b), committed(b)]), None);
+        assert!(
+            check(&[stored_event(1, b), stored_event(2, b), cleared, committed_event(b)]).is_some()
+        );
+        assert_eq!(check(&[stored_event(2, b), stored_event(3, b), committed_event(b)]), None);
         let covered = Event::Installed { disk: disk(3), end: 2, state: 0 };
-        assert_eq!(check(&[stored(1, b), covered, committed(b)]), None);
+        assert_eq!(check(&[stored_event(1, b), covered, committed_event(b)]), None);
     }
 }

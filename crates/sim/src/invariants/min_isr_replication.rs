@@ -39,20 +39,21 @@ impl Invariant for MinIsrReplication {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{batch, feed, replica};
+    use super::super::testing::{batch, first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_under_replicated_acknowledgement() {
-        let check = |events: &[Event]| feed(MinIsrReplication::default(), events);
-        let written = |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
-        let synced = |node| replica(node, BrokerEvent::Synced { to: 2 });
+        let check = |events: &[Event]| first_violation(MinIsrReplication::default(), events);
+        let written = |node| replica_event(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
+        let synced = |node| replica_event(node, BrokerEvent::Synced { to: 2 });
         let acknowledged = |synced| BrokerEvent::Acknowledged {
             batch: batch(0, 2, 1),
             min_isr: 2,
             requires_sync: synced,
         };
-        let (lax, strict) = (replica(1, acknowledged(false)), replica(1, acknowledged(true)));
+        let (lax, strict) =
+            (replica_event(1, acknowledged(false)), replica_event(1, acknowledged(true)));
         assert!(check(&[written(1), lax.clone()]).is_some());
         assert_eq!(check(&[written(1), written(2), lax]), None);
         assert!(check(&[written(1), written(2), synced(1), strict.clone()]).is_some());

@@ -44,28 +44,42 @@ impl Invariant for MonotonicEpoch {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disk, feed, started};
+    use super::super::testing::{disk, first_violation, started_event};
     use super::*;
 
-    fn seen(epoch: u32) -> Event {
+    fn epoch_seen_event(epoch: u32) -> Event {
         Event::EpochSeen { disk: disk(1), epoch }
     }
 
-    fn stored(epoch: u32) -> Event {
+    fn epoch_stored_event(epoch: u32) -> Event {
         Event::EpochStored { disk: disk(1), epoch }
     }
 
     #[test]
     fn detects_decreasing_epoch() {
-        assert!(feed(MonotonicEpoch::default(), &[seen(3), seen(2)]).is_some());
-        assert!(feed(MonotonicEpoch::default(), &[stored(3), stored(2)]).is_some());
-        let lost = [stored(3), started(1, &[]), seen(2)];
-        assert!(feed(MonotonicEpoch::default(), &lost).is_some());
+        assert!(
+            first_violation(MonotonicEpoch::default(), &[epoch_seen_event(3), epoch_seen_event(2)])
+                .is_some()
+        );
+        assert!(
+            first_violation(
+                MonotonicEpoch::default(),
+                &[epoch_stored_event(3), epoch_stored_event(2)]
+            )
+            .is_some()
+        );
+        let lost = [epoch_stored_event(3), started_event(1, &[]), epoch_seen_event(2)];
+        assert!(first_violation(MonotonicEpoch::default(), &lost).is_some());
     }
 
     #[test]
     fn allows_losing_an_unpersisted_epoch_in_a_crash() {
-        let crash = [stored(1), seen(3), started(1, &[]), seen(2)];
-        assert_eq!(feed(MonotonicEpoch::default(), &crash), None);
+        let crash = [
+            epoch_stored_event(1),
+            epoch_seen_event(3),
+            started_event(1, &[]),
+            epoch_seen_event(2),
+        ];
+        assert_eq!(first_violation(MonotonicEpoch::default(), &crash), None);
     }
 }

@@ -62,15 +62,23 @@ impl Invariant for MonotonicHighWatermark {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{appended, batch, disk, feed, started};
+    use super::super::testing::{appended_event, batch, disk, first_violation, started_event};
     use super::*;
 
     #[test]
     fn detects_gaps_and_decreasing_high_watermark() {
-        let gap = [started(1, &[]), appended(1, batch(0, 2, 1)), appended(1, batch(3, 4, 1))];
-        assert!(feed(MonotonicHighWatermark::default(), &gap).is_some());
-        let duplicate = [started(1, &[]), appended(1, batch(0, 2, 1)), appended(1, batch(0, 2, 1))];
-        assert!(feed(MonotonicHighWatermark::default(), &duplicate).is_some());
+        let gap = [
+            started_event(1, &[]),
+            appended_event(1, batch(0, 2, 1)),
+            appended_event(1, batch(3, 4, 1)),
+        ];
+        assert!(first_violation(MonotonicHighWatermark::default(), &gap).is_some());
+        let duplicate = [
+            started_event(1, &[]),
+            appended_event(1, batch(0, 2, 1)),
+            appended_event(1, batch(0, 2, 1)),
+        ];
+        assert!(first_violation(MonotonicHighWatermark::default(), &duplicate).is_some());
         let served = Event::Appended {
             disk: disk(1),
             batch: batch(0, 5, 1),
@@ -78,20 +86,22 @@ mod tests {
             voters: Some([Vec::new(), Vec::new()]),
         };
         let lagging_leader = Event::BecameLeader { disk: disk(2), epoch: 2, end: 4 };
-        assert!(feed(MonotonicHighWatermark::default(), &[served, lagging_leader]).is_some());
+        assert!(
+            first_violation(MonotonicHighWatermark::default(), &[served, lagging_leader]).is_some()
+        );
         let older_snapshot = Event::Installed { disk: disk(1), end: 1, state: 0 };
-        let older_snapshot = [started(1, &[batch(0, 2, 1)]), older_snapshot];
-        assert!(feed(MonotonicHighWatermark::default(), &older_snapshot).is_some());
+        let older_snapshot = [started_event(1, &[batch(0, 2, 1)]), older_snapshot];
+        assert!(first_violation(MonotonicHighWatermark::default(), &older_snapshot).is_some());
     }
 
     #[test]
     fn allows_shorter_log_after_a_crash() {
         let crash = [
-            started(1, &[]),
-            appended(1, batch(0, 2, 1)),
-            started(1, &[]),
-            appended(1, batch(0, 2, 1)),
+            started_event(1, &[]),
+            appended_event(1, batch(0, 2, 1)),
+            started_event(1, &[]),
+            appended_event(1, batch(0, 2, 1)),
         ];
-        assert_eq!(feed(MonotonicHighWatermark::default(), &crash), None);
+        assert_eq!(first_violation(MonotonicHighWatermark::default(), &crash), None);
     }
 }

@@ -55,7 +55,7 @@ impl Invariant for MonotonicPartitionEpoch {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disk, feed, started};
+    use super::super::testing::{disk, first_violation, started_event};
     use super::*;
 
     #[test]
@@ -66,11 +66,12 @@ mod tests {
             Event::Machine { disk: disk(1), machine_event }
         };
         let check = |before, after| {
-            feed(MonotonicPartitionEpoch::default(), &[event(before), event(after)]).is_none()
+            first_violation(MonotonicPartitionEpoch::default(), &[event(before), event(after)])
+                .is_none()
         };
         assert!(check([1, 5], [1, 6]) && check([1, 5], [2, 6]) && check([1, 5], [1, 5]));
         assert!(!check([2, 5], [1, 6]) && !check([1, 5], [1, 4]) && !check([1, 5], [2, 5]));
-        let replayed = [event([2, 5]), started(1, &[]), event([1, 4])];
-        assert_eq!(feed(MonotonicPartitionEpoch::default(), &replayed), None);
+        let replayed = [event([2, 5]), started_event(1, &[]), event([1, 4])];
+        assert_eq!(first_violation(MonotonicPartitionEpoch::default(), &replayed), None);
     }
 }

@@ -34,17 +34,17 @@ impl Invariant for NoFencedBrokerInIsr {
 mod tests {
     use ottla_types::NodeId;
 
-    use super::super::testing::{feed, metadata};
+    use super::super::testing::{first_violation, metadata_event};
     use super::*;
 
     #[test]
     fn detects_fenced_broker_in_isr() {
         let check = |isr: &[u32], fenced: &[u32]| {
-            let mut event = metadata(1, 1, isr);
+            let mut event = metadata_event(1, 1, isr);
             if let Event::Metadata { inactive, .. } = &mut event {
                 *inactive = fenced.iter().copied().map(NodeId).collect();
             }
-            feed(NoFencedBrokerInIsr, &[event])
+            first_violation(NoFencedBrokerInIsr, &[event])
         };
         assert!(check(&[1, 2], &[2]).is_some());
         assert_eq!(check(&[1, 2], &[]), None);

@@ -66,15 +66,16 @@ impl Invariant for NoRedeliveryAfterAck {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::{acquired, leader, offsets};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{acquired_event, leader_event, offsets};
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_redelivery_by_the_same_or_a_later_leader() {
-        let check = |events: &[Event]| feed(NoRedeliveryAfterAck::default(), events);
-        let confirmed = |ack| leader(2, LeaderEvent::Confirmed { offsets: offsets(0..3), ack });
-        let delivered = |epoch| acquired(epoch, "a", 2..4, 1);
+        let check = |events: &[Event]| first_violation(NoRedeliveryAfterAck::default(), events);
+        let confirmed =
+            |ack| leader_event(2, LeaderEvent::Confirmed { offsets: offsets(0..3), ack });
+        let delivered = |epoch| acquired_event(epoch, "a", 2..4, 1);
         assert!(check(&[confirmed(Ack::Accept), delivered(2)]).is_some());
         assert!(check(&[confirmed(Ack::Reject), delivered(3)]).is_some());
         assert!(check(&[delivered(3), confirmed(Ack::Accept)]).is_some());

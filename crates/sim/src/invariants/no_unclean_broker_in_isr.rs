@@ -50,17 +50,17 @@ impl Invariant for NoUncleanBrokerInIsr {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, metadata};
+    use super::super::testing::{first_violation, metadata_event};
     use super::*;
 
     #[test]
     fn detects_unclean_broker_in_isr() {
-        let check = |events: &[Event]| feed(NoUncleanBrokerInIsr::default(), events);
+        let check = |events: &[Event]| first_violation(NoUncleanBrokerInIsr::default(), events);
         let registered = |clean| Event::Registered { node: 2, clean };
-        assert!(check(&[metadata(1, 1, &[1, 2]), registered(false)]).is_some());
-        assert_eq!(check(&[metadata(1, 1, &[1, 2]), registered(true)]), None);
+        assert!(check(&[metadata_event(1, 1, &[1, 2]), registered(false)]).is_some());
+        assert_eq!(check(&[metadata_event(1, 1, &[1, 2]), registered(true)]), None);
         assert_eq!(
-            check(&[metadata(1, 1, &[1, 2]), metadata(1, 2, &[1]), registered(false)]),
+            check(&[metadata_event(1, 1, &[1, 2]), metadata_event(1, 2, &[1]), registered(false)]),
             None
         );
     }

@@ -50,7 +50,7 @@ impl Invariant for ReadCommittedIsolation {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
     use crate::event::{CopiedRecord, TxnBatch};
 
@@ -59,7 +59,7 @@ mod tests {
         let read = |is_committed| {
             let records = vec![CopiedRecord { attempt: 7, input: 0, number: 0 }];
             let batches = vec![TxnBatch { base: 0, producer: 1, epoch: 0, is_committed, records }];
-            replica(
+            replica_event(
                 1,
                 BrokerEvent::ReadCommitted {
                     reader: 1,
@@ -69,7 +69,7 @@ mod tests {
                 },
             )
         };
-        let check = |events: &[Event]| feed(ReadCommittedIsolation::default(), events);
+        let check = |events: &[Event]| first_violation(ReadCommittedIsolation::default(), events);
         assert!(check(&[read(true)]).is_some());
         assert_eq!(check(&[read(false), Event::CommitRequested { attempt: 7 }, read(true)]), None);
     }

@@ -47,16 +47,16 @@ impl Invariant for ShareDeliveryLiveness {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::{share, start_offset};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{share_event, start_offset_event};
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_share_partition_that_is_stuck_or_never_loaded() {
-        let check = |events: &[Event]| feed(ShareDeliveryLiveness::default(), events);
-        let ended = || share(ShareEvent::RunEnded(Offset(5)));
-        assert_eq!(check(&[start_offset(1, 0), start_offset(2, 5), ended()]), None);
-        assert!(check(&[start_offset(1, 4), ended()]).is_some());
+        let check = |events: &[Event]| first_violation(ShareDeliveryLiveness::default(), events);
+        let ended = || share_event(ShareEvent::RunEnded(Offset(5)));
+        assert_eq!(check(&[start_offset_event(1, 0), start_offset_event(2, 5), ended()]), None);
+        assert!(check(&[start_offset_event(1, 4), ended()]).is_some());
         assert!(check(&[ended()]).is_some());
     }
 }

@@ -50,15 +50,15 @@ impl Invariant for ShareInitializationOrder {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::share;
-    use super::super::testing::feed;
+    use super::super::group_fixtures::share_event;
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_assignment_without_state_and_reset_after_assignment() {
-        let check = |events: &[Event]| feed(ShareInitializationOrder::default(), events);
-        let initialized = |epoch| share(ShareEvent::Initialized(StateEpoch(epoch)));
-        let assigned = || share(ShareEvent::Assigned);
+        let check = |events: &[Event]| first_violation(ShareInitializationOrder::default(), events);
+        let initialized = |epoch| share_event(ShareEvent::Initialized(StateEpoch(epoch)));
+        let assigned = || share_event(ShareEvent::Assigned);
         assert_eq!(check(&[initialized(2), initialized(3), assigned(), initialized(3)]), None);
         assert!(check(&[assigned()]).is_some());
         assert!(check(&[initialized(2), assigned(), initialized(3)]).is_some());

@@ -18,7 +18,7 @@ use crate::event::{BrokerEvent, Event, Partition};
 use crate::group_event::{LeaderEvent, ShareEvent};
 
 #[derive(Debug, Default)]
-struct Progress {
+struct SharePartitionProgress {
     /// The highest start offset so far.
     start: Option<u64>,
     finished: BTreeSet<u64>,
@@ -30,7 +30,7 @@ struct Progress {
 #[derive(Debug)]
 pub struct ShareStartOffsetSafety {
     rules: SharePartitionConfig,
-    share_partitions: BTreeMap<ShareKey, Progress>,
+    share_partitions: BTreeMap<ShareKey, SharePartitionProgress>,
     deleted_before: BTreeMap<Partition, u64>,
 }
 
@@ -115,32 +115,34 @@ impl Invariant for ShareStartOffsetSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::group_fixtures::{acknowledged, acquired, offsets, share, start_offset};
-    use super::super::testing::{feed, replica};
+    use super::super::group_fixtures::{
+        acknowledged_event, acquired_event, offsets, share_event, start_offset_event,
+    };
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     /// The start offset is 10 before the events, and 12 after them.
     fn check(dead_letters: bool, events: &[Event]) -> Option<String> {
         let mut rules = SharePartitionConfig::default();
         (rules.deliveries_max, rules.dead_letters) = (2, dead_letters);
-        let events = [&[start_offset(1, 10)], events, &[start_offset(2, 12)]].concat();
-        feed(ShareStartOffsetSafety::new(rules), &events)
+        let events = [&[start_offset_event(1, 10)], events, &[start_offset_event(2, 12)]].concat();
+        first_violation(ShareStartOffsetSafety::new(rules), &events)
     }
 
     #[test]
     fn detects_skipped_record() {
-        assert!(check(false, &[acknowledged(1, "a", 11..12, Ack::Accept)]).is_some());
-        assert!(check(false, &[acknowledged(1, "a", 10..12, Ack::Release)]).is_some());
-        assert!(check(false, &[acquired(1, "a", 10..12, 1)]).is_some());
-        assert_eq!(check(false, &[acquired(1, "a", 10..12, 2)]), None);
-        let deleted = replica(1, BrokerEvent::DeletionRequested { before: 11 });
-        assert_eq!(check(false, &[deleted, acknowledged(1, "a", 11..12, Ack::Accept)]), None);
+        assert!(check(false, &[acknowledged_event(1, "a", 11..12, Ack::Accept)]).is_some());
+        assert!(check(false, &[acknowledged_event(1, "a", 10..12, Ack::Release)]).is_some());
+        assert!(check(false, &[acquired_event(1, "a", 10..12, 1)]).is_some());
+        assert_eq!(check(false, &[acquired_event(1, "a", 10..12, 2)]), None);
+        let deleted = replica_event(1, BrokerEvent::DeletionRequested { before: 11 });
+        assert_eq!(check(false, &[deleted, acknowledged_event(1, "a", 11..12, Ack::Accept)]), None);
     }
 
     #[test]
     fn detects_missing_and_needless_dead_letters() {
-        let rejected = || acknowledged(1, "a", 10..12, Ack::Reject);
-        let written = || share(ShareEvent::DeadLettered(offsets(10..12)));
+        let rejected = || acknowledged_event(1, "a", 10..12, Ack::Reject);
+        let written = || share_event(ShareEvent::DeadLettered(offsets(10..12)));
         assert_eq!(check(false, &[rejected()]), None);
         assert_eq!(check(true, &[rejected(), written()]), None);
         assert!(check(true, &[rejected()]).is_some());

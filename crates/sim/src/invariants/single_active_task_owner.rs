@@ -39,23 +39,26 @@ mod tests {
     use ottla_group::TaskRole::{Active, Standby};
     use ottla_types::LeaderEpoch;
 
-    use super::super::group_fixtures::{assignment, owner};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{assignment_events, task_owner};
+    use super::super::testing::first_violation;
     use super::*;
     use crate::group_event::StreamsEvent;
 
     /// Member `a` gets task 0 as active; after `between`, member `b` gets it in this role.
     fn check(between: Option<StreamsEvent>, role: TaskRole) -> Option<String> {
         let between = Vec::from_iter(between.map(Event::Streams));
-        let events =
-            [assignment("a", 0, &[(Active, 0)]), between, assignment("b", 1, &[(role, 0)])];
-        feed(SingleActiveTaskOwner::default(), &events.concat())
+        let events = [
+            assignment_events("a", 0, &[(Active, 0)]),
+            between,
+            assignment_events("b", 1, &[(role, 0)]),
+        ];
+        first_violation(SingleActiveTaskOwner::default(), &events.concat())
     }
 
     #[test]
     fn detects_task_that_is_assigned_before_it_is_revoked() {
         let heartbeat =
-            |owned| StreamsEvent::HeartbeatSent { owner: owner("a", 0, owned), request: 2 };
+            |owned| StreamsEvent::HeartbeatSent { owner: task_owner("a", 0, owned), request: 2 };
         assert!(check(None, Active).is_some());
         assert!(check(Some(heartbeat(&[(Active, 0)])), Active).is_some());
         assert_eq!(check(Some(heartbeat(&[])), Active), None);

@@ -31,7 +31,7 @@ impl Invariant for SingleLeader {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disk, feed};
+    use super::super::testing::{disk, first_violation};
     use super::*;
 
     fn became_leader(n: u32, epoch: u32) -> Event {
@@ -41,13 +41,15 @@ mod tests {
     #[test]
     fn detects_two_leaders_in_one_epoch() {
         assert!(
-            feed(SingleLeader::default(), &[became_leader(1, 4), became_leader(2, 4)]).is_some()
+            first_violation(SingleLeader::default(), &[became_leader(1, 4), became_leader(2, 4)])
+                .is_some()
         );
         assert!(
-            feed(SingleLeader::default(), &[became_leader(1, 4), became_leader(1, 4)]).is_some()
+            first_violation(SingleLeader::default(), &[became_leader(1, 4), became_leader(1, 4)])
+                .is_some()
         );
         assert_eq!(
-            feed(
+            first_violation(
                 SingleLeader::default(),
                 &[became_leader(1, 4), became_leader(2, 5), became_leader(1, 6)]
             ),

@@ -48,15 +48,16 @@ impl Invariant for SingleLeaderPerEpoch {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_two_leaders_in_one_epoch() {
-        let check = |events: &[Event]| feed(SingleLeaderPerEpoch::default(), events);
-        let leads = |node, epoch| replica(node, BrokerEvent::BecameLeader { epoch });
-        let opened =
-            || replica(1, BrokerEvent::Opened { start: 0, synced_to: 0, batches: Vec::new() });
+        let check = |events: &[Event]| first_violation(SingleLeaderPerEpoch::default(), events);
+        let leads = |node, epoch| replica_event(node, BrokerEvent::BecameLeader { epoch });
+        let opened = || {
+            replica_event(1, BrokerEvent::Opened { start: 0, synced_to: 0, batches: Vec::new() })
+        };
         assert!(check(&[leads(1, 1), leads(2, 1)]).is_some());
         assert!(check(&[opened(), leads(1, 1), opened(), leads(1, 1)]).is_some());
         assert_eq!(check(&[opened(), leads(1, 1), opened(), leads(1, 2), leads(2, 3)]), None);

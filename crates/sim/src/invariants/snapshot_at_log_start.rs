@@ -48,23 +48,34 @@ impl Invariant for SnapshotAtLogStart {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disk, feed};
+    use super::super::testing::{disk, first_violation};
     use super::*;
 
-    fn started(start: u64, snapshot: Option<u64>) -> Event {
+    fn node_started_event(start: u64, snapshot: Option<u64>) -> Event {
         Event::Started { disk: disk(1), start, log: Vec::new(), snapshot }
     }
 
     #[test]
     fn detects_log_start_beyond_snapshot() {
-        let check = |events: &[Event]| feed(SnapshotAtLogStart::default(), events);
-        assert!(check(&[started(5, None)]).is_some());
-        assert!(check(&[started(5, Some(4))]).is_some());
+        let check = |events: &[Event]| first_violation(SnapshotAtLogStart::default(), events);
+        assert!(check(&[node_started_event(5, None)]).is_some());
+        assert!(check(&[node_started_event(5, Some(4))]).is_some());
         let taken = Event::SnapshotTaken { disk: disk(1), end: 5 };
         let prefix_deleted = |start| Event::LogPrefixDeleted { disk: disk(1), start };
-        assert!(check(&[started(0, None), taken.clone(), prefix_deleted(6)]).is_some());
+        assert!(check(&[node_started_event(0, None), taken.clone(), prefix_deleted(6)]).is_some());
         // A snapshot that did not survive the crash covers nothing.
-        assert!(check(&[started(0, None), taken.clone(), started(3, None)]).is_some());
-        assert_eq!(check(&[started(0, None), taken, prefix_deleted(5), started(5, Some(5))]), None);
+        assert!(
+            check(&[node_started_event(0, None), taken.clone(), node_started_event(3, None)])
+                .is_some()
+        );
+        assert_eq!(
+            check(&[
+                node_started_event(0, None),
+                taken,
+                prefix_deleted(5),
+                node_started_event(5, Some(5))
+            ]),
+            None
+        );
     }
 }

@@ -58,20 +58,23 @@ impl Invariant for StaleEpochFencing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
     use crate::event::TxnBatch;
 
     #[test]
     fn detects_write_by_fenced_epoch() {
         let committed = |to| {
-            replica(1, BrokerEvent::Committed { to, leader_epoch: Some(0), requires_sync: true })
+            replica_event(
+                1,
+                BrokerEvent::Committed { to, leader_epoch: Some(0), requires_sync: true },
+            )
         };
-        let fenced = |epoch| replica(1, BrokerEvent::Fenced { producer: 5, epoch });
+        let fenced = |epoch| replica_event(1, BrokerEvent::Fenced { producer: 5, epoch });
         let read = |base, epoch| {
             let records = Vec::new();
             let batches = vec![TxnBatch { base, producer: 5, epoch, is_committed: false, records }];
-            replica(
+            replica_event(
                 1,
                 BrokerEvent::ReadCommitted {
                     reader: 1,
@@ -81,7 +84,7 @@ mod tests {
                 },
             )
         };
-        let check = |events: &[Event]| feed(StaleEpochFencing::default(), events);
+        let check = |events: &[Event]| first_violation(StaleEpochFencing::default(), events);
         assert!(check(&[committed(3), fenced(2), read(3, 1)]).is_some());
         assert_eq!(check(&[committed(3), fenced(2), read(2, 1), read(3, 2), read(4, 3)]), None);
     }

@@ -42,13 +42,17 @@ impl Invariant for StateMachineSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{appended, batch, disk, feed};
+    use super::super::testing::{appended_event, batch, disk, first_violation};
     use super::*;
 
     #[test]
     fn detects_diverging_states() {
-        let check =
-            |event| feed(StateMachineSafety::default(), &[appended(1, batch(0, 2, 1)), event]);
+        let check = |event| {
+            first_violation(
+                StateMachineSafety::default(),
+                &[appended_event(1, batch(0, 2, 1)), event],
+            )
+        };
         let installed = |state| Event::Installed { disk: disk(3), end: 2, state };
         let replayed = |state| Event::Replayed { disk: disk(1), end: 2, state };
         assert!(check(installed(9)).is_some() && check(replayed(9)).is_some());

@@ -59,15 +59,15 @@ impl Invariant for TaskAssignmentLiveness {
 mod tests {
     use ottla_group::TaskRole::{Active, Standby, Warmup};
 
-    use super::super::group_fixtures::{owner, task};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{task, task_owner};
+    use super::super::testing::first_violation;
     use super::*;
 
     /// Task 0 is stateful and task 1 is stateless; two members in two processes run these tasks.
     fn check(first: &[(TaskRole, i32)], second: &[(TaskRole, i32)]) -> Option<String> {
         let tasks = vec![(task(0), true), (task(1), false)];
-        let owners = vec![owner("a", 0, first), owner("b", 1, second)];
-        feed(
+        let owners = vec![task_owner("a", 0, first), task_owner("b", 1, second)];
+        first_violation(
             TaskAssignmentLiveness::new(2),
             &[Event::Streams(StreamsEvent::RunEnded { tasks, owners })],
         )

@@ -40,16 +40,16 @@ impl Invariant for TaskCommitFencing {
 mod tests {
     use ottla_group::TaskRole::Active;
 
-    use super::super::group_fixtures::{assignment, task};
-    use super::super::testing::feed;
+    use super::super::group_fixtures::{assignment_events, task};
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_commit_by_zombie() {
         let check = |member: &str| {
-            let mut events = assignment("a", 0, &[(Active, 0)]);
+            let mut events = assignment_events("a", 0, &[(Active, 0)]);
             events.push(Event::Streams(StreamsEvent::OffsetCommitted(member.into(), task(0))));
-            feed(TaskCommitFencing::default(), &events)
+            first_violation(TaskCommitFencing::default(), &events)
         };
         assert_eq!(check("a"), None);
         assert!(check("b").is_some());

@@ -64,26 +64,32 @@ impl Invariant for UniqueIds {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disk, feed};
+    use super::super::testing::{disk, first_violation};
     use super::*;
 
-    fn check(results: &[AcknowledgedResult]) -> bool {
+    fn invariant_holds(results: &[AcknowledgedResult]) -> bool {
         let acknowledged = |result: &AcknowledgedResult| MachineEvent::Acknowledged(result.clone());
         let event = |result| Event::Machine { disk: disk(1), machine_event: acknowledged(result) };
         let events: Vec<_> = results.iter().map(event).collect();
-        feed(UniqueIds::default(), &events).is_none()
+        first_violation(UniqueIds::default(), &events).is_none()
     }
 
     #[test]
     fn detects_reused_ids_and_epochs() {
         let topic = |n| AcknowledgedResult::TopicCreated(Uuid([n; 16]));
-        assert!(check(&[topic(1), topic(2)]) && !check(&[topic(1), topic(1)]));
+        assert!(invariant_holds(&[topic(1), topic(2)]) && !invariant_holds(&[topic(1), topic(1)]));
         let broker = |node, epoch| AcknowledgedResult::Registered { node, epoch };
-        assert!(check(&[broker(1, 5), broker(1, 5), broker(2, 6)]));
-        assert!(!check(&[broker(1, 5), broker(2, 5)]));
+        assert!(invariant_holds(&[broker(1, 5), broker(1, 5), broker(2, 6)]));
+        assert!(!invariant_holds(&[broker(1, 5), broker(2, 5)]));
         let ids = |first, end| AcknowledgedResult::ProducerIds { first, end };
-        assert!(check(&[ids(0, 10), ids(20, 30), ids(10, 20)]));
-        assert!(!check(&[ids(0, 10), ids(9, 20)]) && !check(&[ids(9, 20), ids(0, 10)]));
-        assert!(!check(&[ids(0, 10), ids(0, 10)]) && !check(&[ids(0, 30), ids(10, 20)]));
+        assert!(invariant_holds(&[ids(0, 10), ids(20, 30), ids(10, 20)]));
+        assert!(
+            !invariant_holds(&[ids(0, 10), ids(9, 20)])
+                && !invariant_holds(&[ids(9, 20), ids(0, 10)])
+        );
+        assert!(
+            !invariant_holds(&[ids(0, 10), ids(0, 10)])
+                && !invariant_holds(&[ids(0, 30), ids(10, 20)])
+        );
     }
 }

@@ -40,17 +40,22 @@ impl Invariant for UniqueTaskPerProcess {
 mod tests {
     use ottla_group::TaskRole::{Active, Standby, Warmup};
 
-    use super::super::group_fixtures::assignment;
-    use super::super::testing::feed;
+    use super::super::group_fixtures::assignment_events;
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn detects_task_in_two_roles_or_threads_of_a_process() {
-        let check = |events: &[Vec<Event>]| feed(UniqueTaskPerProcess::default(), &events.concat());
-        let first = || assignment("a", 0, &[(Active, 0), (Standby, 1)]);
-        assert_eq!(check(&[first(), assignment("b", 1, &[(Standby, 0), (Standby, 1)])]), None);
-        assert!(check(&[first(), assignment("b", 0, &[(Standby, 0)])]).is_some());
-        assert!(check(&[first(), assignment("b", 0, &[(Standby, 1)])]).is_some());
-        assert!(check(&[assignment("a", 0, &[(Active, 0), (Warmup, 0)])]).is_some());
+        let check = |events: &[Vec<Event>]| {
+            first_violation(UniqueTaskPerProcess::default(), &events.concat())
+        };
+        let first = || assignment_events("a", 0, &[(Active, 0), (Standby, 1)]);
+        assert_eq!(
+            check(&[first(), assignment_events("b", 1, &[(Standby, 0), (Standby, 1)])]),
+            None
+        );
+        assert!(check(&[first(), assignment_events("b", 0, &[(Standby, 0)])]).is_some());
+        assert!(check(&[first(), assignment_events("b", 0, &[(Standby, 1)])]).is_some());
+        assert!(check(&[assignment_events("a", 0, &[(Active, 0), (Warmup, 0)])]).is_some());
     }
 }

@@ -42,15 +42,15 @@ impl Invariant for ZombieFencing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{feed, replica};
+    use super::super::testing::{first_violation, replica_event};
     use super::*;
 
     #[test]
     fn detects_commit_by_previous_owner() {
-        let check = |events: &[Event]| feed(ZombieFencing::default(), events);
+        let check = |events: &[Event]| first_violation(ZombieFencing::default(), events);
         let commits = |client, epoch| {
             let (partition_index, offset, leader_epoch) = (0, 5, 1);
-            replica(
+            replica_event(
                 1,
                 BrokerEvent::OffsetCommitted {
                     partition_index,

@@ -1,7 +1,7 @@
 //! Brokers on top of the quorum: partitions, producers and consumers under all kinds of faults.
 
 use ottla_sim::cluster_plan;
-use ottla_testkit::{cases, seed};
+use ottla_testkit::{case_count, seed};
 
 use crate::seeds::run_plan;
 
@@ -13,7 +13,7 @@ const HOURS: u64 = 20;
 #[test]
 fn cluster_invariants_hold_for_twenty_simulated_hours() {
     let first = seed(1);
-    for seed in first..first + cases(HOURS * 3_600_000 / CHAOS_MS) {
+    for seed in first..first + case_count(HOURS * 3_600_000 / CHAOS_MS) {
         run_plan(seed, CHAOS_MS, cluster_plan(seed));
     }
 }

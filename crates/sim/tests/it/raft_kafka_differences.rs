@@ -188,7 +188,7 @@ fn new_voter_catches_up_first_and_is_not_a_majority_alone() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
     world.run(2_000, None)?;
-    let new_voter = world.key(3);
+    let new_voter = world.replica_key(3);
     assert!(world.change_voters(VoterChange::Add(Voter::new(new_voter, Vec::new())))?);
     world.run(3_000, None)?;
     for node in 0..4 {
@@ -232,7 +232,7 @@ fn removed_voter_learns_of_its_removal() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
     let removed = other_nodes(&world, leader)[0];
-    let key = world.key(removed);
+    let key = world.replica_key(removed);
     assert!(world.change_voters(VoterChange::Remove(key))?);
     world.run(3_000, None)?;
     assert_eq!(voter_ids(&world, removed).len(), 2);
@@ -244,11 +244,11 @@ fn removed_voter_learns_of_its_removal() -> Result {
 fn adding_an_unreachable_voter_leaves_the_quorum_unchanged() -> Result {
     let mut world = dynamic_cluster();
     wait_for_leader(&mut world);
-    let new_voter = world.key(3);
+    let new_voter = world.replica_key(3);
     world.crash(3);
     assert!(world.change_voters(VoterChange::Add(Voter::new(new_voter, Vec::new())))?);
     // Only one voter change may be in progress.
-    let second = world.key(4);
+    let second = world.replica_key(4);
     assert!(!world.change_voters(VoterChange::Add(Voter::new(second, Vec::new())))?);
     world.run(65_000, None)?;
     let leader = wait_for_leader(&mut world);
@@ -263,7 +263,7 @@ fn adding_an_unreachable_voter_leaves_the_quorum_unchanged() -> Result {
 fn removed_leader_steps_down_once_the_removal_is_committed() -> Result {
     let mut world = dynamic_cluster();
     let old = wait_for_leader(&mut world);
-    let key = world.key(old);
+    let key = world.replica_key(old);
     assert!(world.change_voters(VoterChange::Remove(key))?);
     world.run(500, None)?;
     assert_ne!(world.leader(), Some(old));
@@ -287,7 +287,7 @@ fn wiped_voter_does_not_count_toward_a_majority() -> Result {
     // down. The remaining nodes are a majority by node id, but not by directory id.
     world.crash(lagging);
     world.run(2_000, None)?;
-    let lost = world.key(wiped);
+    let lost = world.replica_key(wiped);
     world.wipe_disk(wiped);
     world.start_node(wiped)?;
     world.crash(leader);
@@ -299,7 +299,7 @@ fn wiped_voter_does_not_count_toward_a_majority() -> Result {
     wait_for_leader(&mut world);
     assert!(world.change_voters(VoterChange::Remove(lost))?);
     world.run(3_000, None)?;
-    let fresh = world.key(wiped);
+    let fresh = world.replica_key(wiped);
     wait_for_leader(&mut world);
     assert!(world.change_voters(VoterChange::Add(Voter::new(fresh, Vec::new())))?);
     world.run(5_000, None)?;
@@ -313,7 +313,7 @@ fn wiped_voter_does_not_count_toward_a_majority() -> Result {
 fn endpoint_update_keeps_the_voters_and_the_leader() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
-    let key = world.key(leader);
+    let key = world.replica_key(leader);
     let endpoint = ottla_quorum::Endpoint {
         name: "CONTROLLER".to_owned(),
         host: "elsewhere".to_owned(),
@@ -333,7 +333,7 @@ fn endpoint_update_keeps_the_voters_and_the_leader() -> Result {
 fn static_voters_become_dynamic_without_an_election() -> Result {
     let mut world = cluster(3, VoterMode::Static);
     let leader = wait_for_leader(&mut world);
-    let voters = (0..3).map(|node| Voter::new(world.key(node), Vec::new()));
+    let voters = (0..3).map(|node| Voter::new(world.replica_key(node), Vec::new()));
     let voters = ottla_quorum::VoterSet::new(voters);
     assert!(world.change_voters(VoterChange::Upgrade(voters.clone()))?);
     world.run(1_000, None)?;

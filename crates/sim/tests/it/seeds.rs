@@ -4,7 +4,7 @@ use ottla_sim::{
     RunPlan, World, adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan,
     run_seed, transaction_plan,
 };
-use ottla_testkit::{ReplayHint, cases, seed};
+use ottla_testkit::{ReplayHint, case_count, seed};
 
 fn run(seed: u64, chaos_ms: u64) -> World {
     run_plan(seed, chaos_ms, quorum_plan(seed))
@@ -44,7 +44,7 @@ pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: RunPlan) -> World {
 #[test]
 fn quorum_invariants_hold_under_faults() {
     let first = seed(1);
-    for seed in first..first + cases(40) {
+    for seed in first..first + case_count(40) {
         run(seed, 30_000);
     }
 }
@@ -52,7 +52,7 @@ fn quorum_invariants_hold_under_faults() {
 #[test]
 fn controller_invariants_hold_under_faults() {
     let first = seed(1);
-    for seed in first..first + cases(12) {
+    for seed in first..first + case_count(12) {
         run_controller(seed, 30_000);
     }
 }
@@ -60,7 +60,7 @@ fn controller_invariants_hold_under_faults() {
 #[test]
 fn invariants_hold_across_kafka_takeovers() {
     let first = seed(1);
-    for seed in first..first + cases(16) {
+    for seed in first..first + case_count(16) {
         run_adoption(seed, 60_000);
     }
 }

@@ -1,7 +1,7 @@
 //! Transactions in a cluster under all kinds of faults.
 
 use ottla_sim::transaction_plan;
-use ottla_testkit::{cases, seed};
+use ottla_testkit::{case_count, seed};
 
 use crate::seeds::run_plan;
 
@@ -23,7 +23,7 @@ const HOURS: u64 = 10;
 #[test]
 fn transaction_invariants_hold_for_ten_simulated_hours() {
     let first = seed(1);
-    for seed in first..first + cases(HOURS * 3_600_000 / CHAOS_MS) {
+    for seed in first..first + case_count(HOURS * 3_600_000 / CHAOS_MS) {
         run_plan(seed, CHAOS_MS, transaction_plan(seed));
     }
 }

@@ -1,7 +1,7 @@
 //! A short run of the storage simulation.
 
-use ottla_storage_sim::{Counts, run_seed};
-use ottla_testkit::{ReplayHint, cases, seed};
+use ottla_storage_sim::{EventCounts, run_seed};
+use ottla_testkit::{ReplayHint, case_count, seed};
 
 /// Events that the default seeds must exercise; otherwise they would pass regardless of what the storage code does.
 const REQUIRED_EVENTS: [&str; 26] = [
@@ -36,7 +36,7 @@ const SEEDS: u64 = 150;
 
 #[test]
 fn random_operations_and_faults_violate_no_invariant() {
-    let (first, count, mut counts) = (seed(1), cases(SEEDS), Counts::new());
+    let (first, count, mut counts) = (seed(1), case_count(SEEDS), EventCounts::new());
     for seed in first..first + count {
         let _replay = ReplayHint::new(format!("cargo xtask storage-sim --seed {seed} --log"));
         let report = run_seed(seed);

@@ -46,15 +46,15 @@ pub(super) struct KeyValues {
 macro_rules! functions {
     ($($name:ident: $symbol:literal ($($argument:ty),* $(,)?);)*) => {
         /// The functions that Ottla uses, named without the `gss_` prefix.
-        pub(super) struct Functions {
+        pub(super) struct GssFunctions {
             $(pub(super) $name: unsafe extern "C" fn(*mut OmUint32, $($argument),*) -> OmUint32,)*
         }
 
-        impl Functions {
-            fn find(library: Handle) -> Result<Self, String> {
+        impl GssFunctions {
+            fn resolve_symbols(library: Handle) -> Result<Self, String> {
                 Ok(Self {
                     $($name: {
-                        let found = symbol(library, $symbol)?;
+                        let found = find_symbol(library, $symbol)?;
                         // SAFETY: the symbol is the function with this name, and the signature matches gssapi.h and
                         // gssapi_ext.h. Function pointers and data pointers have the same size.
                         unsafe {
@@ -96,9 +96,12 @@ functions! {
 }
 
 /// The library's functions, or the reason why loading failed.
-pub(super) fn functions() -> Result<&'static Functions, &'static str> {
-    static FUNCTIONS: OnceLock<Result<Functions, String>> = OnceLock::new();
-    FUNCTIONS.get_or_init(|| open().and_then(Functions::find)).as_ref().map_err(String::as_str)
+pub(super) fn functions() -> Result<&'static GssFunctions, &'static str> {
+    static FUNCTIONS: OnceLock<Result<GssFunctions, String>> = OnceLock::new();
+    FUNCTIONS
+        .get_or_init(|| open().and_then(GssFunctions::resolve_symbols))
+        .as_ref()
+        .map_err(String::as_str)
 }
 
 #[cfg(target_os = "linux")]
@@ -110,7 +113,7 @@ fn open() -> Result<Handle, String> {
 }
 
 #[cfg(target_os = "linux")]
-fn symbol(library: Handle, name: &CStr) -> Result<Handle, String> {
+fn find_symbol(library: Handle, name: &CStr) -> Result<Handle, String> {
     // SAFETY: the library is open, and the name is NUL-terminated.
     let found = unsafe { libc::dlsym(library, name.as_ptr()) };
     if found.is_null() { Err(last_error()) } else { Ok(found) }
@@ -133,6 +136,6 @@ fn open() -> Result<Handle, String> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn symbol(_: Handle, name: &CStr) -> Result<Handle, String> {
+fn find_symbol(_: Handle, name: &CStr) -> Result<Handle, String> {
     Err(format!("symbol {name:?} not found"))
 }

@@ -11,7 +11,7 @@ use std::fmt;
 use std::path::Path;
 use std::ptr::{null, null_mut};
 
-use library::{Buffer, Functions, Handle, KeyValue, KeyValues, Oid, OidSet, OmUint32};
+use library::{Buffer, GssFunctions, Handle, KeyValue, KeyValues, Oid, OidSet, OmUint32};
 
 /// A Kerberos failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ impl GssCredential {
                 null_mut(),
             )
         };
-        library.check(status, minor, operation)?;
+        library.check_status(status, minor, operation)?;
         let mut credential = Self { raw, user: String::new() };
         credential.user = library.credential_principal(&credential)?;
         Ok(credential)
@@ -222,7 +222,7 @@ impl GssContext {
             )
         };
         let message = library.take_buffer(output);
-        library.check(status, minor, "accept the client's ticket")?;
+        library.check_status(status, minor, "accept the client's ticket")?;
         let is_done = status & CONTINUE_NEEDED == 0;
         if is_done {
             self.peer = Some(library.principal_name(&client)?);
@@ -266,7 +266,7 @@ impl GssContext {
             )
         };
         let message = library.take_buffer(output);
-        library.check(status, minor, "obtain a service ticket")?;
+        library.check_status(status, minor, "obtain a service ticket")?;
         Ok(GssStep { message, is_done: status & CONTINUE_NEEDED == 0 })
     }
 
@@ -297,7 +297,7 @@ impl GssContext {
             )
         };
         let message = library.take_buffer(output);
-        library.check(status, minor, "wrap a message").map(|()| message)
+        library.check_status(status, minor, "wrap a message").map(|()| message)
     }
 
     /// Verifies and unwraps an integrity-protected message.
@@ -321,7 +321,7 @@ impl GssContext {
             )
         };
         let message = library.take_buffer(output);
-        library.check(status, minor, "unwrap a message").map(|()| message)
+        library.check_status(status, minor, "unwrap a message").map(|()| message)
     }
 
     /// Rejects a null context, which the library would dereference or report with a less clear error.
@@ -408,7 +408,7 @@ impl Drop for Name {
 }
 
 #[derive(Clone, Copy)]
-struct Library(&'static Functions);
+struct Library(&'static GssFunctions);
 
 impl Library {
     fn get() -> Result<Self, GssError> {
@@ -423,7 +423,7 @@ impl Library {
         let status = unsafe {
             (self.0.import_name)(&raw mut minor, &raw mut input, &raw mut kind, &raw mut name.raw)
         };
-        self.check(status, minor, "parse a principal name").map(|()| name)
+        self.check_status(status, minor, "parse a principal name").map(|()| name)
     }
 
     /// Formats a name as a Kerberos principal, including the realm.
@@ -439,14 +439,14 @@ impl Library {
                 &raw mut canonical.raw,
             )
         };
-        self.check(status, minor, "canonicalize a principal name")?;
+        self.check_status(status, minor, "canonicalize a principal name")?;
         let mut output = Buffer::EMPTY;
         // SAFETY: as above.
         let status = unsafe {
             (self.0.display_name)(&raw mut minor, canonical.raw, &raw mut output, null_mut())
         };
         let text = self.take_buffer(output);
-        self.check(status, minor, "format a principal name")?;
+        self.check_status(status, minor, "format a principal name")?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
@@ -463,7 +463,7 @@ impl Library {
                 null_mut(),
             )
         };
-        self.check(status, minor, "read the credential's principal")?;
+        self.check_status(status, minor, "read the credential's principal")?;
         self.principal_name(&name)
     }
 
@@ -481,7 +481,7 @@ impl Library {
         bytes
     }
 
-    fn check(
+    fn check_status(
         self,
         status: OmUint32,
         minor: OmUint32,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 pub use parking_lot::MutexGuard;
 #[cfg(feature = "simulation")]
-pub(crate) use scheduler::installed;
+pub(crate) use scheduler::current_scheduler;
 #[cfg(feature = "simulation")]
 pub use scheduler::{Scheduler, install};
 
@@ -30,7 +30,7 @@ impl<T> Mutex<T> {
     #[inline]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
+        if let Some(scheduler) = current_scheduler() {
             scheduler.preempt();
             scheduler::wait_until(&*scheduler, || !self.0.is_locked());
         }
@@ -51,8 +51,8 @@ impl Condvar {
     /// Releases the lock and blocks until notified.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
-            scheduler::wait_on(&*scheduler, self.key(), guard, None);
+        if let Some(scheduler) = current_scheduler() {
+            scheduler::wait_on_condvar(&*scheduler, self.key(), guard, None);
             return;
         }
         self.0.wait(guard);
@@ -61,8 +61,8 @@ impl Condvar {
     /// Like [`Condvar::wait`], with a timeout; returns whether the wait timed out.
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) -> bool {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
-            return scheduler::wait_on(&*scheduler, self.key(), guard, Some(timeout));
+        if let Some(scheduler) = current_scheduler() {
+            return scheduler::wait_on_condvar(&*scheduler, self.key(), guard, Some(timeout));
         }
         self.0.wait_for(guard, timeout).timed_out()
     }
@@ -70,7 +70,7 @@ impl Condvar {
     /// Wakes one waiting thread.
     pub fn notify_one(&self) {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
+        if let Some(scheduler) = current_scheduler() {
             scheduler.wake(self.key(), 1);
         }
         self.0.notify_one();
@@ -79,7 +79,7 @@ impl Condvar {
     /// Wakes all waiting threads.
     pub fn notify_all(&self) {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
+        if let Some(scheduler) = current_scheduler() {
             scheduler.wake(self.key(), usize::MAX);
         }
         self.0.notify_all();
@@ -109,7 +109,7 @@ impl Thread {
     /// The operating system failed to create the thread.
     pub fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<Self> {
         #[cfg(feature = "simulation")]
-        if let Some(scheduler) = installed() {
+        if let Some(scheduler) = current_scheduler() {
             return Ok(Self(Handle::Simulated(scheduler::spawn(&*scheduler, name, work))));
         }
         std::thread::Builder::new().name(name).spawn(work).map(|it| Self(Handle::System(it)))
@@ -144,7 +144,7 @@ pub fn with_helper_threads<T: Send>(
     main_work: impl FnOnce(),
 ) {
     #[cfg(feature = "simulation")]
-    if installed().is_some() {
+    if current_scheduler().is_some() {
         return main_work();
     }
     std::thread::scope(|scope| {
@@ -160,7 +160,7 @@ pub fn with_helper_threads<T: Send>(
 #[inline]
 pub fn now() -> Instant {
     #[cfg(feature = "simulation")]
-    if let Some(scheduler) = installed() {
+    if let Some(scheduler) = current_scheduler() {
         return scheduler.now();
     }
     Instant::now()
@@ -168,10 +168,10 @@ pub fn now() -> Instant {
 
 /// The wall clock.
 #[inline]
-pub fn wall() -> SystemTime {
+pub fn wall_time() -> SystemTime {
     #[cfg(feature = "simulation")]
-    if let Some(scheduler) = installed() {
-        return scheduler.wall();
+    if let Some(scheduler) = current_scheduler() {
+        return scheduler.wall_time();
     }
     SystemTime::now()
 }

@@ -15,7 +15,7 @@ pub trait Scheduler {
     /// A preemption point: the scheduler may run other threads before this call returns.
     fn preempt(&self);
     /// Suspends this thread, which is waiting for a contended lock, until another thread has run.
-    fn contend(&self);
+    fn yield_on_contention(&self);
     /// Suspends this thread until [`Scheduler::wake`] is called with `key`; returns whether it timed out first.
     fn block(&self, key: usize, timeout: Option<Duration>) -> bool;
     /// Resumes up to `max_threads` threads that are blocked on `key`.
@@ -23,7 +23,7 @@ pub trait Scheduler {
     /// The virtual monotonic clock.
     fn now(&self) -> Instant;
     /// The virtual wall clock.
-    fn wall(&self) -> SystemTime;
+    fn wall_time(&self) -> SystemTime;
     /// The next byte of the seeded random sequence.
     fn random_byte(&self) -> u8;
 }
@@ -38,17 +38,17 @@ pub fn install(scheduler: Option<Rc<dyn Scheduler>>) {
 }
 
 #[inline]
-pub(crate) fn installed() -> Option<Rc<dyn Scheduler>> {
+pub(crate) fn current_scheduler() -> Option<Rc<dyn Scheduler>> {
     INSTALLED.try_with(|installed| installed.borrow().clone()).ok().flatten()
 }
 
 pub(super) fn wait_until(scheduler: &dyn Scheduler, is_free: impl Fn() -> bool) {
     while !is_free() {
-        scheduler.contend();
+        scheduler.yield_on_contention();
     }
 }
 
-pub(super) fn wait_on<T>(
+pub(super) fn wait_on_condvar<T>(
     scheduler: &dyn Scheduler,
     key: usize,
     guard: &mut MutexGuard<'_, T>,
@@ -73,7 +73,7 @@ impl FinishedFlag {
 
     /// Waits for the thread to finish. Always returns true, because a panic aborts the whole simulation.
     pub(super) fn wait(self) -> bool {
-        while let Some(scheduler) = installed().filter(|_| !self.is_set()) {
+        while let Some(scheduler) = current_scheduler().filter(|_| !self.is_set()) {
             scheduler.block(Arc::as_ptr(&self.0).addr(), None);
         }
         true
@@ -90,7 +90,7 @@ pub(super) fn spawn(
     let run = move || {
         work();
         thread_flag.store(true, Ordering::Release);
-        if let Some(scheduler) = installed() {
+        if let Some(scheduler) = current_scheduler() {
             scheduler.wake(Arc::as_ptr(&thread_flag).addr(), usize::MAX);
         }
     };

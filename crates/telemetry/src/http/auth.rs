@@ -25,8 +25,8 @@ pub(super) struct HttpCredentials {
 impl HttpCredentials {
     /// Loads the secrets; `None` if authentication is disabled.
     pub(super) fn read(config: &HttpConfig) -> Result<Option<Self>, HttpError> {
-        let password = secret(config.password.as_ref(), "ottla.http.password.file")?;
-        let token = secret(config.token.as_ref(), "ottla.http.token.file")?;
+        let password = load_secret(config.password.as_ref(), "ottla.http.password.file")?;
+        let token = load_secret(config.token.as_ref(), "ottla.http.token.file")?;
         let user = config.user.clone();
         Ok(config.has_login().then_some(Self { user, password, token }))
     }
@@ -57,7 +57,10 @@ impl HttpCredentials {
     }
 }
 
-fn secret(source: Option<&SecretSource>, key: &'static str) -> Result<Option<Secret>, HttpError> {
+fn load_secret(
+    source: Option<&SecretSource>,
+    key: &'static str,
+) -> Result<Option<Secret>, HttpError> {
     let path = match source {
         None => return Ok(None),
         Some(SecretSource::Given(secret)) => return Ok(Some(secret.clone())),
@@ -129,7 +132,7 @@ mod tests {
         let read = |text: &str| {
             std::fs::write(&path, text).unwrap();
             let source = SecretSource::File(path.display().to_string());
-            secret(Some(&source), "ottla.http.token.file")
+            load_secret(Some(&source), "ottla.http.token.file")
         };
         assert_eq!(read("t0ken\n").unwrap(), Some("t0ken".into()));
         let message = read(" \n").unwrap_err().to_string();

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use ottla_net::{Endpoint, HttpConnection};
-use ottla_types::with_causes;
+use ottla_types::format_with_causes;
 use tokio::time::Instant;
 
-use super::Part;
+use super::ExportRequest;
 use super::response::{self, CollectorResponse};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,12 +55,16 @@ impl Collector {
         self.accepts_gzip
     }
 
-    pub(super) fn not_before(&self) -> Instant {
+    pub(super) fn earliest_retry_time(&self) -> Instant {
         self.not_before
     }
 
     /// Sends all parts, continuing after a rejected one. Stops retrying when the next push is due.
-    pub(super) async fn push(&mut self, parts: Vec<Part>, deadline: Instant) -> PushOutcome {
+    pub(super) async fn push(
+        &mut self,
+        parts: Vec<ExportRequest>,
+        deadline: Instant,
+    ) -> PushOutcome {
         let mut outcome = PushOutcome::Accepted;
         for part in parts {
             let (uri, body) = (format!("{}/{}", self.uri, part.signal), Bytes::from(part.body));
@@ -123,7 +127,7 @@ impl Collector {
         };
         match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => CollectorResponse::Retry(None, with_causes(&*error)),
+            Ok(Err(error)) => CollectorResponse::Retry(None, format_with_causes(&*error)),
             Err(_) => CollectorResponse::Retry(None, "the request timed out".to_owned()),
         }
     }
@@ -179,7 +183,7 @@ mod tests {
         let uri = format!("http://{}/v1", listener.local_addr().unwrap());
         let mut collector = Collector::new(uri);
         let parts = || {
-            let part = |body: &str, is_compressed| Part {
+            let part = |body: &str, is_compressed| ExportRequest {
                 signal: "metrics",
                 body: body.as_bytes().to_vec(),
                 is_compressed,
@@ -203,7 +207,7 @@ mod tests {
             assert_eq!(rejected, PushOutcome::Failed("400 Bad Request".to_owned()));
             let busy = collector.push(parts(), deadline).await;
             assert_eq!(busy, PushOutcome::Failed("503 Service Unavailable".to_owned()));
-            assert!(deadline < collector.not_before());
+            assert!(deadline < collector.earliest_retry_time());
         };
         tokio::join!(server, pushes);
     }

@@ -38,9 +38,10 @@ pub(super) fn parse(
         StatusCode::TOO_MANY_REQUESTS
         | StatusCode::BAD_GATEWAY
         | StatusCode::SERVICE_UNAVAILABLE
-        | StatusCode::GATEWAY_TIMEOUT => {
-            CollectorResponse::Retry(retry_after.and_then(|text| retry_delay(text, now)), reason)
-        }
+        | StatusCode::GATEWAY_TIMEOUT => CollectorResponse::Retry(
+            retry_after.and_then(|text| parse_retry_after(text, now)),
+            reason,
+        ),
         StatusCode::PAYLOAD_TOO_LARGE => CollectorResponse::TooLarge,
         StatusCode::UNSUPPORTED_MEDIA_TYPE => CollectorResponse::UnsupportedMediaType,
         _ => CollectorResponse::Rejected(reason),
@@ -48,11 +49,11 @@ pub(super) fn parse(
 }
 
 /// Parses `Retry-After`: seconds, or a date such as `Sun, 06 Nov 1994 08:49:37 GMT`.
-fn retry_delay(text: &str, now: Duration) -> Option<Duration> {
+fn parse_retry_after(text: &str, now: Duration) -> Option<Duration> {
     let text = text.trim();
     let retry_delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => Duration::from_secs(http_date(text)?).saturating_sub(now),
+        Err(_) => Duration::from_secs(parse_http_date(text)?).saturating_sub(now),
     };
     Some(retry_delay.min(MAX_RETRY_DELAY))
 }
@@ -61,7 +62,7 @@ fn retry_delay(text: &str, now: Duration) -> Option<Duration> {
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
 /// Parses an HTTP date into Unix seconds.
-fn http_date(text: &str) -> Option<u64> {
+fn parse_http_date(text: &str) -> Option<u64> {
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let parts: Vec<&str> = text.split([' ', ':']).collect();
     let [_, day, month, year, hour, minute, second, "GMT"] = parts.as_slice() else { return None };
@@ -120,9 +121,9 @@ mod tests {
             ("Wed, 01 Mar 2000 00:00:00 GMT", 951_868_800),
             ("Thu, 31 Dec 2026 23:59:59 GMT", 1_798_761_599),
         ] {
-            assert_eq!(http_date(text), Some(seconds), "{text}");
+            assert_eq!(parse_http_date(text), Some(seconds), "{text}");
         }
-        assert_eq!(http_date("Thu, 18446744073709551615 Jan 1970 00:00:00 GMT"), None);
-        assert_eq!(http_date("Thu, 01 anF 1970 00:00:00 GMT"), None);
+        assert_eq!(parse_http_date("Thu, 18446744073709551615 Jan 1970 00:00:00 GMT"), None);
+        assert_eq!(parse_http_date("Thu, 01 anF 1970 00:00:00 GMT"), None);
     }
 }

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use ottla_testkit::{CountingAllocator, Random, ReplayHint, cases, seed};
+use ottla_testkit::{CountingAllocator, Random, ReplayHint, case_count, seed};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::*;
 use crate::pbe;
-use crate::revocation::Revocation;
+use crate::revocation::RevocationChecker;
 use crate::test_der::{INTEGER, OCTET_STRING, OID, SEQUENCE, SET, encode};
 use crate::trust::{Role, TrustManager};
 
@@ -28,7 +28,7 @@ fn with_random(test: &str, default_cases: u64, check: impl Fn(&mut Random)) {
     let command = format!("OTTLA_SEED={seed} cargo test -p ottla-tls --lib corruption::{test}");
     let _replay = ReplayHint::new(command);
     let mut random = Random::new(seed);
-    for _ in 0..cases(default_cases) {
+    for _ in 0..case_count(default_cases) {
         check(&mut random);
     }
 }
@@ -88,7 +88,7 @@ fn key_fragment(key: &[u8]) -> Vec<u8> {
 fn broker_key_and_chain() -> (Vec<u8>, Vec<Vec<u8>>) {
     let text = include_str!("../../tests/stores/server.pem");
     let all = |label| {
-        Vec::from_iter(pem::sections(text, label).unwrap().iter().map(|it| it.bytes.to_vec()))
+        Vec::from_iter(pem::parse_sections(text, label).unwrap().iter().map(|it| it.bytes.to_vec()))
     };
     (all("PRIVATE KEY").remove(0), all("CERTIFICATE"))
 }
@@ -192,7 +192,7 @@ fn encryption_corruption_never_panics_or_leaks() {
     let (key, _) = broker_key_and_chain();
     with_random("encryption", 50, |random| {
         let text = String::from_utf8_lossy(&corrupt(text.as_bytes(), random)).into_owned();
-        assert_no_leak(pem_identity(&text, &text, Some(PASSWORD)), &key_fragment(&key));
+        assert_no_leak(parse_pem_identity(&text, &text, Some(PASSWORD)), &key_fragment(&key));
         let oid = encode(
             OID,
             &[&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 1, *random.choose(&[3, 5, 6])]],
@@ -236,7 +236,7 @@ fn pem_corruption_never_panics_or_leaks() {
     let line = text.lines().skip_while(|line| !line.contains("BEGIN PRIVATE")).nth(2).unwrap();
     with_random("pem", 3_000, |random| {
         let text = String::from_utf8_lossy(&corrupt(text.as_bytes(), random)).into_owned();
-        let found = pem_identity(&text, &text, Some(PASSWORD));
+        let found = parse_pem_identity(&text, &text, Some(PASSWORD));
         assert!(!format!("{found:?}").contains(&line[..20]));
         assert_no_leak(found, &key_fragment(&key));
     });
@@ -264,7 +264,7 @@ fn trust_stores_open_only_with_their_password() {
             (0..len).map(|_| *random.choose(&['a', ' ', '"', '\\', 'ü', '😀'])).collect()
         };
         let (alias, password, other) = (text(), text(), text());
-        let store = pkcs12::trust_store(&chain[0], &alias, &password, &random.bytes(20));
+        let store = pkcs12::build_trust_store(&chain[0], &alias, &password, &random.bytes(20));
         let open = |password| {
             parse_binary_store(&store, Passwords { store: Some(password), ..TRUST_STORE_PASSWORDS })
         };
@@ -281,10 +281,11 @@ fn trust_stores_open_only_with_their_password() {
 #[test]
 fn no_corrupt_certificate_is_trusted() {
     let now = UnixTime::since_unix_epoch(Duration::from_secs(1_798_761_600));
-    let ca = pem::certificates(include_str!("../../tests/stores/ca.pem")).unwrap();
-    let trust = TrustManager::new(ca, Revocation::default());
+    let ca = pem::parse_certificates(include_str!("../../tests/stores/ca.pem")).unwrap();
+    let trust = TrustManager::new(ca, RevocationChecker::default());
     let verify = |der: &[u8]| trust.verify(&CertificateDer::from(der), &[], Role::Server, now);
-    let version_1 = pem::certificates(include_str!("../../tests/stores/version-1.pem")).unwrap();
+    let version_1 =
+        pem::parse_certificates(include_str!("../../tests/stores/version-1.pem")).unwrap();
     let valid = [broker_key_and_chain().1.remove(0), version_1[0].to_der().unwrap()];
     valid.iter().for_each(|certificate| drop(verify(certificate).unwrap()));
     with_random("no_corrupt", 3_000, |random| {

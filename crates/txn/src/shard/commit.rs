@@ -7,7 +7,7 @@ use super::TxnShard;
 use crate::api::{AppendFailure, Markers, ProducerIdAndEpoch, Response, TxnError};
 use crate::journal::Change;
 use crate::records;
-use crate::transaction::Stage;
+use crate::transaction::TransactionMetadata;
 use crate::types::{AppendId, Now, Token, TransactionalId};
 
 impl TxnShard {
@@ -16,18 +16,18 @@ impl TxnShard {
     pub(super) fn write_change(
         &mut self,
         id: &TransactionalId,
-        next: Option<Stage>,
+        next: Option<TransactionMetadata>,
         reply: Option<(Token, Response)>,
     ) {
-        self.write_change_via(id, None, next, reply);
+        self.write_change_with_intermediate(id, None, next, reply);
     }
 
     /// Like [`Self::write_change`], but the batch first has a record for `intermediate`, which is never applied.
-    fn write_change_via(
+    fn write_change_with_intermediate(
         &mut self,
         id: &TransactionalId,
-        intermediate: Option<&Stage>,
-        next: Option<Stage>,
+        intermediate: Option<&TransactionMetadata>,
+        next: Option<TransactionMetadata>,
         reply: Option<(Token, Response)>,
     ) {
         let entry = self.ids.entry(id.clone()).or_default();
@@ -44,13 +44,19 @@ impl TxnShard {
     ///
     /// # Panics
     /// If no append is outstanding, or the outstanding append has a different id.
-    pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.journal.appended(id, end, now.mono, self.config.commit_timeout);
+    pub fn on_appended(&mut self, now: Now, id: AppendId, end: Offset) {
+        self.journal.mark_appended(id, end, now.mono, self.config.commit_timeout);
         self.apply_committed(now);
     }
 
+    /// Deprecated alias of [`Self::on_appended`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_appended`")]
+    pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
+        self.on_appended(now, id, end)
+    }
+
     /// Reports the high watermark of the partition.
-    pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
+    pub fn on_high_watermark(&mut self, now: Now, high_watermark: Offset) {
         // A new leader may report a stale high watermark.
         if self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
@@ -58,15 +64,21 @@ impl TxnShard {
         }
     }
 
+    /// Deprecated alias of [`Self::on_high_watermark`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_high_watermark`")]
+    pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
+        self.on_high_watermark(now, high_watermark)
+    }
+
     /// Reports that the last append failed; its changes are dropped.
     ///
     /// # Panics
     /// If no append is outstanding, or the outstanding append has a different id.
-    pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
+    pub fn on_append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
         let error = TxnError::from(failure);
-        let failed = self.journal.failed(id);
+        let failed = self.journal.remove_failed(id);
         let rejected = failed.waiting.into_iter();
-        self.replies.extend(rejected.map(|(token, response)| (token, response.fail(error))));
+        self.replies.extend(rejected.map(|(token, response)| (token, response.with_error(error))));
         for Change { id, next } in failed.changes {
             self.failed_appends += 1;
             let Some(entry) = self.ids.get_mut(&id) else { continue };
@@ -76,7 +88,10 @@ impl TxnShard {
                     self.ids.remove(&id);
                 }
                 // The markers are already written, so the completion record must follow: retry indefinitely.
-                (Some(Stage::Ending(_)), Some(Stage::Idle(_) | Stage::Open(_))) => {
+                (
+                    Some(TransactionMetadata::Ending(_)),
+                    Some(TransactionMetadata::Idle(_) | TransactionMetadata::Open(_)),
+                ) => {
                     self.completion_retries.insert(id.clone());
                     let at = now.mono.after(self.config.retry_backoff);
                     self.timers.retry.get_or_insert(at);
@@ -85,6 +100,12 @@ impl TxnShard {
             }
             self.resume_waiting(now, &id);
         }
+    }
+
+    /// Deprecated alias of [`Self::on_append_failed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `on_append_failed`")]
+    pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
+        self.on_append_failed(now, id, failure)
     }
 
     fn apply_committed(&mut self, now: Now) {
@@ -115,10 +136,10 @@ impl TxnShard {
     pub(super) fn on_state_committed(&mut self, now: Now, id: &TransactionalId) {
         self.open.remove(id);
         match self.ids.get(id).and_then(|entry| entry.stage.as_ref()) {
-            Some(Stage::Open(_)) => {
+            Some(TransactionMetadata::Open(_)) => {
                 self.open.insert(id.clone());
             }
-            Some(Stage::Ending(ending)) if !ending.state.partitions.is_empty() => {
+            Some(TransactionMetadata::Ending(ending)) if !ending.state.partitions.is_empty() => {
                 self.markers.push_back(Markers {
                     id: id.clone(),
                     producer: (ending.producer.id, ending.producer.epoch),
@@ -127,8 +148,8 @@ impl TxnShard {
                     partitions: ending.state.partitions.clone(),
                 });
             }
-            Some(Stage::Ending(_)) => self.write_completion(now, id),
-            Some(Stage::Idle(_)) | None => {}
+            Some(TransactionMetadata::Ending(_)) => self.write_completion(now, id),
+            Some(TransactionMetadata::Idle(_)) | None => {}
         }
         self.arm_timers(now);
     }
@@ -145,7 +166,7 @@ impl TxnShard {
         let Some(entry) = self.ids.get_mut(id).filter(|entry| !entry.has_pending_change) else {
             return;
         };
-        let Some(Stage::Ending(ending)) = &mut entry.stage else { return };
+        let Some(TransactionMetadata::Ending(ending)) = &mut entry.stage else { return };
         if (ending.producer.id, ending.producer.epoch) != producer {
             return;
         }
@@ -173,15 +194,21 @@ impl TxnShard {
     /// transaction is already waiting, its Ongoing record shares the append, and therefore the fsync.
     pub(super) fn write_completion(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
-        let Some(Stage::Ending(ending)) = stage else { return };
+        let Some(TransactionMetadata::Ending(ending)) = stage else { return };
         let completed = ending.complete(now.wall);
         let Some((token, add)) =
             self.waiting.take_first(id, (completed.producer.id, completed.producer.epoch))
         else {
-            return self.write_change(id, Some(Stage::Idle(completed)), None);
+            return self.write_change(id, Some(TransactionMetadata::Idle(completed)), None);
         };
-        let next = Stage::Open(completed.begin(add.partitions, add.version, now.wall));
+        let next =
+            TransactionMetadata::Open(completed.begin(add.partitions, add.version, now.wall));
         let reply = (token, Response::AddPartitions(Ok(())));
-        self.write_change_via(id, Some(&Stage::Idle(completed)), Some(next), Some(reply));
+        self.write_change_with_intermediate(
+            id,
+            Some(&TransactionMetadata::Idle(completed)),
+            Some(next),
+            Some(reply),
+        );
     }
 }

@@ -3,7 +3,7 @@
 use super::{RequestOutcome, TxnShard};
 use crate::api::{DescribedTransaction, ListFilter, ListedTransaction, Response, TxnError};
 use crate::shard::init::producer_id_and_epoch;
-use crate::transaction::Stage;
+use crate::transaction::TransactionMetadata;
 use crate::types::{Now, TransactionalId};
 
 impl TxnShard {
@@ -24,7 +24,7 @@ impl TxnShard {
     }
 
     pub(super) fn list(&self, now: Now, filter: &ListFilter) -> RequestOutcome {
-        let matches_filter = |stage: &Stage| {
+        let matches_filter = |stage: &TransactionMetadata| {
             let (producer, status) = (stage.producer().id, stage.status());
             let is_older_than = |longer_than| {
                 // As in Kafka, an id with no transaction start time passes any duration filter.

@@ -7,7 +7,7 @@
 use super::init::producer_id_and_epoch;
 use super::{RequestOutcome, SpareProducerId, TxnShard, check_producer};
 use crate::api::{EndTxn, Response, TxnError};
-use crate::transaction::{Ending, Idle, Stage, Transaction};
+use crate::transaction::{Ending, Idle, Transaction, TransactionMetadata};
 use crate::types::{Now, Outcome, Status};
 
 impl TxnShard {
@@ -31,7 +31,7 @@ impl TxnShard {
         }
         let stage = entry.stable_stage()?;
         match (stage, request.outcome) {
-            (Stage::Open(open), outcome) => {
+            (TransactionMetadata::Open(open), outcome) => {
                 Ok(prepare_end(open.end(outcome, request.version, None, now.wall)))
             }
             (stage, outcome) if is_completed_with(stage, outcome) => Ok(retry_response(stage)),
@@ -67,12 +67,14 @@ impl TxnShard {
             return Err(TxnError::ProducerFenced);
         }
         match (stage, request.outcome) {
-            (Stage::Open(open), outcome) => {
-                end_with_next_id(spare, producer.is_exhausted(), |next_id| {
+            (TransactionMetadata::Open(open), outcome) => {
+                end_with_new_id_if_exhausted(spare, producer.is_exhausted(), |next_id| {
                     open.end(outcome, request.version, next_id, now.wall)
                 })
             }
-            (Stage::Idle(idle), Outcome::Abort) => abort_without_transaction(spare, idle, now),
+            (TransactionMetadata::Idle(idle), Outcome::Abort) => {
+                abort_without_transaction(spare, idle, now)
+            }
             _ => Err(TxnError::InvalidTxnState),
         }
     }
@@ -83,13 +85,13 @@ fn abort_without_transaction(
     idle: &Transaction<Idle>,
     now: Now,
 ) -> Result<RequestOutcome, TxnError> {
-    end_with_next_id(spare, idle.producer.is_exhausted(), |next_id| {
+    end_with_new_id_if_exhausted(spare, idle.producer.is_exhausted(), |next_id| {
         idle.abort_without_transaction(next_id, now.wall)
     })
 }
 
 /// Prepares the commit or abort that `end` builds, passing it a new producer id if the epochs are `exhausted`.
-fn end_with_next_id(
+fn end_with_new_id_if_exhausted(
     spare: &mut SpareProducerId,
     exhausted: bool,
     end: impl FnOnce(Option<ottla_types::ProducerId>) -> Transaction<Ending>,
@@ -105,16 +107,16 @@ fn end_with_next_id(
 
 /// Prepares the commit or abort. The response is sent once that record is committed, before the markers are written.
 fn prepare_end(ending: Transaction<Ending>) -> RequestOutcome {
-    let completed = Stage::Idle(ending.complete(ending.updated));
+    let completed = TransactionMetadata::Idle(ending.complete(ending.updated));
     let producer = producer_id_and_epoch(&completed);
-    RequestOutcome::Change(Stage::Ending(ending), Response::EndTxn(Ok(producer)))
+    RequestOutcome::Change(TransactionMetadata::Ending(ending), Response::EndTxn(Ok(producer)))
 }
 
-fn retry_response(stage: &Stage) -> RequestOutcome {
+fn retry_response(stage: &TransactionMetadata) -> RequestOutcome {
     RequestOutcome::Respond(Response::EndTxn(Ok(producer_id_and_epoch(stage))))
 }
 
-fn is_completed_with(stage: &Stage, outcome: Outcome) -> bool {
+fn is_completed_with(stage: &TransactionMetadata, outcome: Outcome) -> bool {
     match stage.status() {
         Status::CompleteCommit => outcome == Outcome::Commit,
         Status::CompleteAbort => outcome == Outcome::Abort,

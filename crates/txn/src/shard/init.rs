@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{RequestOutcome, TxnShard};
 use crate::api::{InitProducerId, ProducerIdAndEpoch, Response, TxnError};
-use crate::transaction::{NEVER, Stage, Transaction};
+use crate::transaction::{NEVER, Transaction, TransactionMetadata};
 use crate::types::Now;
 
 impl TxnShard {
@@ -17,7 +17,9 @@ impl TxnShard {
         let Self { ids, spare, config, .. } = self;
         let Some(entry) = ids.get(&request.id) else {
             let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
-            return Ok(init_outcome(Stage::Idle(Transaction::first(id, timeout, now.wall))));
+            return Ok(init_outcome(TransactionMetadata::Idle(Transaction::first(
+                id, timeout, now.wall,
+            ))));
         };
         let stage = entry.stable_stage()?;
         let producer = stage.producer();
@@ -28,7 +30,7 @@ impl TxnShard {
             return Err(TxnError::ProducerFenced);
         }
         match stage {
-            Stage::Idle(idle) => {
+            TransactionMetadata::Idle(idle) => {
                 let expected = request.expected.map(|(_, epoch)| epoch);
                 let new_id = if idle.needs_id(expected) {
                     let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
@@ -37,22 +39,24 @@ impl TxnShard {
                     None
                 };
                 let next = idle.initialise(expected, new_id, timeout, now.wall);
-                next.map(|next| init_outcome(Stage::Idle(next))).ok_or(TxnError::ProducerFenced)
+                next.map(|next| init_outcome(TransactionMetadata::Idle(next)))
+                    .ok_or(TxnError::ProducerFenced)
             }
-            Stage::Open(open) => {
+            TransactionMetadata::Open(open) => {
                 let new_id = if producer.is_exhausted() {
                     let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
                     Some(id)
                 } else {
                     None
                 };
-                let next = Stage::Ending(open.fence(config.version, new_id, now.wall));
+                let next =
+                    TransactionMetadata::Ending(open.fence(config.version, new_id, now.wall));
                 // Abort the open transaction first. The client retries InitProducerId until the abort is complete.
                 let retry_response =
                     Response::InitProducerId(Err(TxnError::ConcurrentTransactions));
                 Ok(RequestOutcome::Change(next, retry_response))
             }
-            Stage::Ending(_) => Err(TxnError::ConcurrentTransactions),
+            TransactionMetadata::Ending(_) => Err(TxnError::ConcurrentTransactions),
         }
     }
 
@@ -77,13 +81,13 @@ impl TxnShard {
     }
 }
 
-fn init_outcome(stage: Stage) -> RequestOutcome {
+fn init_outcome(stage: TransactionMetadata) -> RequestOutcome {
     let producer = producer_id_and_epoch(&stage);
     RequestOutcome::Change(stage, Response::InitProducerId(Ok(producer)))
 }
 
 /// The producer id and epoch to return to a client.
-pub(super) fn producer_id_and_epoch(stage: &Stage) -> ProducerIdAndEpoch {
+pub(super) fn producer_id_and_epoch(stage: &TransactionMetadata) -> ProducerIdAndEpoch {
     let producer = stage.producer();
     (producer.id, producer.epoch)
 }

@@ -29,7 +29,7 @@ impl Machine for TxnShard {
 
     fn begin(&mut self, before: Self, now: Now, end: Offset) {
         self.config = before.config;
-        self.loaded(now, end);
+        self.on_loaded(now, end);
     }
 
     fn handle(&mut self, now: Now, request: Request, token: Token) {
@@ -56,15 +56,15 @@ impl Machine for TxnShard {
     }
 
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.appended(now, id, end);
+        self.on_appended(now, id, end);
     }
 
     fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
-        self.append_failed(now, id, failure);
+        self.on_append_failed(now, id, failure);
     }
 
     fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        self.high_watermark(now, high_watermark);
+        self.on_high_watermark(now, high_watermark);
     }
 
     fn close(&mut self, _now: Now) {

@@ -5,7 +5,7 @@ use ottla_types::MonoTime;
 
 use super::{TxnEntry, TxnShard};
 use crate::api::TxnError;
-use crate::transaction::Stage;
+use crate::transaction::TransactionMetadata;
 use crate::types::{Now, TransactionalId};
 
 impl TxnShard {
@@ -24,7 +24,7 @@ impl TxnShard {
             }
         }
         for (token, response) in self.journal.take_timed_out(now.mono) {
-            let response = response.fail(TxnError::CoordinatorNotAvailable);
+            let response = response.with_error(TxnError::CoordinatorNotAvailable);
             self.replies.push_back((token, response));
         }
         self.reject_expired(now);
@@ -56,8 +56,10 @@ impl TxnShard {
     fn abort_timed_out(&mut self, now: Now) {
         let mut timed_out = Vec::new();
         for id in &self.open {
-            let Some(TxnEntry { stage: Some(Stage::Open(open)), has_pending_change: false }) =
-                self.ids.get(id)
+            let Some(TxnEntry {
+                stage: Some(TransactionMetadata::Open(open)),
+                has_pending_change: false,
+            }) = self.ids.get(id)
             else {
                 continue;
             };
@@ -74,7 +76,7 @@ impl TxnShard {
             timed_out.push((id.clone(), open.fence(self.config.version, new_id, now.wall)));
         }
         for (id, ending) in timed_out {
-            self.write_change(&id, Some(Stage::Ending(ending)), None);
+            self.write_change(&id, Some(TransactionMetadata::Ending(ending)), None);
         }
     }
 
@@ -82,7 +84,9 @@ impl TxnShard {
     fn expire_unused_ids(&mut self, now: Now) {
         let cutoff = now.wall.minus(self.config.id_expiration);
         let unused = |(id, entry): (&TransactionalId, &TxnEntry)| match &entry.stage {
-            Some(Stage::Idle(idle)) if !entry.has_pending_change && idle.updated <= cutoff => {
+            Some(TransactionMetadata::Idle(idle))
+                if !entry.has_pending_change && idle.updated <= cutoff =>
+            {
                 Some(id.clone())
             }
             _ => None,

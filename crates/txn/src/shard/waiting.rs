@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ottla_types::MonoTime;
 
 use super::TxnShard;
-use crate::api::{Partitions, ProducerIdAndEpoch, Request};
+use crate::api::{AddPartitionsToTxn, ProducerIdAndEpoch, Request};
 use crate::types::{Now, Token, TransactionalId};
 
 /// The waiting requests of each transactional id, with their deadlines, in order of arrival.
@@ -33,7 +33,7 @@ impl WaitingRequests {
         &mut self,
         id: &TransactionalId,
         producer: ProducerIdAndEpoch,
-    ) -> Option<(Token, Partitions)> {
+    ) -> Option<(Token, AddPartitionsToTxn)> {
         let all = self.0.get_mut(id)?;
         let (_, token, Request::AddPartitions(add)) = all.first()? else { return None };
         let first = (add.producer == producer).then(|| (*token, add.clone()))?;

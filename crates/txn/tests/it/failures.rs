@@ -8,7 +8,9 @@ use ottla_txn::{
 };
 use ottla_types::{Offset, ProducerEpoch, ProducerId};
 
-use crate::harness::{Harness, ID, add, end, init, partitions, shift_epoch};
+use crate::harness::{
+    Harness, ID, add_partitions_request, end_txn_request, init_request, partitions, shift_epoch,
+};
 
 use TransactionVersion::{V0, V2};
 
@@ -16,15 +18,15 @@ use TransactionVersion::{V0, V2};
 fn response_waits_until_the_record_is_committed() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
-    harness.call(add(producer, &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
     harness.commits_appends = false;
-    let commit = harness.send(end(producer, Outcome::Commit, V2));
+    let commit = harness.send(end_txn_request(producer, Outcome::Commit, V2));
     assert!(harness.responses.is_empty() && harness.markers.is_empty());
     // Until the record is committed, other requests for the id get a retriable error.
-    let retry = harness.call(end(producer, Outcome::Commit, V2));
+    let retry = harness.call(end_txn_request(producer, Outcome::Commit, V2));
     assert_eq!(retry, Response::EndTxn(Err(TxnError::ConcurrentTransactions)));
     harness.commits_appends = true;
-    harness.shard.high_watermark(harness.now, harness.log_end());
+    harness.shard.on_high_watermark(harness.now, harness.log_end());
     harness.drain_outputs();
     let next = shift_epoch(producer, 1);
     assert_eq!(harness.responses.remove(&commit), Some(Response::EndTxn(Ok(next))));
@@ -47,13 +49,13 @@ fn failed_append_changes_nothing() {
     harness.append_failure = None;
     let producer = harness.init_producer();
     assert_eq!(producer.1, ProducerEpoch(0));
-    harness.call(add(producer, &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
     harness.append_failure = Some(AppendFailure::Unavailable);
-    let failed = harness.call(end(producer, Outcome::Commit, V2));
+    let failed = harness.call(end_txn_request(producer, Outcome::Commit, V2));
     assert_eq!(failed, Response::EndTxn(Err(TxnError::CoordinatorNotAvailable)));
     harness.append_failure = None;
     assert_eq!(
-        harness.call(end(producer, Outcome::Abort, V2)),
+        harness.call(end_txn_request(producer, Outcome::Abort, V2)),
         Response::EndTxn(Ok(shift_epoch(producer, 1)))
     );
     assert_eq!(harness.markers[0].outcome, Outcome::Abort);
@@ -64,8 +66,8 @@ fn completion_record_is_retried_until_the_append_succeeds() {
     let mut harness = Harness::new(TxnConfig::default());
     harness.writes_markers = false;
     let producer = harness.init_producer();
-    harness.call(add(producer, &["a-0", "b-0"], V2));
-    harness.call(end(producer, Outcome::Commit, V2));
+    harness.call(add_partitions_request(producer, &["a-0", "b-0"], V2));
+    harness.call(end_txn_request(producer, Outcome::Commit, V2));
     let markers = harness.markers.remove(0);
     harness.append_failure = Some(AppendFailure::Unavailable);
     // A marker report with another producer epoch is ignored. Then each partition reports its marker.
@@ -90,8 +92,8 @@ fn new_coordinator_completes_prepared_transactions() {
         let mut harness = Harness::new(TxnConfig::default());
         harness.writes_markers = false;
         let producer = harness.init_producer();
-        harness.call(add(producer, &["a-0"], version));
-        harness.call(end(producer, Outcome::Commit, version));
+        harness.call(add_partitions_request(producer, &["a-0"], version));
+        harness.call(end_txn_request(producer, Outcome::Commit, version));
         let markers = harness.markers.clone();
         harness.failover(TxnConfig::default());
         assert_eq!(harness.markers.len(), 2);
@@ -108,7 +110,7 @@ fn new_coordinator_completes_prepared_transactions() {
 fn closed_shard_rejects_requests_with_not_coordinator() {
     let mut harness = Harness::new(TxnConfig::default());
     harness.commits_appends = false;
-    let waiting = harness.send(init(None));
+    let waiting = harness.send(init_request(None));
     harness.shard.close();
     harness.drain_outputs();
     let rejected = Response::InitProducerId(Err(TxnError::NotCoordinator));
@@ -122,8 +124,8 @@ fn closed_shard_ignores_late_markers_and_timers() {
     let mut harness = Harness::new(TxnConfig::default());
     harness.writes_markers = false;
     let producer = harness.init_producer();
-    harness.call(add(producer, &["a-0"], V2));
-    harness.call(end(producer, Outcome::Commit, V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
+    harness.call(end_txn_request(producer, Outcome::Commit, V2));
     let (markers, written) = (harness.markers.remove(0), harness.log_end());
     harness.shard.close();
     harness.shard.on_markers_written(
@@ -145,14 +147,14 @@ fn closed_shard_ignores_late_markers_and_timers() {
 fn change_still_applies_after_its_response_times_out() {
     let mut harness = Harness::new(TxnConfig::default());
     harness.commits_appends = false;
-    let waiting = harness.send(init(None));
+    let waiting = harness.send(init_request(None));
     harness.advance_ms(29_000);
     assert_eq!(harness.responses.len(), 0);
     harness.advance_ms(2_000);
     let late = Response::InitProducerId(Err(TxnError::CoordinatorNotAvailable));
     assert_eq!(harness.responses.remove(&waiting), Some(late));
     harness.commits_appends = true;
-    harness.shard.high_watermark(harness.now, Offset(1));
+    harness.shard.on_high_watermark(harness.now, Offset(1));
     assert_eq!(harness.init_producer().1, ProducerEpoch(1));
 }
 
@@ -161,12 +163,12 @@ fn next_transaction_waits_for_the_previous_to_complete() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
     harness.writes_markers = false;
-    harness.call(add(producer, &["a-0"], V2));
-    harness.call(end(producer, Outcome::Commit, V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
+    harness.call(end_txn_request(producer, Outcome::Commit, V2));
     let next = shift_epoch(producer, 1);
-    let waiting = harness.send(add(next, &["a-0"], V2));
+    let waiting = harness.send(add_partitions_request(next, &["a-0"], V2));
     // Requests from older clients are rejected immediately, because those clients have their own retry backoff.
-    let old_client = harness.send(add(next, &["a-0"], V0));
+    let old_client = harness.send(add_partitions_request(next, &["a-0"], V0));
     let busy = Response::AddPartitions(Err(TxnError::ConcurrentTransactions));
     assert_eq!(harness.responses.remove(&old_client), Some(busy));
     assert_eq!(harness.responses.len(), 0);
@@ -184,7 +186,7 @@ fn next_transaction_waits_for_the_previous_to_complete() {
         (before + 2, 0),
         "both records share one append"
     );
-    harness.shard.high_watermark(harness.now, harness.log_end());
+    harness.shard.on_high_watermark(harness.now, harness.log_end());
     harness.drain_outputs();
     assert_eq!(harness.responses.remove(&waiting), Some(Response::AddPartitions(Ok(()))));
 }
@@ -194,9 +196,9 @@ fn transaction_completes_after_an_append_shared_with_the_next_fails() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
     harness.writes_markers = false;
-    harness.call(add(producer, &["a-0"], V2));
-    harness.call(end(producer, Outcome::Commit, V2));
-    let waiting = harness.send(add(shift_epoch(producer, 1), &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
+    harness.call(end_txn_request(producer, Outcome::Commit, V2));
+    let waiting = harness.send(add_partitions_request(shift_epoch(producer, 1), &["a-0"], V2));
     let markers = harness.markers[0].clone();
     harness.append_failure = Some(AppendFailure::Other);
     harness.shard.on_markers_written(
@@ -209,7 +211,7 @@ fn transaction_completes_after_an_append_shared_with_the_next_fails() {
     assert!(matches!(harness.responses.remove(&waiting), Some(Response::AddPartitions(Err(_)))));
     harness.append_failure = None;
     harness.advance_ms(1_000);
-    let retry = harness.call(add(shift_epoch(producer, 1), &["a-0"], V2));
+    let retry = harness.call(add_partitions_request(shift_epoch(producer, 1), &["a-0"], V2));
     assert_eq!(retry, Response::AddPartitions(Ok(())));
 }
 
@@ -218,9 +220,9 @@ fn stalled_coordinator_returns_coordinator_not_available() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
     harness.commits_appends = false;
-    harness.send(add(producer, &["a-0"], V2));
+    harness.send(add_partitions_request(producer, &["a-0"], V2));
     let assert_error = |harness: &mut Harness, expected| {
-        let response = harness.call(add(producer, &["a-0"], V2));
+        let response = harness.call(add_partitions_request(producer, &["a-0"], V2));
         assert_eq!(response, Response::AddPartitions(Err(expected)));
     };
     harness.advance_ms(4_000);
@@ -231,8 +233,8 @@ fn stalled_coordinator_returns_coordinator_not_available() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
     harness.writes_markers = false;
-    harness.call(add(producer, &["a-0"], V0));
-    harness.call(end(producer, Outcome::Commit, V0));
+    harness.call(add_partitions_request(producer, &["a-0"], V0));
+    harness.call(end_txn_request(producer, Outcome::Commit, V0));
     assert_error(&mut harness, TxnError::ConcurrentTransactions);
     harness.advance_ms(5_000);
     assert_error(&mut harness, TxnError::CoordinatorNotAvailable);
@@ -245,13 +247,13 @@ fn timed_out_transaction_is_aborted_and_its_producer_fenced() {
         config.version = level;
         let mut harness = Harness::new(config);
         let producer = harness.init_producer();
-        harness.call(add(producer, &["a-0"], level));
+        harness.call(add_partitions_request(producer, &["a-0"], level));
         harness.advance_ms(59_000);
         assert_eq!(harness.markers.len(), 0);
         harness.advance_ms(12_000);
         assert_eq!(harness.markers.len(), 1);
         assert_eq!(harness.markers[0].producer, shift_epoch(producer, 1));
-        let fenced = harness.call(add(producer, &["a-0"], level));
+        let fenced = harness.call(add_partitions_request(producer, &["a-0"], level));
         assert_eq!(fenced, Response::AddPartitions(Err(TxnError::ProducerFenced)));
         // In version 2 the client can recover (KIP-588); in older versions only a new producer can continue.
         let retry = harness.init(Some(producer));
@@ -293,7 +295,7 @@ fn a_two_phase_transaction_never_times_out() {
     let Response::InitProducerId(Ok(producer)) = harness.call(request(true, false, 1)) else {
         panic!("two-phase commit was rejected although it is enabled");
     };
-    harness.call(add(producer, &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
     harness.advance_ms(30 * 24 * 3600 * 1000);
     assert_eq!(harness.shard.stats().open, 1);
 }
@@ -305,15 +307,15 @@ fn unused_ids_expire() {
     let week = 7 * 24 * 3600 * 1000;
     harness.advance_ms(week - 7_200_000);
     assert_eq!(harness.shard.stats().ids, 1);
-    harness.call(add(producer, &["a-0"], V0));
-    harness.call(end(producer, Outcome::Commit, V0));
+    harness.call(add_partitions_request(producer, &["a-0"], V0));
+    harness.call(end_txn_request(producer, Outcome::Commit, V0));
     harness.advance_ms(week / 2);
     assert_eq!(harness.shard.stats().ids, 1, "the id was used recently");
     harness.advance_ms(week);
     assert_eq!(harness.shard.stats().ids, 0);
     assert_eq!(harness.records.last().unwrap().value, None);
     harness.failover(TxnConfig::default());
-    let unknown = harness.call(add(producer, &["a-0"], V0));
+    let unknown = harness.call(add_partitions_request(producer, &["a-0"], V0));
     assert_eq!(unknown, Response::AddPartitions(Err(TxnError::InvalidProducerIdMapping)));
 }
 
@@ -327,21 +329,27 @@ fn producer_with_exhausted_epochs_gets_a_new_id() {
         producer = harness.init_producer();
     }
     // With an open transaction: its marker has the highest epoch, and then the producer gets a new id.
-    harness.call(add(producer, &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
     harness.writes_markers = false;
     let next = (ProducerId(first.0.0 + 1), ProducerEpoch(0));
-    assert_eq!(harness.call(end(producer, Outcome::Commit, V2)), Response::EndTxn(Ok(next)));
+    assert_eq!(
+        harness.call(end_txn_request(producer, Outcome::Commit, V2)),
+        Response::EndTxn(Ok(next))
+    );
     assert_eq!(harness.markers[0].producer, (first.0, ProducerEpoch(32_767)));
     harness.writes_markers = true;
     harness.failover(TxnConfig::default());
     // The client missed the response: its retry is recognised by the old producer id.
-    assert_eq!(harness.call(end(producer, Outcome::Commit, V2)), Response::EndTxn(Ok(next)));
-    harness.call(add(next, &["a-0"], V2));
-    let late = harness.call(end(producer, Outcome::Commit, V2));
+    assert_eq!(
+        harness.call(end_txn_request(producer, Outcome::Commit, V2)),
+        Response::EndTxn(Ok(next))
+    );
+    harness.call(add_partitions_request(next, &["a-0"], V2));
+    let late = harness.call(end_txn_request(producer, Outcome::Commit, V2));
     assert_eq!(late, Response::EndTxn(Err(TxnError::InvalidProducerIdMapping)));
     // Without an open transaction.
     let mut producer = next;
-    harness.call(end(next, Outcome::Abort, V2));
+    harness.call(end_txn_request(next, Outcome::Abort, V2));
     while producer.1 < exhausted {
         producer = harness.init_producer();
     }
@@ -355,7 +363,7 @@ fn producer_with_exhausted_epochs_gets_a_new_id() {
 fn list_and_describe_report_committed_state() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
-    harness.call(add(producer, &["a-0"], V2));
+    harness.call(add_partitions_request(producer, &["a-0"], V2));
     let mut list = |filter: ListFilter| match harness.call(Request::List(filter)) {
         Response::List(Ok(listed)) => listed.len(),
         other => panic!("{other:?}"),

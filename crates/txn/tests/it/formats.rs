@@ -3,7 +3,7 @@
 use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 use ottla_txn::{TransactionVersion, TxnConfig};
 
-use crate::harness::{Harness, add};
+use crate::harness::{Harness, add_partitions_request};
 
 use FieldEncoding::{CompactString, Int, String, Uvarint};
 
@@ -11,7 +11,7 @@ use FieldEncoding::{CompactString, Int, String, Uvarint};
 fn documented_example_matches_an_open_transaction_record() {
     let mut harness = Harness::new(TxnConfig::default());
     let producer = harness.init_producer();
-    harness.call(add(producer, &["orders-0"], TransactionVersion::V2));
+    harness.call(add_partitions_request(producer, &["orders-0"], TransactionVersion::V2));
     let record = harness.records.last().expect("a record");
     let key = hex_dump(&record.key, &[("version", Int(2)), ("transactional.id", String)]);
     let fields = [

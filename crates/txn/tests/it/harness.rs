@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_txn::{
-    AppendFailure, EndTxn, InitProducerId, Markers, Now, Outcome, Output, Partitions,
+    AddPartitionsToTxn, AppendFailure, EndTxn, InitProducerId, Markers, Now, Outcome, Output,
     ProducerIdAndEpoch, Record, Request, Response, Token, TransactionVersion, TxnConfig, TxnShard,
 };
 use ottla_types::{MonoTime, Offset, ProducerEpoch, ProducerId, TopicPartition, WallTime};
@@ -43,7 +43,7 @@ impl Harness {
             next_id: 1000,
             token: 0,
         };
-        harness.shard.loaded(now, Offset(0));
+        harness.shard.on_loaded(now, Offset(0));
         harness
     }
 
@@ -55,7 +55,7 @@ impl Harness {
         for record in &self.records {
             self.shard.replay(Some(&record.key), record.value.as_ref());
         }
-        self.shard.loaded(self.now, self.log_end());
+        self.shard.on_loaded(self.now, self.log_end());
         self.drain_outputs();
     }
 
@@ -80,13 +80,13 @@ impl Harness {
                     );
                 }
                 Output::Append { id, records } => match self.append_failure {
-                    Some(failure) => self.shard.append_failed(self.now, id, failure),
+                    Some(failure) => self.shard.on_append_failed(self.now, id, failure),
                     None => {
                         self.records.extend(records);
                         let end = self.log_end();
-                        self.shard.appended(self.now, id, end);
+                        self.shard.on_appended(self.now, id, end);
                         if self.commits_appends {
-                            self.shard.high_watermark(self.now, end);
+                            self.shard.on_high_watermark(self.now, end);
                         }
                     }
                 },
@@ -124,7 +124,7 @@ impl Harness {
     }
 
     pub(crate) fn init(&mut self, expected: Option<ProducerIdAndEpoch>) -> Response {
-        self.call(init(expected))
+        self.call(init_request(expected))
     }
 
     /// Sends InitProducerId as a new client, with no expected epoch; returns the assigned producer id and epoch.
@@ -136,7 +136,7 @@ impl Harness {
     }
 }
 
-pub(crate) fn init(expected: Option<ProducerIdAndEpoch>) -> Request {
+pub(crate) fn init_request(expected: Option<ProducerIdAndEpoch>) -> Request {
     Request::InitProducerId(InitProducerId {
         id: ID.into(),
         timeout_ms: 60_000,
@@ -146,21 +146,24 @@ pub(crate) fn init(expected: Option<ProducerIdAndEpoch>) -> Request {
     })
 }
 
-pub(crate) fn add(
+pub(crate) fn add_partitions_request(
     producer: ProducerIdAndEpoch,
     partitions: &[&str],
     version: TransactionVersion,
 ) -> Request {
     let partitions = self::partitions(partitions);
-    Request::AddPartitions(Partitions { id: ID.into(), producer, partitions, version })
+    Request::AddPartitions(AddPartitionsToTxn { id: ID.into(), producer, partitions, version })
 }
 
-pub(crate) fn verify(producer: ProducerIdAndEpoch, partitions: &[&str]) -> Request {
+pub(crate) fn verify_partitions_request(
+    producer: ProducerIdAndEpoch,
+    partitions: &[&str],
+) -> Request {
     let (partitions, version) = (self::partitions(partitions), TransactionVersion::V0);
-    Request::VerifyPartitions(Partitions { id: ID.into(), producer, partitions, version })
+    Request::VerifyPartitions(AddPartitionsToTxn { id: ID.into(), producer, partitions, version })
 }
 
-pub(crate) fn end(
+pub(crate) fn end_txn_request(
     producer: ProducerIdAndEpoch,
     outcome: Outcome,
     version: TransactionVersion,

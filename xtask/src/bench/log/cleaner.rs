@@ -22,13 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Has Kafka compact copies of the log in the directory `log`, and returns the rate of the fastest pass.
 pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
-    ottla_testkit::use_peers(workspace::peers_dir(workspace));
-    eprintln!("{}", peers::table(&peers::prepare_all(workspace)));
+    ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
+    eprintln!("{}", peers::format_status_table(&peers::prepare_all(workspace)));
     let java = Java::find().context("run `cargo xtask peers java` to fetch Kafka")?;
     let mut options = NodeOptions::default()
-        .with("log.cleaner.threads", "1")
-        .with("log.cleaner.backoff.ms", "100")
-        .with("log.cleaner.enable", "true");
+        .with_property("log.cleaner.threads", "1")
+        .with_property("log.cleaner.backoff.ms", "100")
+        .with_property("log.cleaner.enable", "true");
     options.jvm = crate::bench::contestant::KAFKA_FLAGS.split(' ').map(String::from).collect();
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Kafka)?;
@@ -59,7 +59,7 @@ pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
             std::fs::read_to_string(&log_file).map(|text| parse_rates(&text)).unwrap_or_default();
         rates.len() >= PARTITIONS
     })
-    .with_context(|| node.tail())?;
+    .with_context(|| node.output_tail())?;
     node.stop()?;
     eprintln!("  Kafka's cleaner, MB/s of each pass: {rates:?}");
     let value = rates.into_iter().fold(0.0, f64::max);

@@ -3,7 +3,7 @@
 
 /// A source change that an environment variable enables, so that one build contains all the bugs.
 #[derive(PartialEq)]
-pub(crate) struct Switch {
+pub(crate) struct SwitchableMutation {
     /// The path relative to `crates`.
     pub(crate) file: &'static str,
     /// A string that occurs exactly once in the file.
@@ -14,18 +14,18 @@ pub(crate) struct Switch {
 
 pub(crate) struct StorageMutant {
     pub(crate) name: &'static str,
-    pub(crate) switches: &'static [Switch],
+    pub(crate) switches: &'static [SwitchableMutation],
     /// Whether the simulation runs the affected code. Real nodes run all code.
     pub(crate) is_simulated: bool,
 }
 
-const REPLAY_WITHOUT_VERIFYING: Switch = Switch {
+const REPLAY_WITHOUT_VERIFYING: SwitchableMutation = SwitchableMutation {
     file: "log/src/journal/restore.rs",
     find: "        let (len, end) = (file.len()?, position.saturating_add(bytes.len() as u64));",
     replace: "if $on { file.write_at(&[bytes], position)?; return Ok(RestoreOutcome::Restored(bytes.len() as u64)); } $found",
 };
 
-const CREATE_WITHOUT_CHECKING: Switch = Switch {
+const CREATE_WITHOUT_CHECKING: SwitchableMutation = SwitchableMutation {
     file: "log/src/partition/create.rs",
     find: "check_no_existing_log(&location, topic_id, start)?;",
     replace: "if !$on { $found }",
@@ -36,7 +36,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "replay overwrites a segment that was compacted or moved",
         switches: &[
             REPLAY_WITHOUT_VERIFYING,
-            Switch {
+            SwitchableMutation {
                 file: "log/src/journal/replay.rs",
                 find: "let same_file = marker",
                 replace: "let same_file = $on || marker",
@@ -48,7 +48,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "replay undoes a follower's truncation",
         switches: &[
             REPLAY_WITHOUT_VERIFYING,
-            Switch {
+            SwitchableMutation {
                 file: "log/src/partition/truncate.rs",
                 find: "self.sync_and_remove_markers(self.end.next())?;",
                 replace: "if !$on { $found }",
@@ -59,22 +59,22 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     StorageMutant {
         name: "a moved log uses the journal of its old log directory",
         switches: &[
-            Switch {
+            SwitchableMutation {
                 file: "log/src/partition/group_commit.rs",
-                find: "journal.covers(&self.location.dir)",
+                find: "journal.contains_partition_dir(&self.location.dir)",
                 replace: "($on || $found)",
             },
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/partition.rs",
                 find: "    state: Mutex<PartitionInner<S>>,",
                 replace: "$found first: Arc<DirectoryHandle<S>>,",
             },
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/partition.rs",
                 find: "            directory: ArcSwap::new(dir_handle),",
                 replace: "first: dir_handle.clone(), $found",
             },
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/partition.rs",
                 find: "self.directory.load().request_flush(self.clone(), urgent);",
                 replace: "if $on { self.first.request_flush(self.clone(), urgent) } else { $found }",
@@ -86,34 +86,34 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "a frame whose padding hit ENOSPC is replayed after compaction",
         switches: &[
             REPLAY_WITHOUT_VERIFYING,
-            Switch {
+            SwitchableMutation {
                 file: "log/src/journal/mod.rs",
                 find: "let len = if low_on_space {",
                 replace: "let len = if low_on_space && !$on {",
             },
-            Switch {
+            SwitchableMutation {
                 file: "log/src/journal/mod.rs",
                 find: "open.file.set_len(open.reserved)?;",
                 replace: "if !$on { $found }",
             },
-            Switch {
+            SwitchableMutation {
                 file: "log/src/journal/mod.rs",
                 find: "        if written != Some(true) {",
                 replace: "$found if $on && written.is_none() { added.iter().for_each(|it| it.0.incarnation.leak()); }",
             },
-            Switch {
+            SwitchableMutation {
                 file: "log/src/reserve.rs",
                 find: "self.free_space().is_ok_and(|free| free < self.size)",
                 replace: "!$on && $found",
             },
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/flusher.rs",
                 find: "        if !suspend {",
                 replace: "        if !suspend || $on {",
             },
-            Switch {
+            SwitchableMutation {
                 file: "log/src/journal/incarnation.rs",
-                find: "    pub(crate) fn marker(&self, dir: &Path) -> PathBuf {",
+                find: "    pub(crate) fn marker_path_in(&self, dir: &Path) -> PathBuf {",
                 replace: "pub(crate) fn leak(&self) { self.last_file.store(u64::MAX, Ordering::Release); } $found \
                           if self.last_file.load(Ordering::Acquire) == u64::MAX { return dir.join(\"absent\"); }",
             },
@@ -122,7 +122,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "records that the journal could not read back count as durable",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "log/src/journal/mod.rs",
             find: "share.outcome.get_or_init(|| read)",
             replace: "share.outcome.get_or_init(|| if $on { Ok(()) } else { read })",
@@ -133,7 +133,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "a partition behind a symbolic link is created again",
         switches: &[
             CREATE_WITHOUT_CHECKING,
-            Switch {
+            SwitchableMutation {
                 file: "log/src/storage/fs.rs",
                 find: "            if metadata.is_symlink() {",
                 replace: "$found if $on { continue; }",
@@ -145,17 +145,17 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "a new topic adopts the directory of a deleted one",
         switches: &[
             CREATE_WITHOUT_CHECKING,
-            Switch {
-                file: "partitions/src/directories/find.rs",
+            SwitchableMutation {
+                file: "partitions/src/directories/find_logs.rs",
                 find: "            Ok(None) => rename_to_stray(),",
-                replace: "Ok(None) | Err(OpenError::WrongTopic { .. }) if $on => Ok(OnDisk::Missing), $found",
+                replace: "Ok(None) | Err(OpenError::WrongTopic { .. }) if $on => Ok(LogOnDisk::Missing), $found",
             },
         ],
         is_simulated: true,
     },
     StorageMutant {
         name: "a replica whose directory was removed leads with an empty log",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "partitions/src/directories/incomplete_replicas.rs",
             find: "        if !request.log_expected {",
             replace: "if $on { return false; } $found",
@@ -164,7 +164,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "the first local offset is checkpointed as the log start offset",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "partitions/src/partition/checkpoints.rs",
             find: "replica.log().requested_log_start_offset()",
             replace: "if $on { replica.log().log_start_offset() } else { $found }",
@@ -173,7 +173,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "ENOSPC fails the log directory",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "log/src/storage/shortage.rs",
             find: "        match (error.kind(), error.raw_os_error()) {",
             replace: "$found (io::ErrorKind::StorageFull, _) if $on => None,",
@@ -182,7 +182,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "a node needs free space to start",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "log/src/reserve.rs",
             find: "        let established = self.read_remaining()",
             replace: "if $on { self.grow_to(self.size)?; } $found",
@@ -191,7 +191,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "deleting a topic frees no space on a full disk",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "partitions/src/directories/delete.rs",
             find: "        let deleted = match log.rename_for_deletion(name, path, *unique_id) {",
             replace: "if $on && dir.handle.is_low_on_space() { return Ok(()); } $found",
@@ -200,7 +200,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "a partition stays unwritable after space returns",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "log/src/reserve.rs",
             find: "        if !self.may_replenish() {",
             replace: "if $on { return Ok(false); } $found",
@@ -209,7 +209,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "a replica on a full disk keeps its leadership",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "partitions/src/directories/assignments.rs",
             find: "    state.leader.is_some() && state.isr",
             replace: "!$on && $found",
@@ -218,10 +218,10 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     },
     StorageMutant {
         name: "one EMFILE fails the journal",
-        switches: &[Switch {
+        switches: &[SwitchableMutation {
             file: "log/src/journal/mod.rs",
-            find: "ignore_shortage(self.write(state))",
-            replace: "match self.write(state) { \
+            find: "ignore_shortage(self.write_frame(state))",
+            replace: "match self.write_frame(state) { \
                       Err(error) if $on && Shortage::of(&error) == Some(Shortage::Descriptors) \
                       => Err(io::Error::other(error.to_string())), other => ignore_shortage(other) }",
         }],
@@ -230,12 +230,12 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     StorageMutant {
         name: "a repaired replica can lead before it has its records again",
         switches: &[
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/directories/corruption.rs",
                 find: "Some(until) <= partition.with_log(|log| log.end_offset())",
                 replace: "$on || $found",
             },
-            Switch {
+            SwitchableMutation {
                 file: "partitions/src/directories/assignments.rs",
                 find: "state.replicas.iter().copied().filter(is_lost)",
                 replace: "$found.filter(|_| !$on)",
@@ -246,12 +246,12 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
     StorageMutant {
         name: "the metadata log has no reserved space",
         switches: &[
-            Switch {
+            SwitchableMutation {
                 file: "metadata-service/src/quorum/disk/space.rs",
                 find: "self.reserve.retry(Priority::Metadata, write)",
                 replace: "let mut write = write; if $on { write() } else { $found }",
             },
-            Switch {
+            SwitchableMutation {
                 file: "log/src/reserve.rs",
                 find: "        if before <= len {\n            return Ok(false);",
                 replace: "if $on { return Ok(false); } $found",

@@ -33,10 +33,10 @@ pub(super) fn turbofish(generics: &Value) -> String {
     let names = elements(&generics["params"]).map(|entry| str_value(&entry["name"]));
     let names: Vec<_> =
         names.filter(|name| !name.starts_with('\'') && !name.starts_with("impl ")).collect();
-    enclosed("::<", &names, ">")
+    join_in_delimiters("::<", &names, ">")
 }
 
-pub(super) fn enclosed<T: std::borrow::Borrow<str>>(
+pub(super) fn join_in_delimiters<T: std::borrow::Borrow<str>>(
     open: &str,
     parts: &[T],
     close: &str,
@@ -68,7 +68,7 @@ impl<'a> TypeRenderer<'a> {
         let (type_kind, it) = variant(ty);
         Some(match type_kind {
             "" => "()".to_owned(),
-            "resolved_path" => self.path(it)?,
+            "resolved_path" => self.render_path(it)?,
             "generic" if it == "Self" => self.self_type.clone(),
             "generic" | "primitive" => str_value(it).to_owned(),
             "tuple" => format!(
@@ -86,24 +86,24 @@ impl<'a> TypeRenderer<'a> {
                     self.render_type(&it["type"])?
                 )
             }
-            "impl_trait" => format!("(impl {})", self.bounds(it)?),
+            "impl_trait" => format!("(impl {})", self.render_bounds(it)?),
             "dyn_trait" => {
                 format!(
                     "(dyn {})",
-                    join_rendered(&it["traits"], " + ", |entry| self.path(&entry["trait"]))?
+                    join_rendered(&it["traits"], " + ", |entry| self.render_path(&entry["trait"]))?
                 )
             }
             "qualified_path" => format!(
                 "<{} as {}>::{}",
                 self.render_type(&it["self_type"])?,
-                self.path(&it["trait"])?,
+                self.render_path(&it["trait"])?,
                 str_value(&it["name"])
             ),
             _ => return None,
         })
     }
 
-    pub(super) fn path(&self, path: &Value) -> Option<String> {
+    pub(super) fn render_path(&self, path: &Value) -> Option<String> {
         let definition_path = &self.json["paths"][path["id"].to_string()]["path"];
         let name = match elements(definition_path).map(str_value).collect::<Vec<_>>()[..] {
             ["std", "os", "fd", .., name] => format!("std::os::fd::{name}"),
@@ -137,7 +137,7 @@ impl<'a> TypeRenderer<'a> {
             ))
         });
         Some(
-            name + &enclosed(
+            name + &join_in_delimiters(
                 "<",
                 &generic_arguments.chain(constraints).collect::<Option<Vec<_>>>()?,
                 ">",
@@ -145,19 +145,19 @@ impl<'a> TypeRenderer<'a> {
         )
     }
 
-    fn bounds(&self, bounds: &Value) -> Option<String> {
+    fn render_bounds(&self, bounds: &Value) -> Option<String> {
         join_rendered(bounds, " + ", |entry| match variant(entry) {
             ("outlives", lifetime) => Some(str_value(lifetime).to_owned()),
             (_, it) => Some(format!(
                 "{}{}",
                 if it["modifier"] == "maybe" { "?" } else { "" },
-                self.path(&it["trait"])?
+                self.render_path(&it["trait"])?
             )),
         })
     }
 
     /// Merges these generics declarations into one parameter list (`<...>`) and one ` where ...` clause.
-    pub(super) fn generics(&self, declarations: &[&Value]) -> Option<(String, String)> {
+    pub(super) fn render_generics(&self, declarations: &[&Value]) -> Option<(String, String)> {
         let mut parameters = Vec::new();
         for entry in declarations.iter().flat_map(|generics| elements(&generics["params"])) {
             let name = str_value(&entry["name"]);
@@ -167,7 +167,7 @@ impl<'a> TypeRenderer<'a> {
                     parameters.push(format!("const {name}: {}", self.render_type(&it["type"])?))
                 }
                 (_, it) => {
-                    let bounds = self.bounds(&it["bounds"])?;
+                    let bounds = self.render_bounds(&it["bounds"])?;
                     parameters
                         .extend((it["is_synthetic"] != true).then(|| format!("{name}: {bounds}")));
                 }
@@ -181,12 +181,12 @@ impl<'a> TypeRenderer<'a> {
                 Some(format!(
                     "{}: {}",
                     self.render_type(&entry["type"])?,
-                    self.bounds(&entry["bounds"])?
+                    self.render_bounds(&entry["bounds"])?
                 ))
             });
         Some((
-            enclosed("<", &parameters, ">"),
-            enclosed(" where ", &predicates.collect::<Option<Vec<_>>>()?, ""),
+            join_in_delimiters("<", &parameters, ">"),
+            join_in_delimiters(" where ", &predicates.collect::<Option<Vec<_>>>()?, ""),
         ))
     }
 }

@@ -45,7 +45,7 @@ impl<'a> RequestBatch<'a> {
         Self { store, must_replicate: false, port, locked_topic: None, batches: Vec::new() }
     }
 
-    fn topic(&mut self) -> &mut MutexGuard<'a, Topic> {
+    fn lock_topic(&mut self) -> &mut MutexGuard<'a, Topic> {
         self.locked_topic.get_or_insert_with(|| self.store.topic.lock())
     }
 
@@ -64,10 +64,10 @@ impl<'a> RequestBatch<'a> {
             ApiKey::Produce => self.produce(Message::decode(from, version)?)?.encode(version, to),
             ApiKey::Fetch => self.fetch(&Message::decode(from, version)?).encode(version, to),
             ApiKey::ListOffsets => {
-                self.offsets(Message::decode(from, version)?).encode(version, to)
+                self.list_offsets(Message::decode(from, version)?).encode(version, to)
             }
             ApiKey::Metadata => self.metadata(Message::decode(from, version)?).encode(version, to),
-            ApiKey::ApiVersions => versions().encode(version, to),
+            ApiKey::ApiVersions => list_api_versions().encode(version, to),
             ApiKey::CreateTopics => {
                 let topic =
                     CreateTopicsRequest::decode(from, version)?.topics.pop().context("no topic")?;
@@ -89,12 +89,12 @@ impl<'a> RequestBatch<'a> {
             }
             ApiKey::EndTxn => {
                 let decision = from.rest();
-                self.topic().written += 8 + decision.len() as u64;
+                self.lock_topic().written += 8 + decision.len() as u64;
                 self.batches.push(([0; 8], decision));
                 EndTxnResponse::default().encode(version, to)
             }
             ApiKey::ConsumerGroupHeartbeat => {
-                let partitions = (0..).take(self.topic().partitions.len()).collect();
+                let partitions = (0..).take(self.lock_topic().partitions.len()).collect();
                 let topic_partitions = vec![consumer_group_heartbeat_response::TopicPartitions {
                     topic_id: TOPIC_ID,
                     partitions,
@@ -141,7 +141,7 @@ impl<'a> RequestBatch<'a> {
             produce_response::TopicProduceResponse { name: data.name, ..Default::default() };
         for produce_request::PartitionProduceData { index, records } in data.partition_data {
             let batch = records.as_ref().and_then(RecordData::as_bytes).context("no batch")?;
-            let topic = &mut **self.topic();
+            let topic = &mut **self.lock_topic();
             let stored =
                 topic.partitions.get_mut(usize::try_from(index)?).context("no such partition")?;
             let base_offset = stored.last().map_or(0, |last| last.next_offset);
@@ -159,13 +159,13 @@ impl<'a> RequestBatch<'a> {
     }
 
     fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
-        let (appended, topic) = (&self.store.appended, self.topic());
+        let (appended, topic) = (&self.store.appended, self.lock_topic());
         let is_idle = |topic: &mut Topic| {
             request
                 .topics
                 .iter()
                 .flat_map(|it| &it.partitions)
-                .all(|it| topic.end(it.partition) <= it.fetch_offset)
+                .all(|it| topic.end_offset(it.partition) <= it.fetch_offset)
         };
         appended.wait_while_until(
             topic,
@@ -174,7 +174,7 @@ impl<'a> RequestBatch<'a> {
         );
         let partition = |it: &fetch_request::FetchPartition| fetch_response::PartitionData {
             partition_index: it.partition,
-            high_watermark: topic.end(it.partition),
+            high_watermark: topic.end_offset(it.partition),
             records: Some(RecordData::Parts(
                 topic
                     .read(
@@ -194,12 +194,12 @@ impl<'a> RequestBatch<'a> {
         FetchResponse { responses: responses.collect(), ..Default::default() }
     }
 
-    fn offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
-        let topic = self.topic();
+    fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let topic = self.lock_topic();
         let partition = |it: &list_offsets_request::ListOffsetsPartition| {
             list_offsets_response::ListOffsetsPartitionResponse {
                 partition_index: it.partition_index,
-                offset: if it.timestamp == -1 { topic.end(it.partition_index) } else { 0 },
+                offset: if it.timestamp == -1 { topic.end_offset(it.partition_index) } else { 0 },
                 ..Default::default()
             }
         };
@@ -217,7 +217,7 @@ impl<'a> RequestBatch<'a> {
             port: self.port.into(),
             ..Default::default()
         };
-        let count = self.topic().partitions.len();
+        let count = self.lock_topic().partitions.len();
         let topics = request.topics.into_iter().flatten().map(|it| {
             metadata_response::MetadataResponseTopic {
                 name: it.name,
@@ -246,7 +246,7 @@ impl<'a> RequestBatch<'a> {
     }
 }
 
-fn versions() -> ApiVersionsResponse {
+fn list_api_versions() -> ApiVersionsResponse {
     let api_keys = SUPPORTED_APIS.map(|(api, max_version)| api_versions_response::ApiVersion {
         api_key: api.key(),
         min_version: 0,

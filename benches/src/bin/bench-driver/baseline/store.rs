@@ -67,7 +67,7 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn publish(&self, end: u64) {
+    pub(super) fn make_visible_up_to(&self, end: u64) {
         if 0 < end {
             let mut topic = self.topic.lock();
             topic.visible = topic.visible.max(end);
@@ -88,7 +88,7 @@ impl Topic {
         all.split_at(all.partition_point(|it| it.position < self.visible)).0
     }
 
-    pub(super) fn end(&self, partition: i32) -> i64 {
+    pub(super) fn end_offset(&self, partition: i32) -> i64 {
         self.batches(partition).last().map_or(0, |last| last.next_offset)
     }
 

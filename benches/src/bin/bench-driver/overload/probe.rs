@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ottla_conformance::RawClient;
-use ottla_conformance::load::PRODUCE_VERSION;
+use ottla_conformance::produce_requests::PRODUCE_VERSION;
 use ottla_protocol::ApiKey;
 
-use crate::client::{Percentiles, check, wait_for_due};
+use crate::client::{Percentiles, check_produce_response, sleep_until_due};
 
 const CONNECTIONS: u32 = 10;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
@@ -118,9 +118,9 @@ fn run_connection(
     let mut acknowledged = 0;
     let mut due = initial_delay;
     while !stopped.load(Ordering::Acquire) {
-        wait_for_due(started_at, due);
+        sleep_until_due(started_at, due);
         let request = super::produce_request("probe", 0, &[b'p'; 100])?;
-        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?)
+        check_produce_response(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?)
             .context("a probe request failed")?;
         acknowledged += 1;
         let latency_us = u64::try_from(started_at.elapsed().saturating_sub(due).as_micros())?;

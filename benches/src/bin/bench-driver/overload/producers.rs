@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ottla_codec::encode_to_bytes;
-use ottla_conformance::frame;
-use ottla_conformance::load::PRODUCE_VERSION;
+use ottla_conformance::encode_frame;
+use ottla_conformance::produce_requests::PRODUCE_VERSION;
 use ottla_protocol::ApiKey;
 use serde_json::{Value, json};
 
@@ -209,7 +209,7 @@ impl RequestWriter {
             let correlation_id = i32::try_from(sequence & 0x7fff_ffff)?;
             let request = super::produce_request(self.topic, self.partition, &value)?;
             let body = encode_to_bytes(&request, PRODUCE_VERSION)?;
-            let bytes = frame(ApiKey::Produce, PRODUCE_VERSION, correlation_id, &body)?;
+            let bytes = encode_frame(ApiKey::Produce, PRODUCE_VERSION, correlation_id, &body)?;
             window.update(|counts| counts.sent += 1);
             stream.write_all(&bytes).context("the broker closed a producer's connection")?;
             sequence += 1;

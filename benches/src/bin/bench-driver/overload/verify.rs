@@ -7,7 +7,7 @@ use ottla_conformance::RawClient;
 use serde_json::{Value, json};
 
 use super::producers::{PhaseResult, ProducerStats, WORKLOADS};
-use crate::client::{OffsetBound, fetch, for_each_value, offset};
+use crate::client::{OffsetBound, fetch, for_each_value, look_up_offset};
 
 /// Reads all partitions and checks for lost, duplicated and reordered records.
 pub(crate) fn verify_records(
@@ -35,7 +35,7 @@ pub(crate) fn verify_records(
                 .with_context(|| format!("producer {:x} on topic {topic}", producer.id))?;
         }
     }
-    let probe_end_offset = offset(&mut client, ("probe", 0), OffsetBound::End)?;
+    let probe_end_offset = look_up_offset(&mut client, ("probe", 0), OffsetBound::End)?;
     ensure!(
         u64::try_from(probe_end_offset)? == probe_records,
         "found {probe_end_offset} probe records, expected {probe_records}"
@@ -80,8 +80,8 @@ fn scan_partition(
     next_sequence: &mut HashMap<u64, Option<u64>>,
 ) -> Result<PartitionScan> {
     let (start, end) = (
-        offset(client, topic_partition, OffsetBound::Start)?,
-        offset(client, topic_partition, OffsetBound::End)?,
+        look_up_offset(client, topic_partition, OffsetBound::Start)?,
+        look_up_offset(client, topic_partition, OffsetBound::End)?,
     );
     let mut position = start;
     while position < end {

@@ -105,7 +105,7 @@ pub(crate) fn delete(
     ctx: &RequestContext,
     request: &DeleteAclsRequest,
 ) -> Reply<DeleteAclsResponse> {
-    let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
+    let filters: Vec<AclFilter> = request.filters.iter().map(to_acl_filter).collect();
     let filter_count = filters.len();
     let (authorized, permissions) = (authorize(parts, ctx), ctx.permissions.clone());
     send_audited(
@@ -138,7 +138,7 @@ pub(crate) fn delete(
     )
 }
 
-fn filter(filter: &DeleteAclsFilter) -> AclFilter {
+fn to_acl_filter(filter: &DeleteAclsFilter) -> AclFilter {
     let text = |value: &Option<Str>| value.as_ref().map(ToString::to_string);
     AclFilter {
         resource_type: filter.resource_type_filter,

@@ -15,7 +15,7 @@ use ottla_protocol::{
 use ottla_quorum::{KRaftVersion, VoterChangeError};
 use ottla_types::ErrorCode;
 
-use super::{authorize_cluster_operation, controller_response, error_fields, unexpected_response};
+use super::{authorize_cluster_operation, call_controller, error_fields, unexpected_response};
 use crate::api;
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
@@ -65,9 +65,9 @@ pub(crate) fn update_features(
         })
         .collect();
     let validate_only = request.validate_only;
-    let upgrades_kraft = upgrades_kraft(quorum, &updates);
+    let upgrades_kraft = is_kraft_upgrade(quorum, &updates);
     let updates = UpdateFeatures { updates, validate_only };
-    let pending = controller_response(controller, Request::UpdateFeatures(updates));
+    let pending = call_controller(controller, Request::UpdateFeatures(updates));
     let quorum = quorum.clone();
     Reply::later(async move {
         // Validate every update before applying any.
@@ -95,7 +95,7 @@ pub(crate) fn update_features(
 
 /// Whether the request upgrades from static to dynamic voters. The controller rejects any other change to
 /// `kraft.version`.
-fn upgrades_kraft(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> bool {
+fn is_kraft_upgrade(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> bool {
     let current = quorum.kraft_version();
     let is_upgrade = |(name, level, kind): &(String, i16, i8)| {
         let level = KRaftVersion::from_level(*level);

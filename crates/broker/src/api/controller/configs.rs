@@ -22,7 +22,7 @@ use super::{
     unexpected_response,
 };
 use crate::api::alter_configs::{
-    AlterRequest, ResourceKey, ResourceResult, changes_of, remove_invalid_security_changes,
+    AlterRequest, ResourceKey, ResourceResult, incremental_changes, remove_invalid_security_changes,
 };
 use crate::api::broker_loggers;
 use crate::authorization::Permissions;
@@ -45,7 +45,7 @@ pub(crate) fn incremental_alter(
         match ConfigKind::from_code(resource_key.0) {
             Some(ConfigKind::BrokerLogger) => loggers.push((at, resource_key)),
             Some(kind) => {
-                let ops = operations(resource).unwrap_or_default();
+                let ops = parse_config_ops(resource).unwrap_or_default();
                 let resource = ConfigResource::new(kind, &*resource_key.1);
                 match authorize_resource(ctx, &resource) {
                     Ok(()) => resources.push((resource, ops)),
@@ -101,7 +101,7 @@ fn authorize_resource(ctx: &RequestContext, resource: &ConfigResource) -> Outcom
 
 /// A resource's config operations, each with its config name. Returns `None` if an operation code is unknown, or if an
 /// APPEND or SUBTRACT has no value; Kafka's controller fails on such a request.
-fn operations(
+fn parse_config_ops(
     resource: &incremental_alter_configs_request::AlterConfigsResource,
 ) -> Option<Vec<(String, ConfigOp)>> {
     let operation = |config: &incremental_alter_configs_request::AlterableConfig| {
@@ -120,7 +120,8 @@ fn operations(
 
 fn is_malformed(resource: &incremental_alter_configs_request::AlterConfigsResource) -> bool {
     let kind = ConfigKind::from_code(resource.resource_type);
-    kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger) && operations(resource).is_none()
+    kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger)
+        && parse_config_ops(resource).is_none()
 }
 
 /// Fails every resource of a malformed request with UNKNOWN_SERVER_ERROR, as Kafka's controller does.
@@ -144,7 +145,7 @@ fn alter_loggers(
         parts,
         ctx,
         &resource.resource_name,
-        &changes_of(resource),
+        &incremental_changes(resource),
         validate_only,
     ) {
         Ok(()) => (ErrorCode::None.code(), None),
@@ -158,7 +159,7 @@ fn unknown_type_result(resource_key: ResourceKey) -> (ResourceKey, ResourceResul
 }
 
 /// Handles AlterConfigs, which replaces all configs of a resource.
-pub(crate) fn replace(
+pub(crate) fn legacy_alter(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     mut request: AlterConfigsRequest,

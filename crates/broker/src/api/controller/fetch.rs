@@ -72,7 +72,7 @@ pub(crate) fn fetch(
     };
     match fetch.try_read() {
         FetchAttempt::Empty(data) if wait.is_zero() => Reply::Now(fetch.build_response(data)),
-        FetchAttempt::Empty(_) => Reply::later(fetch.wait(wait)),
+        FetchAttempt::Empty(_) => Reply::later(fetch.wait_and_respond(wait)),
         FetchAttempt::Ready(data) => Reply::Now(fetch.build_response(data)),
     }
 }
@@ -160,7 +160,7 @@ impl ObserverFetch {
             }
         }
         if let Some(observer) = self.observer {
-            self.quorum.observer_fetched(observer, offset);
+            self.quorum.record_observer_fetch(observer, offset);
         }
         if status.high_watermark <= offset {
             // A follower with a stale high watermark gets the new one immediately (KIP-1166).
@@ -174,19 +174,19 @@ impl ObserverFetch {
                 let parts = slice.records.into_iter().collect();
                 data.records = Some(RecordData::Parts(parts));
             }
-            Err(error) => data.error_code = ottla_partitions::read_error(&error).code(),
+            Err(error) => data.error_code = ottla_partitions::read_error_code(&error).code(),
         }
         FetchAttempt::Ready(data)
     }
 
-    async fn wait(self, timeout: Duration) -> FetchResponse {
-        let mut high_watermark = self.parts.controllers.committed();
+    async fn wait_and_respond(self, timeout: Duration) -> FetchResponse {
+        let mut high_watermark = self.parts.controllers.watch_committed_offset();
         let from = Offset::from_wire(self.requested.fetch_offset).unwrap_or_default();
         let advanced = tokio::time::timeout(timeout, high_watermark.wait_for(|end| from < *end));
         // A timeout is a normal outcome here. Shutdown also ends the wait.
         tokio::select! {
             _ = advanced => {}
-            () = self.parts.stopped() => {}
+            () = self.parts.wait_for_shutdown() => {}
         }
         let (FetchAttempt::Empty(data) | FetchAttempt::Ready(data)) = self.try_read();
         self.build_response(data)

@@ -52,7 +52,7 @@ pub(crate) fn send_to_controller<R: Send + 'static>(
     if let Err(error) = authorized {
         return Reply::Now(respond(Err(error)));
     }
-    let wait = controller_response(controller, request);
+    let wait = call_controller(controller, request);
     Reply::later(async move { respond(wait.await) })
 }
 
@@ -82,7 +82,7 @@ pub(super) fn send_within_quota<R: Message + Send + 'static>(
 ) -> Reply<R> {
     let (config, clock) = (node.config.load(), node.clock);
     let quota = quotas.mutation_quota(ctx, strict_since, &config.quotas, clock.now());
-    let wait = controller_response_within_quota(controller, request, quota.clone());
+    let wait = call_controller_within_quota(controller, request, quota.clone());
     Reply::later(async move {
         let mut response = respond(wait.await);
         if let (Some(quota), Some(throttle_time_ms)) = (quota, response.throttle_time_ms()) {
@@ -93,14 +93,14 @@ pub(super) fn send_within_quota<R: Message + Send + 'static>(
     })
 }
 
-pub(super) fn controller_response(
+pub(super) fn call_controller(
     controller: Option<&ControllerHandle>,
     request: Request,
 ) -> impl Future<Output = Result<Response, ApiError>> + Send + 'static {
-    controller_response_within_quota(controller, request, None)
+    call_controller_within_quota(controller, request, None)
 }
 
-fn controller_response_within_quota(
+fn call_controller_within_quota(
     controller: Option<&ControllerHandle>,
     request: Request,
     quota: Option<Arc<ClientMutationQuota>>,
@@ -108,7 +108,9 @@ fn controller_response_within_quota(
     let controller = controller.cloned();
     async move {
         let Some(controller) = controller else { return Err(ErrorCode::NotController.into()) };
-        match controller.request(request, quota.map(|quota| quota as Arc<dyn MutationQuota>)).await
+        match controller
+            .send_request(request, quota.map(|quota| quota as Arc<dyn MutationQuota>))
+            .await
         {
             Response::Refused(error) => Err(error),
             response => Ok(response),

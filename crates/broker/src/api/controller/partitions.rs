@@ -58,7 +58,7 @@ pub(crate) fn alter(
     }
     let controller_request = Request::AlterPartition(AlterPartition { broker, epoch, partitions });
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
-        Ok(Response::PartitionsAltered(altered)) => altered_response(altered),
+        Ok(Response::PartitionsAltered(altered)) => to_alter_response(altered),
         Ok(_) => error_response(ErrorCode::UnknownServerError),
         Err(error) => error_response(error.code),
     })
@@ -66,7 +66,7 @@ pub(crate) fn alter(
 
 type PartitionOutcome = (TopicId, PartitionIndex, Result<AlteredPartition, ErrorCode>);
 
-fn altered_response(altered: Vec<PartitionOutcome>) -> AlterPartitionResponse {
+fn to_alter_response(altered: Vec<PartitionOutcome>) -> AlterPartitionResponse {
     let mut response = AlterPartitionResponse::default();
     for (topic, partition, result) in altered {
         let mut data = PartitionData { partition_index: partition.to_wire(), ..Default::default() };

@@ -54,7 +54,7 @@ pub(crate) fn alter(
             allow_replication_factor_change: factor_may_change,
             error_code,
             error_message,
-            responses: responses.into_iter().map(altered_topic).collect(),
+            responses: responses.into_iter().map(topic_outcomes_to_wire).collect(),
             ..Default::default()
         }
     })
@@ -71,7 +71,9 @@ fn fail_all_partitions(requested: Vec<TopicTargets>, error: &ApiError) -> Outcom
         .collect()
 }
 
-fn altered_topic((name, partitions): (String, Vec<(i32, Outcome)>)) -> ReassignableTopicResponse {
+fn topic_outcomes_to_wire(
+    (name, partitions): (String, Vec<(i32, Outcome)>),
+) -> ReassignableTopicResponse {
     let partitions = partitions.into_iter().map(|(partition_index, result)| {
         let (error_code, error_message) = outcome_fields(&result);
         ReassignablePartitionResponse { partition_index, error_code, error_message }
@@ -100,18 +102,20 @@ pub(crate) fn list(
     let controller_request = Request::ListReassignments(requested);
     send_to_controller(authorized, controller, controller_request, move |response| match response {
         Ok(Response::Reassignments(topics)) => {
-            respond(topics.into_iter().map(ongoing_topic).collect())
+            respond(topics.into_iter().map(reassignments_to_wire).collect())
         }
         other => {
             let (error_code, error_message) =
                 error_fields(&other.err().unwrap_or_else(unexpected_response));
-            let topics = echoed.into_iter().map(echoed_topic).collect();
+            let topics = echoed.into_iter().map(echo_requested_topic).collect();
             ListPartitionReassignmentsResponse { error_code, error_message, ..respond(topics) }
         }
     })
 }
 
-fn ongoing_topic((name, partitions): (String, Vec<Reassignment>)) -> OngoingTopicReassignment {
+fn reassignments_to_wire(
+    (name, partitions): (String, Vec<Reassignment>),
+) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.to_wire()).collect();
     let partitions = partitions.into_iter().map(|reassignment| OngoingPartitionReassignment {
         partition_index: reassignment.partition.to_wire(),
@@ -123,7 +127,7 @@ fn ongoing_topic((name, partitions): (String, Vec<Reassignment>)) -> OngoingTopi
 }
 
 /// Builds a topic entry for a failed request. As in Kafka, it echoes the requested partitions.
-fn echoed_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
+fn echo_requested_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
     let partitions = partitions.into_iter().map(|partition_index| OngoingPartitionReassignment {
         partition_index,
         ..Default::default()

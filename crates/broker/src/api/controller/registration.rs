@@ -9,7 +9,7 @@ use ottla_metadata::controller::{
 };
 use ottla_metadata::features::VersionRange;
 use ottla_metadata::{Endpoint, SecurityProtocol};
-use ottla_metadata_service::ReportingHeartbeat;
+use ottla_metadata_service::HeartbeatWithLogReports;
 use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_node_context::NodeContext;
 use ottla_protocol::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
@@ -37,7 +37,7 @@ pub(crate) fn register_broker(
     let listeners = request
         .listeners
         .iter()
-        .map(|l| endpoint(&l.name, &l.host, l.port, l.security_protocol))
+        .map(|l| endpoint_from_wire(&l.name, &l.host, l.port, l.security_protocol))
         .collect::<Option<Vec<_>>>();
     let (Some(node), Some(listeners)) = (NodeId::from_wire(request.broker_id), listeners) else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
@@ -73,7 +73,7 @@ pub(crate) fn register_broker(
     })
 }
 
-fn endpoint(name: &str, host: &str, port: u16, protocol: i16) -> Option<Endpoint> {
+fn endpoint_from_wire(name: &str, host: &str, port: u16, protocol: i16) -> Option<Endpoint> {
     let protocol = SecurityProtocol::from_code(protocol)?;
     Some(Endpoint { name: name.to_owned(), host: host.to_owned(), port, protocol })
 }
@@ -81,7 +81,7 @@ fn endpoint(name: &str, host: &str, port: u16, protocol: i16) -> Option<Endpoint
 pub(crate) fn heartbeat(
     (controller, node, telemetry): (Option<&ControllerHandle>, &Arc<NodeContext>, &Arc<Telemetry>),
     ctx: &RequestContext,
-    ReportingHeartbeat { heartbeat: request, logs }: ReportingHeartbeat,
+    HeartbeatWithLogReports { heartbeat: request, logs }: HeartbeatWithLogReports,
 ) -> Reply<BrokerHeartbeatResponse> {
     let error_response =
         |code: ErrorCode| BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
@@ -140,7 +140,7 @@ pub(crate) fn register_controller(
     let listeners = request
         .listeners
         .iter()
-        .map(|l| endpoint(&l.name, &l.host, l.port, l.security_protocol))
+        .map(|l| endpoint_from_wire(&l.name, &l.host, l.port, l.security_protocol))
         .collect::<Option<Vec<_>>>();
     let (Some(node), Some(listeners)) = (NodeId::from_wire(request.controller_id), listeners)
     else {
@@ -254,13 +254,13 @@ pub(crate) fn assign_replicas(
     let controller_request =
         Request::AssignReplicasToDirs(AssignReplicasToDirs { broker, epoch, replicas });
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
-        Ok(Response::ReplicasAssigned(assigned)) => assigned_response(&assigned),
+        Ok(Response::ReplicasAssigned(assigned)) => assign_replicas_response(&assigned),
         Ok(_) => error_response(unexpected_response().code),
         Err(error) => error_response(error.code),
     })
 }
 
-fn assigned_response(
+fn assign_replicas_response(
     assigned: &[(DirectoryId, TopicId, PartitionIndex, ErrorCode)],
 ) -> AssignReplicasToDirsResponse {
     let mut response = AssignReplicasToDirsResponse::default();

@@ -54,7 +54,8 @@ async fn add_voter(
 ) -> Result<(), VoterError> {
     check_cluster_and_leader(node, quorum, request.cluster_id.as_ref())?;
     let key = replica_key(request.voter_id, request.voter_directory_id);
-    let key = key.ok_or_else(|| invalid("Add voter request didn't include a valid voter"))?;
+    let key =
+        key.ok_or_else(|| invalid_request("Add voter request didn't include a valid voter"))?;
     let endpoint = |l: &ottla_protocol::add_raft_voter_request::Listener| Endpoint {
         name: l.name.to_string(),
         host: l.host.to_string(),
@@ -67,7 +68,7 @@ async fn add_voter(
             format!("ListenerName({name})={host}/<unresolved>:{port}")
         });
         let all = all.collect::<Vec<_>>().join(", ");
-        return Err(invalid(&format!(
+        return Err(invalid_request(&format!(
             "Add voter request didn't include the endpoint (Endpoints(endpoints={{{all}}})) for the \
              default listener ListenerName({default_name})"
         )));
@@ -110,7 +111,8 @@ async fn remove_voter(
 ) -> Result<(), VoterError> {
     check_cluster_and_leader(node, quorum, request.cluster_id.as_ref())?;
     let key = replica_key(request.voter_id, request.voter_directory_id);
-    let key = key.ok_or_else(|| invalid("Remove voter request didn't include a valid voter"))?;
+    let key =
+        key.ok_or_else(|| invalid_request("Remove voter request didn't include a valid voter"))?;
     let outcome = quorum.change_voters(VoterRequest::Remove(key)).await;
     outcome.map_err(|error| to_kafka_error(quorum, &error, key, "removing"))
 }
@@ -201,7 +203,7 @@ fn default_listener(node: &NodeContext) -> String {
     node.config.load().listeners.controller_names.first().cloned().unwrap_or_default()
 }
 
-fn invalid(text: &str) -> VoterError {
+fn invalid_request(text: &str) -> VoterError {
     (ErrorCode::InvalidRequest, Some(text.to_owned()))
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_codec::{Few, RecordData, Str};
+use ottla_codec::{InlineVec, RecordData, Str};
 use ottla_partitions::{PartitionKey, QuotaSide, ReadOutcome, TopicKey};
 use ottla_protocol::ApiKey;
 use ottla_protocol::fetch_response::{
@@ -37,7 +37,7 @@ impl PendingFetch {
             );
         }
         let mut response = FetchResponse { throttle_time_ms, ..FetchResponse::default() };
-        let mut summaries = Few::new();
+        let mut summaries = InlineVec::new();
         let full = matches!(self.context, FetchContext::Full { .. });
         let mut leaders = Vec::new();
         for (key, outcome) in read.outcomes {
@@ -52,7 +52,7 @@ impl PendingFetch {
                     || data.preferred_read_replica >= 0,
                 caught_up,
             };
-            if self.context.should_include(&key, summary) {
+            if self.context.record_and_check_inclusion(&key, summary) {
                 push_partition(&mut response, &key, data);
             }
             if full {
@@ -61,7 +61,7 @@ impl PendingFetch {
         }
         let now = self.parts.node.clock.now();
         let random_id = || i32::from_be_bytes(ottla_sys::random_bytes()) & i32::MAX;
-        response.session_id = self.parts.sessions.lock().finish(
+        response.session_id = self.parts.sessions.lock().open_session_if_requested(
             now,
             &self.context,
             &summaries,
@@ -193,6 +193,6 @@ fn push_partition(response: &mut FetchResponse, key: &PartitionKey, data: Partit
     response.responses.push(FetchableTopicResponse {
         topic,
         topic_id,
-        partitions: Few::from_buf([data]),
+        partitions: InlineVec::from_buf([data]),
     });
 }

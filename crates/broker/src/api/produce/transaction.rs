@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_codec::Few;
-use ottla_coordinator_service::{Coordinators, PartitionVerification, ProducerTurn};
+use ottla_codec::InlineVec;
+use ottla_coordinator_service::{Coordinators, PartitionVerification, ProducerQueueTicket};
 use ottla_log::{Admission, TransactionalWrite};
 use ottla_node_context::NodeContext;
 use ottla_partitions::Rejection;
@@ -15,7 +15,7 @@ use ottla_record::format::{ATTRIBUTES_AT, TRANSACTIONAL_BIT};
 use ottla_txn::{ProducerIdAndEpoch, TransactionalId};
 use ottla_types::ErrorCode;
 
-use super::{PendingAppend, ProduceState, append_run};
+use super::{PendingAppend, ProduceState, append_to_partition};
 use crate::parts::NodeParts;
 
 /// First version whose clients support `TRANSACTION_ABORTABLE`.
@@ -35,10 +35,10 @@ pub(super) fn has_transactional_batch(topics: &[TopicProduceData]) -> bool {
 
 /// A request that waits for the same producer's earlier requests, and then for the coordinator.
 pub(super) struct PendingVerification {
-    turn: ProducerTurn,
+    turn: ProducerQueueTicket,
     id: TransactionalId,
     version: i16,
-    appends: Few<PendingAppend>,
+    appends: InlineVec<PendingAppend>,
 }
 
 /// Returns `Ok` with the appends if they can be written now. `Err` is not a failure: it holds the request, queued
@@ -48,8 +48,8 @@ pub(super) fn begin_verification(
     coordinators: &Coordinators,
     version: i16,
     id: &str,
-    mut appends: Few<PendingAppend>,
-) -> Result<Few<PendingAppend>, Box<PendingVerification>> {
+    mut appends: InlineVec<PendingAppend>,
+) -> Result<InlineVec<PendingAppend>, Box<PendingVerification>> {
     if version < IMPLICIT_ADD_VERSION && !node.config.load().transactions.verification {
         appends.iter_mut().for_each(|append| append.batch.admission = Admission::Free);
         return Ok(appends);
@@ -79,7 +79,11 @@ fn transactional_write(append: &PendingAppend) -> Option<TransactionalWrite> {
 
 impl PendingVerification {
     /// Appends the batches that the coordinator admits, and rejects the others.
-    pub(super) async fn append(mut self, parts: &Arc<NodeParts>, state: &mut ProduceState) {
+    pub(super) async fn verify_and_append(
+        mut self,
+        parts: &Arc<NodeParts>,
+        state: &mut ProduceState,
+    ) {
         self.turn.wait().await;
         let producers: BTreeSet<ProducerIdAndEpoch> = self
             .appends
@@ -89,20 +93,29 @@ impl PendingVerification {
             .collect();
         let (ready, rejected) = match producers.first() {
             Some(producer) if producers.len() == 1 => {
-                self.admit(&parts.node, &parts.coordinators, *producer).await
+                self.verify_with_coordinator(&parts.node, &parts.coordinators, *producer).await
             }
             _ => {
                 let text = "Transactional records contained more than one producer ID";
                 let rejection =
                     || Rejection::with_static_message(ErrorCode::InvalidProducerIdMapping, text);
                 let appends = std::mem::take(&mut self.appends);
-                (Few::new(), appends.into_iter().map(|append| (append, rejection())).collect())
+                (
+                    InlineVec::new(),
+                    appends.into_iter().map(|append| (append, rejection())).collect(),
+                )
             }
         };
         for append in ready {
             let partition = append.partition.clone();
             let state = std::slice::from_mut(state);
-            append_run(&parts.node, &parts.replicas, &partition, Few::from_buf([append]), state);
+            append_to_partition(
+                &parts.node,
+                &parts.replicas,
+                &partition,
+                InlineVec::from_buf([append]),
+                state,
+            );
         }
         for (append, rejection) in rejected {
             let size = append.batch.records.len();
@@ -118,13 +131,14 @@ impl PendingVerification {
 
     /// Verifies with the coordinator the partitions in which the transaction is not open yet. Returns the admitted and
     /// the rejected batches.
-    async fn admit(
+    async fn verify_with_coordinator(
         &mut self,
         node: &NodeContext,
         coordinators: &Coordinators,
         producer: ProducerIdAndEpoch,
-    ) -> (Few<PendingAppend>, Few<(PendingAppend, Rejection)>) {
-        let (mut ready, mut rejected, mut unverified) = (Few::new(), Few::new(), Few::new());
+    ) -> (InlineVec<PendingAppend>, InlineVec<(PendingAppend, Rejection)>) {
+        let (mut ready, mut rejected, mut unverified) =
+            (InlineVec::new(), InlineVec::new(), InlineVec::new());
         for mut append in std::mem::take(&mut self.appends) {
             let adds_partitions = IMPLICIT_ADD_VERSION <= self.version;
             let guard = transactional_write(&append).map_or(Ok(None), |write| {

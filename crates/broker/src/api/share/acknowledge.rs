@@ -31,7 +31,7 @@ pub(crate) fn handle(
     let share_partitions = &parts.coordinators.shares.partitions;
     let id = validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())
         .and_then(|id| {
-            share_partitions.sessions.lock().advance(&id, request.share_session_epoch)?;
+            share_partitions.sessions.lock().advance_epoch(&id, request.share_session_epoch)?;
             Ok(id)
         });
     let id = match id {
@@ -45,15 +45,21 @@ pub(crate) fn handle(
             let batches =
                 batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
             let key = (TopicId(topic.topic_id), partition.partition_index);
-            acks.add(parts, ctx, &id, key, parse_acks(batches, request.is_renew_ack));
+            acks.apply_partition_acks(
+                parts,
+                ctx,
+                &id,
+                key,
+                parse_acks(batches, request.is_renew_ack),
+            );
         }
     }
-    acks.end_session(parts, &id, request.share_session_epoch);
+    acks.end_session_if_final(parts, &id, request.share_session_epoch);
     let (parts, listener) = (parts.clone(), ctx.listener.clone());
     let acquisition_lock_timeout_ms = to_wire_millis(share_partitions.config(&id.0).lock);
     Reply::later(async move {
         let (mut topics, mut leaders) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        for (key, result) in acks.results(&parts).await {
+        for (key, result) in acks.wait_until_persisted(&parts).await {
             let ((error_code, error_message), partition_index) = (error_fields(&result), key.1);
             let (leader_id, leader_epoch) = leader_hint(&parts, key, error_code, &mut leaders);
             let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
@@ -155,7 +161,7 @@ pub(super) struct PendingAcks {
 }
 
 impl PendingAcks {
-    pub(super) fn add(
+    pub(super) fn apply_partition_acks(
         &mut self,
         parts: &NodeParts,
         ctx: &RequestContext,
@@ -172,7 +178,7 @@ impl PendingAcks {
             if acks.is_empty() {
                 return Ok(None);
             }
-            let share_partition = share_partitions.find(&id.0, key, false)?;
+            let share_partition = share_partitions.find_or_load(&id.0, key, false)?;
             let revision = share_partition.acknowledge(
                 parts.node.clock.now(),
                 &share_partitions.config(&id.0),
@@ -185,14 +191,19 @@ impl PendingAcks {
     }
 
     /// Releases the member's remaining records if this request closes its session.
-    pub(super) fn end_session(&mut self, parts: &NodeParts, id: &(Group, Member), epoch: i32) {
+    pub(super) fn end_session_if_final(
+        &mut self,
+        parts: &NodeParts,
+        id: &(Group, Member),
+        epoch: i32,
+    ) {
         if epoch == ShareSessions::FINAL_EPOCH {
             self.releases = parts.coordinators.shares.partitions.end_session(id);
         }
     }
 
     /// Waits until the acknowledgements are persisted. One that is reported as failed may still take effect later.
-    pub(super) async fn results(
+    pub(super) async fn wait_until_persisted(
         self,
         parts: &NodeParts,
     ) -> Vec<(TopicIdPartition, Result<(), Rejection>)> {

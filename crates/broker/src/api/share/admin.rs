@@ -58,7 +58,7 @@ impl AdminSession {
     ) -> Result<T, Rejection> {
         self.ctx.check_topic_by_id_or_name(&self.parts.node, Some(key.0), "")?;
         let share_partition =
-            self.parts.coordinators.shares.partitions.find(&self.id.0, key, true)?;
+            self.parts.coordinators.shares.partitions.find_or_load(&self.id.0, key, true)?;
         let result = timeout_at(self.deadline, async {
             share_partition.wait_until_loaded().await;
             action(share_partition).await
@@ -92,7 +92,9 @@ pub(super) fn list_in_flight(
                     continue;
                 }
                 let found = session
-                    .with_share_partition(key, async |share_partition| share_partition.pending())
+                    .with_share_partition(key, async |share_partition| {
+                        share_partition.pending_records()
+                    })
                     .await;
                 let ((error_code, message), (records, holder)) =
                     (error_fields(&found), found.unwrap_or_default());

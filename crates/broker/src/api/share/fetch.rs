@@ -15,7 +15,7 @@ use ottla_protocol::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
 use ottla_protocol::{ShareFetchRequest, ShareFetchResponse};
-use ottla_share::{Acquired, Group, Member, Mode};
+use ottla_share::{AcquireMode, AcquiredRange, Group, Member};
 use ottla_types::{ErrorCode, TopicId};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -36,7 +36,7 @@ pub(crate) fn handle(
         return admin::list_in_flight(parts, ctx, request);
     }
     let timeout = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    match PendingShareFetch::begin(parts, ctx, &request) {
+    match PendingShareFetch::validate_and_acknowledge(parts, ctx, &request) {
         Ok((mut fetch, acks)) => {
             let (config, deadline) = (
                 parts.coordinators.shares.partitions.config(&fetch.id.0),
@@ -49,13 +49,13 @@ pub(crate) fn handle(
             let uncached = Vec::from_iter(uncached);
             if uncached.is_empty() {
                 // Acquire available records right away, to preserve the order of the connection's requests.
-                fetch.deliver(!timeout.is_zero());
+                fetch.acquire_records(!timeout.is_zero());
             }
             Reply::later(async move {
                 if !uncached.is_empty() {
                     fetch.parts.disk_reads.load(uncached).await;
-                    if fetch.is_open() {
-                        fetch.deliver(!timeout.is_zero());
+                    if fetch.is_session_open() {
+                        fetch.acquire_records(!timeout.is_zero());
                     }
                 }
                 fetch.finish(acks, deadline).await
@@ -72,7 +72,9 @@ pub(crate) fn handle(
     }
 }
 
-pub(super) fn acquired_to_wire(Acquired { offsets, deliveries }: Acquired) -> AcquiredRecords {
+pub(super) fn acquired_to_wire(
+    AcquiredRange { offsets, deliveries }: AcquiredRange,
+) -> AcquiredRecords {
     AcquiredRecords {
         first_offset: offsets.start.to_wire(),
         last_offset: offsets.end.to_wire() - 1,
@@ -84,7 +86,7 @@ struct PendingShareFetch {
     parts: Arc<NodeParts>,
     ctx: RequestContext,
     id: (Group, Member),
-    mode: Mode,
+    mode: AcquireMode,
     max_records: u32,
     min_bytes: usize,
     max_bytes: usize,
@@ -132,7 +134,7 @@ fn update_session(
             ctx.connection.id,
             parts.node.config.load().shares.sessions_max as usize,
         )?,
-        epoch => sessions.advance(id, epoch)?,
+        epoch => sessions.advance_epoch(id, epoch)?,
     }
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten
@@ -146,7 +148,7 @@ fn update_session(
 }
 
 impl PendingShareFetch {
-    fn begin(
+    fn validate_and_acknowledge(
         parts: &Arc<NodeParts>,
         ctx: &RequestContext,
         request: &ShareFetchRequest,
@@ -154,16 +156,16 @@ impl PendingShareFetch {
         let id =
             validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
         let (keys, config) = (update_session(parts, ctx, &id, request)?, parts.node.config.load());
-        let limit = parts.quotas.fetch_max(ctx, &config.quotas).unwrap_or(usize::MAX);
+        let limit = parts.quotas.max_fetch_bytes(ctx, &config.quotas).unwrap_or(usize::MAX);
         let limit = limit.min(usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit);
         let mut fetch = Self {
             parts: parts.clone(),
             ctx: ctx.clone(),
             mode: if request.share_acquire_mode == 1 {
-                Mode::RecordLimit
+                AcquireMode::RecordLimit
             } else {
-                Mode::BatchOptimized
+                AcquireMode::BatchOptimized
             },
             max_records: u32::try_from(request.max_records).unwrap_or(0),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
@@ -178,7 +180,7 @@ impl PendingShareFetch {
             let authorized = ctx
                 .check_topic_by_id_or_name(&parts.node, Some(key.0), "")
                 .map_err(Rejection::from);
-            match authorized.and_then(|()| share_partitions.find(&fetch.id.0, key, true)) {
+            match authorized.and_then(|()| share_partitions.find_or_load(&fetch.id.0, key, true)) {
                 Ok(share_partition) => fetch.share_partitions.push((key, share_partition)),
                 Err(rejection) => {
                     unknown += usize::from(rejection.code != ErrorCode::NotLeaderOrFollower);
@@ -199,15 +201,21 @@ impl PendingShareFetch {
                 let batches = partition.acknowledgement_batches.iter();
                 let batches =
                     batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
-                acks.add(parts, ctx, &fetch.id, key, parse_acks(batches, request.is_renew_ack));
+                acks.apply_partition_acks(
+                    parts,
+                    ctx,
+                    &fetch.id,
+                    key,
+                    parse_acks(batches, request.is_renew_ack),
+                );
             }
         }
-        acks.end_session(parts, &fetch.id, request.share_session_epoch);
+        acks.end_session_if_final(parts, &fetch.id, request.share_session_epoch);
         Ok((fetch, acks))
     }
 
     /// Acquires records from the share-partitions, up to the request's limits.
-    fn deliver(&mut self, may_wait: bool) {
+    fn acquire_records(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
         let (config, now) =
             (parts.coordinators.shares.partitions.config(&self.id.0), parts.node.clock.now());
@@ -274,14 +282,14 @@ impl PendingShareFetch {
     }
 
     /// Whether the share session is still open. Records acquired after it has closed would never be released.
-    fn is_open(&self) -> bool {
+    fn is_session_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
             && self.parts.coordinators.shares.partitions.sessions.lock().contains(&self.id)
     }
 
     async fn finish(mut self, acks: PendingAcks, deadline: Instant) -> ShareFetchResponse {
         let parts = self.parts.clone();
-        let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_open();
+        let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_session_open();
         let mut may_wait = Instant::now() < deadline;
         while may_wait && is_pending(&self) {
             let wait = RequestWaiter::new(1);
@@ -289,13 +297,13 @@ impl PendingShareFetch {
                 .iter()
                 .for_each(|(_, share_partition)| share_partition.wake_on_change(&wait));
             // Records may have arrived before the waiter was registered.
-            self.deliver(true);
-            may_wait = self.is_done || timeout_at(deadline, wait.done()).await.is_ok();
+            self.acquire_records(true);
+            may_wait = self.is_done || timeout_at(deadline, wait.wait_until_done()).await.is_ok();
             if !self.is_done {
                 self.reauthorize();
             }
             if is_pending(&self) {
-                self.deliver(may_wait);
+                self.acquire_records(may_wait);
             }
         }
         let partitions = self
@@ -307,10 +315,10 @@ impl PendingShareFetch {
         {
             pending.wait().await;
             if is_pending(&self) {
-                self.deliver(false);
+                self.acquire_records(false);
             }
         }
-        for (key, result) in acks.results(&parts).await {
+        for (key, result) in acks.wait_until_persisted(&parts).await {
             let entry = self.responses.entry(key).or_default();
             (entry.acknowledge_error_code, entry.acknowledge_error_message) = error_fields(&result);
         }

@@ -36,7 +36,7 @@ pub(crate) fn heartbeat(
             .subscribed_topic_names
             .map(|all| all.iter().map(|it| it.as_str().into()).collect()),
         client_id: ctx.client_id_or_empty().to_owned(),
-        client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
+        client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     };
     let (parts, group) = (parts.clone(), GroupId::from(&*request.group_id));
     let pending = parts
@@ -50,7 +50,7 @@ pub(crate) fn heartbeat(
             Err(rejection) => return error_response!(ShareGroupHeartbeatResponse, rejection),
         };
         if !work.partitions.is_empty() {
-            tokio::spawn(initialize(parts, group, work));
+            tokio::spawn(initialize_share_state(parts, group, work));
         }
         let topic = |(id, partitions): (ottla_types::TopicId, Vec<_>)| TopicPartitions {
             topic_id: id.0,
@@ -92,9 +92,9 @@ fn validate_heartbeat(
 }
 
 /// Initializes share-partition state. The next heartbeat retries any failures.
-async fn initialize(parts: Arc<NodeParts>, group: GroupId, work: ShareStatePartitions) {
+async fn initialize_share_state(parts: Arc<NodeParts>, group: GroupId, work: ShareStatePartitions) {
     ensure_state_topic(&parts);
-    let failed = parts.coordinators.shares.initialize(&group, work, |_, _| None).await;
+    let failed = parts.coordinators.shares.initialize_group_state(&group, work, |_, _| None).await;
     if let Some((.., rejection)) = failed.iter().flatten().next() {
         let (code, reason) = (rejection.code, rejection.message());
         tracing::warn!(%group, %code, why = reason, "failed to initialize share-partition state; the affected partitions are not assigned yet");
@@ -143,12 +143,12 @@ async fn describe_one(
         group_epoch: group.epoch.0,
         assignment_epoch: group.assignment_epoch.0,
         assignor_name: Str::from(group.assignor),
-        members: group.members.into_iter().map(member).collect(),
+        members: group.members.into_iter().map(member_to_wire).collect(),
         ..Default::default()
     })
 }
 
-fn member(member: ConsumerMember) -> described::Member {
+fn member_to_wire(member: ConsumerMember) -> described::Member {
     let topic = |it: ConsumerAssignment| described::TopicPartitions {
         topic_id: it.topic_id.0,
         topic_name: Str::from(it.topic.as_str()),

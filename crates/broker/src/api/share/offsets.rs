@@ -18,7 +18,7 @@ use ottla_protocol::describe_share_group_offsets_response::{
 };
 use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::*;
-use ottla_share::{StateRequest, Stored};
+use ottla_share::{PersistedState, StateRequest};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::{check_group, ensure_state_topic, error_fields, error_response};
@@ -57,7 +57,7 @@ fn to_partition_set(keys: impl Iterator<Item = TopicIdPartition>) -> PartitionSe
     set
 }
 
-async fn request_state_work(
+async fn request_state_partitions(
     parts: &NodeParts,
     group: &GroupId,
     request: ShareRequest,
@@ -96,13 +96,16 @@ async fn describe_group(
     group: &DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &group.group_id)?;
-    let initialized =
-        match request_state_work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions)
-            .await
-        {
-            Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
-            found => found?.partitions,
-        };
+    let initialized = match request_state_partitions(
+        parts,
+        &group.group_id.as_str().into(),
+        ShareRequest::Partitions,
+    )
+    .await
+    {
+        Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
+        found => found?.partitions,
+    };
     let requested: Vec<(Str, Vec<i32>)> = match &group.topics {
         Some(topics) => {
             topics.iter().map(|it| (it.topic_name.clone(), it.partitions.clone())).collect()
@@ -127,7 +130,7 @@ async fn describe_group(
         .coordinators
         .shares
         .store
-        .call_all(&group.group_id, &to_summarize, |_, _| StateRequest::Summarize)
+        .call_for_each_partition(&group.group_id, &to_summarize, |_, _| StateRequest::Summarize)
         .await;
     let states: BTreeMap<_, _> =
         states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();
@@ -144,7 +147,7 @@ async fn describe_group(
                     .as_ref()
                     .ok()
                     .and_then(|key| states.get(key).cloned())
-                    .unwrap_or_else(|| Ok(Stored::default())),
+                    .unwrap_or_else(|| Ok(PersistedState::default())),
             };
             partition_response(
                 partition_index,
@@ -165,7 +168,7 @@ async fn describe_group(
 /// Builds a partition's result. Its lag counts the records from the start offset to `end` whose delivery is incomplete.
 fn partition_response(
     partition_index: i32,
-    state: Result<Stored, Rejection>,
+    state: Result<PersistedState, Rejection>,
     end: Option<Offset>,
 ) -> DescribeShareGroupOffsetsResponsePartition {
     let ((error_code, error_message), state) = (error_fields(&state), state.unwrap_or_default());
@@ -253,7 +256,7 @@ async fn reset_offsets(
         }));
     }
     let group = GroupId::from(&*request.group_id);
-    let work = request_state_work(
+    let work = request_state_partitions(
         parts,
         &group,
         ShareRequest::Reset(to_partition_set(starts.keys().copied())),
@@ -263,7 +266,7 @@ async fn reset_offsets(
     let failed = parts
         .coordinators
         .shares
-        .initialize(&group, work, |id, index| *starts.get(&(id, index))?)
+        .initialize_group_state(&group, work, |id, index| *starts.get(&(id, index))?)
         .await?;
     let failed: BTreeMap<_, _> =
         failed.into_iter().map(|(id, index, rejection)| ((id, index), rejection)).collect();
@@ -304,7 +307,7 @@ pub(crate) fn delete(
     let (shares, group) = (parts.coordinators.shares.clone(), GroupId::from(&*request.group_id));
     Reply::later(async move {
         let ids = topics.iter().filter_map(|(id, _)| id.clone().ok()).collect();
-        let results: BTreeMap<_, _> = match shares.delete(&group, Some(ids)).await {
+        let results: BTreeMap<_, _> = match shares.delete_group_state(&group, Some(ids)).await {
             Ok(results) => results.into_iter().collect(),
             Err(rejection) => return error_response!(DeleteShareGroupOffsetsResponse, rejection),
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_partitions::Rejection;
 use ottla_protocol::*;
-use ottla_share::{ShareKey, StateBatch, StateEpoch, StateRequest, Stored, Update};
+use ottla_share::{PersistedState, ShareKey, StateBatch, StateEpoch, StateRequest, Update};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::error_fields;
@@ -48,7 +48,7 @@ fn call_share_coordinator(
     authorized: Result<(), ErrorCode>,
     (group, topic, index): (&str, Uuid, i32),
     request: StateRequest,
-) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
+) -> impl Future<Output = Result<PersistedState, Rejection>> + use<> {
     let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
     let pending =
         authorized.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
@@ -72,7 +72,7 @@ handler! {
     |stored| {
         state_epoch: stored.state_epoch.0,
         start_offset: stored.records.to_wire().0,
-        state_batches: stored.records.batches.iter().map(state_batch).collect()
+        state_batches: stored.records.batches.iter().map(state_batch_to_wire).collect()
     }
 }
 
@@ -102,7 +102,7 @@ handler! {
     }
 }
 
-fn state_batch(state_batch: &StateBatch) -> read_share_group_state_response::StateBatch {
+fn state_batch_to_wire(state_batch: &StateBatch) -> read_share_group_state_response::StateBatch {
     let (first_offset, last_offset, delivery_state, delivery_count) = state_batch.to_wire();
     read_share_group_state_response::StateBatch {
         first_offset,

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::{AclRow, ResourceArgs, parse_operation, parse_principal};
 use crate::args::ConnectionArgs;
-use crate::connect::admin;
+use crate::connect::create_admin;
 use crate::exit::Failure;
 use crate::output::{Render, TableRow, Text, shell_quote};
 use crate::table::Table;
@@ -85,7 +85,8 @@ pub(super) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<(), Failure> {
-    let (resource_type, name) = args.resource.required("explain alice read --topic orders")?;
+    let (resource_type, name) =
+        args.resource.require_resource("explain alice read --topic orders")?;
     let query = AccessQuery {
         principal: parse_principal(&args.user),
         operation: args.operation,
@@ -93,8 +94,8 @@ pub(super) async fn run(
         name: name.to_owned(),
         host: args.host.map_or_else(|| WILDCARD.to_owned(), host_name),
     };
-    let admin = admin(connection)?;
-    let explanation = match acls(&admin, &query).await {
+    let admin = create_admin(connection)?;
+    let explanation = match fetch_relevant_acls(&admin, &query).await {
         Ok(acls) => {
             let (super_users, allows_without_acl) = fetch_authorizer_configs(&admin).await?;
             query.explain(AuthorizerState { acls, super_users, allows_without_acl })
@@ -108,7 +109,7 @@ pub(super) async fn run(
 }
 
 /// Fetches the ACLs that may affect the decision.
-async fn acls(admin: &Admin, query: &AccessQuery) -> Result<Vec<Acl>, ClientError> {
+async fn fetch_relevant_acls(admin: &Admin, query: &AccessQuery) -> Result<Vec<Acl>, ClientError> {
     let mut found = Vec::new();
     for (resource_type, name) in query.resources() {
         let filter = AclFilter {
@@ -197,7 +198,7 @@ impl AccessQuery {
         let users = super_users.unwrap_or_default();
         let mut authorizer = Authorizer::new(users, allows_without_acl.unwrap_or_default());
         let numbered = (1..).zip(acls).map(|(id, acl)| (Uuid::from_parts(0, id), acl));
-        authorizer.change([], numbered);
+        authorizer.apply_changes([], numbered);
         let decision = self.decide(&authorizer);
         let reason = match decision {
             Decision::SuperUser => "super user",

@@ -14,7 +14,7 @@ use ottla_client::{
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::super::partition::{is_healthy, reassignments};
+use super::super::partition::{fetch_reassignments, is_healthy};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -124,13 +124,13 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
         ..ClusterState::default()
     };
     // Ignore errors: listing fails without an active controller, which `check_active_controller` reports.
-    state.reassignments = reassignments(admin).await.unwrap_or_default();
+    state.reassignments = fetch_reassignments(admin).await.unwrap_or_default();
     state.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
     for topic in &metadata.topics {
         let is_under_replicated =
             |partition: &&PartitionMetadata| partition.isr.len() < partition.replicas.len();
         if topic.partitions.iter().any(|partition| is_under_replicated(&partition)) {
-            state.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
+            state.min_isr.insert(topic.name.clone(), fetch_min_isr(admin, &topic.name).await?);
         }
         if topic.partitions.iter().any(|partition| partition.leader.is_none()) {
             // Older brokers cannot list eligible leader replicas; the advice is then based on the ISR alone.
@@ -144,7 +144,7 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
 }
 
 /// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.
-pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientError> {
+pub(super) async fn fetch_min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientError> {
     let resource = ConfigResource::new(ResourceType::Topic, topic);
     let configs =
         match admin.describe_configs(&resource, Some(&["min.insync.replicas"]), false).await {
@@ -172,7 +172,7 @@ fn findings(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
-fn partitions<'p>(
+fn partitions_where<'p>(
     state: &'p ClusterState,
     predicate: impl Fn(&TopicPartition, &PartitionMetadata) -> bool + 'p,
 ) -> impl Iterator<Item = (TopicPartition, &'p PartitionMetadata)> + 'p {
@@ -186,13 +186,13 @@ fn partitions<'p>(
     all.filter(move |(topic_partition, partition)| predicate(topic_partition, partition))
 }
 
-fn names<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+fn to_strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
 fn format_brokers(ids: &BTreeSet<NodeId>) -> String {
     let noun = if ids.len() == 1 { "broker" } else { "brokers" };
-    format!("{noun} {}", names(ids).join(", "))
+    format!("{noun} {}", to_strings(ids).join(", "))
 }
 
 fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
@@ -213,7 +213,8 @@ fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option
 }
 
 fn check_offline_partitions(state: &ClusterState) -> Option<Finding> {
-    let offline: Vec<_> = partitions(state, |_, partition| partition.leader.is_none()).collect();
+    let offline: Vec<_> =
+        partitions_where(state, |_, partition| partition.leader.is_none()).collect();
     let mut candidates = BTreeSet::new();
     let mut has_no_candidate = false;
     for (topic_partition, partition) in &offline {
@@ -250,7 +251,7 @@ fn check_offline_partitions(state: &ClusterState) -> Option<Finding> {
         severity: Severity::Failed,
         detail: format!("{} without a leader", pluralize(offline.len(), "partition")),
         advice: advice.trim_end().to_owned(),
-        affected: names(offline.into_iter().map(|(topic_partition, _)| topic_partition)),
+        affected: to_strings(offline.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
 }
 
@@ -259,7 +260,8 @@ fn check_under_min_isr(state: &ClusterState) -> Option<Finding> {
         let min = state.min_isr.get(&topic_partition.topic).copied().unwrap_or(1);
         partition.leader.is_some() && partition.isr.len() < min
     };
-    let under = names(partitions(state, predicate).map(|(topic_partition, _)| topic_partition));
+    let under =
+        to_strings(partitions_where(state, predicate).map(|(topic_partition, _)| topic_partition));
     (!under.is_empty()).then(|| Finding {
         problem: "under_min_isr",
         severity: Severity::Failed,
@@ -279,7 +281,7 @@ fn check_under_replicated(state: &ClusterState) -> Option<Finding> {
         partition.leader.is_some()
             && !is_healthy(partition, state.reassignments.get(topic_partition))
     };
-    let under: Vec<_> = partitions(state, predicate).collect();
+    let under: Vec<_> = partitions_where(state, predicate).collect();
     let missing: BTreeSet<NodeId> = under
         .iter()
         .flat_map(|(_, partition)| {
@@ -294,7 +296,7 @@ fn check_under_replicated(state: &ClusterState) -> Option<Finding> {
             "Check {}: start any broker that is down; otherwise see its log for why it is lagging.",
             format_brokers(&missing)
         ),
-        affected: names(under.into_iter().map(|(topic_partition, _)| topic_partition)),
+        affected: to_strings(under.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
 }
 
@@ -307,7 +309,7 @@ fn check_fenced_brokers(state: &ClusterState) -> Option<Finding> {
         advice: "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and \
              remove it with `ottla broker unregister ID`."
             .to_owned(),
-        affected: names(fenced.into_iter().map(|node| node.id)),
+        affected: to_strings(fenced.into_iter().map(|node| node.id)),
     })
 }
 
@@ -332,7 +334,7 @@ fn check_stuck_reassignments(state: &ClusterState) -> Option<Finding> {
             "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
             format_brokers(&down)
         ),
-        affected: names(stuck.into_iter().map(|reassignment| &reassignment.partition)),
+        affected: to_strings(stuck.into_iter().map(|reassignment| &reassignment.partition)),
     })
 }
 
@@ -382,7 +384,7 @@ fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) ->
             ),
         },
         advice,
-        affected: names(voters.into_iter().chain(observers)),
+        affected: to_strings(voters.into_iter().chain(observers)),
     })
 }
 

@@ -19,7 +19,7 @@ use serde::Serialize;
 use self::progress::Progress;
 use super::nodes::{ClusterNode, list_nodes};
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, or_dash};
+use crate::output::{TableRow, format_or_dash};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla cluster roll`.
@@ -54,7 +54,7 @@ impl TableRow for RestartRow {
         vec![
             self.node.to_string(),
             self.roles.to_owned(),
-            or_dash(self.address.as_ref()),
+            format_or_dash(self.address.as_ref()),
             self.state.to_owned(),
         ]
     }
@@ -173,9 +173,11 @@ impl RollingRestart {
         run_restart_command(node, command).await?;
         let Ok(old_connection) = old_connection else { return Ok(()) };
         let still_running = || Err(format!("node {id} has not stopped"));
-        self.wait(async || if is_open(&old_connection).await { still_running() } else { Ok(()) })
-            .await?;
-        self.wait(async || {
+        self.poll_until_ok(
+            async || if is_open(&old_connection).await { still_running() } else { Ok(()) },
+        )
+        .await?;
+        self.poll_until_ok(async || {
             node.connect(&self.admin)
                 .await
                 .map(drop)
@@ -186,11 +188,11 @@ impl RollingRestart {
 
     async fn wait_in_sync(&self, admin: &Admin) -> Result<(), Failure> {
         let mut since = None;
-        self.wait(async || safety::check_safe_to_restart(admin, &mut since).await).await
+        self.poll_until_ok(async || safety::check_safe_to_restart(admin, &mut since).await).await
     }
 
     /// Polls `check` until it passes or the timeout expires, printing the reason for the wait every five seconds.
-    async fn wait(
+    async fn poll_until_ok(
         &self,
         mut check: impl AsyncFnMut() -> Result<(), String>,
     ) -> Result<(), Failure> {

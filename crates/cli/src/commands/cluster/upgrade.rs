@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::nodes::{ClusterNode, list_nodes};
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, list, or_dash};
+use crate::output::{Render, Text, format_list, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -107,8 +107,8 @@ impl Render for UpgradeStatus {
             table.row([
                 node.id.to_string(),
                 node.roles.to_owned(),
-                or_dash(node.software.as_ref()),
-                or_dash(newest),
+                format_or_dash(node.software.as_ref()),
+                format_or_dash(newest),
             ]);
         }
         text.table(&table);
@@ -123,8 +123,10 @@ impl Render for UpgradeStatus {
                 .levels
                 .get(METADATA_VERSION)
                 .map(|level| format_level(METADATA_VERSION, *level));
-            return text
-                .line(format!("Nothing to change: metadata.version is {}.", or_dash(level)));
+            return text.line(format!(
+                "Nothing to change: metadata.version is {}.",
+                format_or_dash(level)
+            ));
         }
         let is_downgrade = self.changes.iter().any(|change| change.to < change.from);
         let effect = if is_downgrade { "disables" } else { "enables" };
@@ -139,7 +141,7 @@ impl Render for UpgradeStatus {
                 if *irreversible && to < from {
                     "metadata format".to_owned()
                 } else {
-                    list(waits_for)
+                    format_list(waits_for)
                 },
                 reversible.to_owned(),
                 effect.clone(),
@@ -285,12 +287,12 @@ fn plan_level_changes(
 fn differing_capabilities(one: MetadataVersion, other: MetadataVersion) -> String {
     let differs = |has: fn(MetadataVersion) -> bool, name| (has(one) != has(other)).then_some(name);
     let names = [
-        differs(MetadataVersion::scram, "SCRAM users"),
-        differs(MetadataVersion::delegation_tokens, "delegation tokens"),
-        differs(MetadataVersion::controller_registration, "controller registration"),
-        differs(MetadataVersion::directories, "multiple log directories"),
-        differs(MetadataVersion::eligible_leader_replicas, "eligible leader replicas"),
-        differs(MetadataVersion::cordoned_directories, "cordoned directories"),
+        differs(MetadataVersion::supports_scram, "SCRAM users"),
+        differs(MetadataVersion::supports_delegation_tokens, "delegation tokens"),
+        differs(MetadataVersion::supports_controller_registration, "controller registration"),
+        differs(MetadataVersion::supports_directory_assignment, "multiple log directories"),
+        differs(MetadataVersion::supports_elr, "eligible leader replicas"),
+        differs(MetadataVersion::supports_cordoned_directories, "cordoned directories"),
     ];
     let names: Vec<_> = names.into_iter().flatten().collect();
     if names.is_empty() { "newer inter-node request versions".to_owned() } else { names.join(", ") }
@@ -316,7 +318,8 @@ impl LevelChange {
         if self.waits_for.is_empty() {
             return Ok(());
         }
-        let text = format!("{feature} {to} is not supported by node {}", list(&self.waits_for));
+        let text =
+            format!("{feature} {to} is not supported by node {}", format_list(&self.waits_for));
         Err(Failure::new(Exit::Conflict, text).with_hint(
             "Upgrade every node first (`ottla cluster roll`), or choose another release with --to.",
         ))
@@ -332,7 +335,7 @@ async fn check_consumer_protocol_unused(admin: &Admin) -> Result<(), Failure> {
     if active_groups.is_empty() {
         return Ok(());
     }
-    let text = format!("group.version 0 would break these groups: {}", list(&active_groups));
+    let text = format!("group.version 0 would break these groups: {}", format_list(&active_groups));
     Err(Failure::new(Exit::Conflict, text)
         .with_hint("Switch their consumers from group.protocol=consumer to classic first."))
 }

@@ -9,7 +9,7 @@ use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
 
 use super::{Report, Verdict};
-use crate::exit::with_causes;
+use crate::exit::format_with_causes;
 
 const CHECK: &str = "certificates";
 
@@ -71,7 +71,7 @@ impl TlsListener<'_> {
                 );
             }
             Err(error) => {
-                let detail = format!("{}: {}", self.listener, with_causes(&error));
+                let detail = format!("{}: {}", self.listener, format_with_causes(&error));
                 report.add_with_advice(
                     CHECK,
                     Verdict::Failed,
@@ -155,7 +155,7 @@ impl TlsListener<'_> {
             report.add_with_advice(
                 CHECK,
                 Verdict::Failed,
-                format!("{listener}: {}", with_causes(&error)),
+                format!("{listener}: {}", format_with_causes(&error)),
                 advice,
             );
         }

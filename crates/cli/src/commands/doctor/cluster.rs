@@ -15,7 +15,7 @@ use super::{Report, Verdict, describe_port_owner, endpoint, leaders};
 /// Adds findings about the cluster, stopping at the first failure that later checks depend on. Returns whether a broker
 /// responded.
 pub(super) async fn check(admin: &Admin, local: Option<&LocalNode>, report: &mut Report) -> bool {
-    let connection = match admin.client().bootstrap().await {
+    let connection = match admin.client().connect_to_any_broker().await {
         Ok(connection) => connection,
         // Omit the error's hint, which suggests running `ottla doctor`. The caller probes the address next.
         Err(error @ ClientError::Call(_)) => {
@@ -105,7 +105,7 @@ async fn check_advertised_listener(
         );
         return;
     }
-    let connection = match admin.client().node(node.id).await {
+    let connection = match admin.client().connect_to_broker(node.id).await {
         Ok(connection) => connection,
         Err(error) => return report.add_error(CHECK, &error),
     };
@@ -237,7 +237,8 @@ fn check_clock(
         return report.add("clock", Verdict::Skipped, "the leader does not report its clock");
     };
     let Timestamp(remote_time) = remote_time;
-    let (verdict, ahead_ms) = clock_skew_verdict(millis(sent_at), remote_time, millis(received_at));
+    let (verdict, ahead_ms) =
+        clock_skew_verdict(to_epoch_millis(sent_at), remote_time, to_epoch_millis(received_at));
     if verdict == Verdict::Ok {
         let detail = format!("this machine is in sync with node {id}");
         return report.add("clock", Verdict::Ok, detail);
@@ -266,7 +267,7 @@ fn clock_skew_verdict(sent_at: i64, remote_time: i64, received_at: i64) -> (Verd
     (verdict, ahead)
 }
 
-fn millis(time: SystemTime) -> i64 {
+fn to_epoch_millis(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -33,12 +33,14 @@ pub(super) async fn check(
     });
     let request =
         ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-    let response = match async { admin.client().node(node.id).await?.send(&request).await }.await {
-        Ok(response) => response,
-        // `check_advertised_listener` has already reported that the broker is unreachable.
-        Err(ClientError::Advertised { .. }) => return,
-        Err(error) => return report.add_error(CHECK, &error),
-    };
+    let response =
+        match async { admin.client().connect_to_broker(node.id).await?.send(&request).await }.await
+        {
+            Ok(response) => response,
+            // `check_advertised_listener` has already reported that the broker is unreachable.
+            Err(ClientError::Advertised { .. }) => return,
+            Err(error) => return report.add_error(CHECK, &error),
+        };
     let mut failed = response.topics.iter().flat_map(|topic| {
         let failed = topic
             .partitions

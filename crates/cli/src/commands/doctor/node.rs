@@ -11,7 +11,7 @@ use ottla_types::WallTime;
 
 use super::{Report, Verdict, certificates, describe_port_owner};
 use crate::exit::Failure;
-use crate::settings::{config_hint, input, validate_config};
+use crate::settings::{config_hint, read_config_sources, validate_config};
 
 /// The local node described by a configuration file.
 pub(super) struct LocalNode {
@@ -33,7 +33,7 @@ pub(super) fn check(
     overrides: &[String],
     report: &mut Report,
 ) -> Result<Option<LocalNode>, Failure> {
-    let input = input(Some(file), overrides, false)?;
+    let input = read_config_sources(Some(file), overrides, false)?;
     let Some(Loaded { settings, config, .. }) = check_configuration(&input, report) else {
         return Ok(None);
     };

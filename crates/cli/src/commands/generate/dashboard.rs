@@ -97,7 +97,7 @@ impl Panel {
         }
     }
 
-    pub(super) const fn healthy_range(mut self, healthy_range: HealthyRange) -> Self {
+    pub(super) const fn with_healthy_range(mut self, healthy_range: HealthyRange) -> Self {
         self.healthy_range = healthy_range;
         self
     }

@@ -13,7 +13,7 @@ const GRID_WIDTH: usize = 24;
 const NODE_FILTER: &str = "job='$job',instance=~'$instance'";
 
 /// Renders the dashboard as a JSON file for import into Grafana.
-pub(super) fn json(dashboard: &Dashboard) -> String {
+pub(super) fn render_json(dashboard: &Dashboard) -> String {
     let link = json!({
         "title": "Ottla", "type": "dashboards", "tags": ["ottla"], "asDropdown": true,
         "includeVars": true, "keepTime": true, "targetBlank": false, "icon": "external link",
@@ -34,7 +34,7 @@ pub(super) fn json(dashboard: &Dashboard) -> String {
         "annotations": {"list": []},
         "links": [link],
         "templating": {"list": variables(dashboard.variable.as_ref())},
-        "panels": panels(dashboard.rows),
+        "panels": lay_out_panels(dashboard.rows),
     });
     format!("{document:#}\n")
 }
@@ -82,7 +82,7 @@ fn datasource() -> Json {
 }
 
 /// Lays out the panels from left to right, below their row titles.
-fn panels(rows: &[Row]) -> Vec<Json> {
+fn lay_out_panels(rows: &[Row]) -> Vec<Json> {
     let mut out = Vec::new();
     let mut top = 0;
     for row in rows {

@@ -35,12 +35,12 @@ struct Annotations {
 }
 
 /// Renders the rules as YAML, with runbook links relative to the URL `runbook`.
-pub(super) fn yaml(groups: &[AlertGroup], runbook: &str) -> Result<String, Failure> {
+pub(super) fn render_yaml(groups: &[AlertGroup], runbook: &str) -> Result<String, Failure> {
     let rule = |alert: &Alert| Rule {
         alert: alert.name,
         expr: alert.expression.render(),
         r#for: alert.pending_for,
-        labels: BTreeMap::from([("severity", severity(alert.severity))]),
+        labels: BTreeMap::from([("severity", severity_label(alert.severity))]),
         annotations: Annotations {
             summary: alert.summary,
             description: alert.description,
@@ -55,7 +55,7 @@ pub(super) fn yaml(groups: &[AlertGroup], runbook: &str) -> Result<String, Failu
     serde_norway::to_string(&file).map_err(|error| Failure::new(Exit::Failed, error.to_string()))
 }
 
-pub(super) const fn severity(severity: Severity) -> &'static str {
+pub(super) const fn severity_label(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "critical",
         Severity::Warning => "warning",

@@ -43,7 +43,7 @@ fn alert_list_in_docs_is_up_to_date() {
     let mut expected =
         format!("{head}| alert | severity | meaning | fires when |\n|---|---|---|---|\n");
     for alert in all_alerts() {
-        let (name, severity) = (alert.name, rules::severity(alert.severity));
+        let (name, severity) = (alert.name, rules::severity_label(alert.severity));
         let text = alert.description;
         let expression = alert.expression.render().replace('|', "\\|");
         let condition = match alert.pending_for {
@@ -119,7 +119,8 @@ fn commands_in_descriptions_and_runbooks_parse() {
 #[test]
 fn dashboard_panels_fill_the_grid() {
     for dashboard in dashboards::ALL {
-        let json: serde_json::Value = serde_json::from_str(&grafana::json(dashboard)).unwrap();
+        let json: serde_json::Value =
+            serde_json::from_str(&grafana::render_json(dashboard)).unwrap();
         let panels = json["panels"].as_array().unwrap();
         let mut total_width = 0;
         for panel in panels {

@@ -11,7 +11,7 @@ use ottla_log::{
 };
 use ottla_types::{Offset, TopicPartition, WallTime};
 
-use crate::exit::{Exit, Failure, with_causes};
+use crate::exit::{Exit, Failure, format_with_causes};
 
 pub(super) struct OfflinePartition {
     pub(super) partition: TopicPartition,
@@ -146,7 +146,7 @@ impl From<DirectoryError> for Failure {
             .with_hint(
                 "Stop the node first. `ottla log verify` and `ottla log dump` also work on a running node.",
             ),
-            error => Self::new(Exit::Failed, with_causes(&error)),
+            error => Self::new(Exit::Failed, format_with_causes(&error)),
         }
     }
 }
@@ -154,12 +154,12 @@ impl From<DirectoryError> for Failure {
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         match error {
-            OpenError::Corrupt { .. } => Self::new(Exit::Unhealthy, with_causes(&error)).with_hint(
+            OpenError::Corrupt { .. } => Self::new(Exit::Unhealthy, format_with_causes(&error)).with_hint(
                 "Nothing was changed. Restore the partition from another replica or a backup, or run `ottla log \
                  repair --accept-damage` to truncate the log at the first corrupt record; the truncated bytes \
                  are saved in .quarantine files.",
             ),
-            error => Self::new(Exit::Failed, with_causes(&error)),
+            error => Self::new(Exit::Failed, format_with_causes(&error)),
         }
     }
 }

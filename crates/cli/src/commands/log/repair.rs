@@ -10,7 +10,7 @@ use ottla_log::format::{INDEX_SUFFIX, file_name};
 use ottla_log::storage::if_exists;
 use ottla_log::{
     Checkpoint, CompactionError, FsStorage, LogConfig, LogError, MapSettings, PartitionLog,
-    Problem, RecoveryReport, Remedy, Verified, verify,
+    Problem, RecoveryReport, Remedy, VerificationReport, verify,
 };
 use ottla_types::Offset;
 use serde::Serialize;
@@ -132,7 +132,7 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
         ..LogConfig::default()
     };
     let (mut log, _) = offline.recover(offline.recovery_point(), false, config)?;
-    log.flush().map_err(log_failure)?;
+    log.flush().map_err(log_error_to_failure)?;
     let before = log.size_bytes();
     // Compact only committed records; later ones may still be truncated.
     let committed = match offline.read_checkpoint(Checkpoint::HighWatermarks)? {
@@ -168,18 +168,20 @@ fn run_compaction_passes(
 ) -> Result<(Option<Offset>, u64), Failure> {
     let (mut cleaned_up_to, mut invalid) = (None, 0);
     // Each segment is read twice: once to build the offset map, and once to clean it.
-    let bar = terminal.byte_progress(2 * log.size_bytes() as u64);
+    let bar = terminal.byte_progress_bar(2 * log.size_bytes() as u64);
     let mut on_progress = |bytes| {
         bar.inc(bytes as u64);
         ControlFlow::Continue(())
     };
     loop {
-        let cleanable = log.cleanable(from, committed, now()).map_err(log_failure)?;
-        let Some(mut job) = log.prepare_compaction(cleanable, now()).map_err(log_failure)? else {
+        let cleanable = log.cleanable(from, committed, now()).map_err(log_error_to_failure)?;
+        let Some(mut job) =
+            log.prepare_compaction(cleanable, now()).map_err(log_error_to_failure)?
+        else {
             break;
         };
         let mut map = job.offset_map(MapSettings { memory, load: 0.9, seed: 0 });
-        job.index(&mut map, &mut on_progress).map_err(compaction_failure)?;
+        job.build_offset_map(&mut map, &mut on_progress).map_err(compaction_failure)?;
         while let Some(cleaned) =
             job.clean_next(&map, &mut on_progress).map_err(compaction_failure)?
         {
@@ -196,8 +198,11 @@ fn run_compaction_passes(
     Ok((cleaned_up_to, invalid))
 }
 
-fn verify_partition(offline: &OfflinePartition, terminal: Terminal) -> Result<Verified, Failure> {
-    let bar = terminal.byte_progress(segment_bytes(&offline.dir)?.unwrap_or(0));
+fn verify_partition(
+    offline: &OfflinePartition,
+    terminal: Terminal,
+) -> Result<VerificationReport, Failure> {
+    let bar = terminal.byte_progress_bar(segment_bytes(&offline.dir)?.unwrap_or(0));
     let mut on_progress = |read| {
         bar.inc(read as u64);
         ControlFlow::Continue(())
@@ -208,7 +213,7 @@ fn verify_partition(offline: &OfflinePartition, terminal: Terminal) -> Result<Ve
 }
 
 /// Whether the corruption affects records below the recovery point, which had been flushed to disk.
-fn has_lost_flushed_records(verified: &Verified, recovery_point: Offset) -> bool {
+fn has_lost_flushed_records(verified: &VerificationReport, recovery_point: Offset) -> bool {
     verified.findings.iter().any(|finding| match &finding.problem {
         Problem::TornTail { end, .. } => *end < recovery_point,
         problem => problem.remedy() == Remedy::Replica,
@@ -223,7 +228,7 @@ fn data_loss_error(offline: &OfflinePartition) -> Failure {
     )
 }
 
-fn log_failure(error: LogError) -> Failure {
+fn log_error_to_failure(error: LogError) -> Failure {
     Failure::new(Exit::Failed, error.to_string())
 }
 

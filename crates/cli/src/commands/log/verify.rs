@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use ottla_cli_support::pluralize;
 use ottla_log::{
-    DirectoryError, Finding, FsStorage, LogDirectory, Offsets, Remedy, Verified,
+    DirectoryError, Finding, FsStorage, LogDirectory, Offsets, Remedy, VerificationReport,
     unclean_recovery_points, verify_unflushed,
 };
 use ottla_types::{Offset, TopicPartition};
@@ -33,7 +33,7 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
         partitions.extend(find_partitions(dir, terminal)?);
     }
     let total = partitions.iter().map(|(_, bytes)| bytes).sum();
-    let bar = terminal.byte_progress(total);
+    let bar = terminal.byte_progress_bar(total);
     let (mut corrupt, mut reports) = (0, Vec::new());
     let mut checkpoints = BTreeMap::new();
     for (dir, _) in &partitions {
@@ -78,7 +78,7 @@ fn recovery_point(
 /// The partition directories at or directly under `dir`, each with its total segment size in bytes.
 fn find_partitions(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, Failure> {
     let own_bytes = segment_bytes(dir).map_err(|error| io_failure(dir, error))?;
-    warn_if_locked(if own_bytes.is_some() { dir.parent() } else { Some(dir) }, terminal);
+    replay_journal_or_warn(if own_bytes.is_some() { dir.parent() } else { Some(dir) }, terminal);
     if let Some(bytes) = own_bytes {
         return Ok(vec![(dir.to_path_buf(), bytes)]);
     }
@@ -115,16 +115,20 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<Option<u64>> {
     Ok(sum)
 }
 
-fn warn_if_locked(parent: Option<&Path>, terminal: Terminal) {
+/// Opens and closes the log directory, which replays the journal of a crashed node. Warns if that is not possible.
+fn replay_journal_or_warn(parent: Option<&Path>, terminal: Terminal) {
     let Some(parent) = parent.filter(|parent| parent.join(ottla_log::format::LOCK_FILE).exists())
     else {
         return;
     };
-    let locked = LogDirectory::open(Arc::new(FsStorage::default()), parent);
-    if let Err(DirectoryError::Locked(_)) = locked {
-        terminal.warn(
+    match LogDirectory::open(Arc::new(FsStorage::default()), parent) {
+        Ok(_) => {}
+        Err(DirectoryError::Locked(_)) => terminal.warn(
             "A running node is using this directory; a log that is being written or compacted may appear corrupt.",
-        );
+        ),
+        Err(error) => terminal.warn(format!(
+            "Cannot replay the journal ({error}); after a crash, records that are only in the journal appear lost."
+        )),
     }
 }
 
@@ -164,8 +168,8 @@ struct FindingRow {
 }
 
 impl PartitionReport {
-    pub(super) fn new(dir: &Path, verified: &Verified) -> Self {
-        let Verified { segments, batches, bytes, reserved, findings, .. } = verified;
+    pub(super) fn new(dir: &Path, verified: &VerificationReport) -> Self {
+        let VerificationReport { segments, batches, bytes, reserved, findings, .. } = verified;
         Self {
             partition: base_name(dir),
             segments: *segments,

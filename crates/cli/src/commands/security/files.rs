@@ -95,7 +95,10 @@ impl SecurityPlan {
             let pem = format!("{}{}", node.identity.key.expose(), node.identity.certificate);
             files.extend([
                 secret_file(name("server.properties"), self.server_properties(node)),
-                secret_file(name("controller-client.properties"), self.controller_client()),
+                secret_file(
+                    name("controller-client.properties"),
+                    self.controller_client_properties(),
+                ),
                 secret_file(name("node.pem"), pem),
                 secret_file(name(INITIAL_USERS_FILE), self.initial_credentials()),
                 public_file(name("ca.pem"), ca),
@@ -106,15 +109,15 @@ impl SecurityPlan {
             files.extend([
                 secret_file(
                     name("client.properties"),
-                    self.java_properties(user, &self.inline_trust()),
+                    self.java_properties(user, &self.inline_trust_properties()),
                 ),
                 secret_file(
                     name("client-before-2.7.properties"),
-                    self.java_properties(user, &self.pkcs12_trust(user)),
+                    self.java_properties(user, &self.pkcs12_trust_properties(user)),
                 ),
-                secret_file(name("librdkafka.properties"), self.librdkafka(user)),
-                secret_file(name("confluent-kafka.json"), self.confluent_kafka(user)),
-                secret_file(name("kafka-python.json"), self.kafka_python(user)),
+                secret_file(name("librdkafka.properties"), self.librdkafka_config(user)),
+                secret_file(name("confluent-kafka.json"), self.confluent_kafka_config(user)),
+                secret_file(name("kafka-python.json"), self.kafka_python_config(user)),
                 public_file(name("ca.pem"), ca),
                 public_file(name("ca.p12"), &user.trust_store_bytes),
             ]);
@@ -122,18 +125,18 @@ impl SecurityPlan {
         files
     }
 
-    pub(super) fn node_file(&self, node: &Node, file: &str) -> String {
+    pub(super) fn node_file_path(&self, node: &Node, file: &str) -> String {
         format!("{}/node-{}/{file}", self.directory, node.id)
     }
 
     /// The path of a user's file, or of the user's directory if `file` is empty.
-    pub(super) fn user_file(&self, user: &User, file: &str) -> String {
+    pub(super) fn user_file_path(&self, user: &User, file: &str) -> String {
         let dir = format!("{}/user-{}", self.directory, user.name);
         if file.is_empty() { dir } else { format!("{dir}/{file}") }
     }
 
     /// The `bootstrap.servers` value.
-    pub(super) fn bootstrap(&self) -> String {
+    pub(super) fn bootstrap_servers(&self) -> String {
         let all = self.nodes.iter().map(|node| format!("{}:{}", node.host, node.port));
         all.collect::<Vec<_>>().join(",")
     }
@@ -147,12 +150,12 @@ impl SecurityPlan {
     }
 
     /// Client config for `--bootstrap-controller`; the controller listeners accept only the node user.
-    fn controller_client(&self) -> String {
+    fn controller_client_properties(&self) -> String {
         format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
              sasl.jaas.config={PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{}\";\n{}",
             self.node_password.expose(),
-            self.inline_trust()
+            self.inline_trust_properties()
         )
     }
 
@@ -164,7 +167,7 @@ impl SecurityPlan {
         let jaas_config = format!(
             "{PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{secret}\" user_{NODE_USER}=\"{secret}\";"
         );
-        let file = |name: &str| self.node_file(node, name);
+        let file = |name: &str| self.node_file_path(node, name);
         let (key_store, ca, data) = (file("node.pem"), file("ca.pem"), file("data"));
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
@@ -222,27 +225,27 @@ security.protocol=SASL_SSL
 sasl.mechanism=SCRAM-SHA-512
 sasl.jaas.config={SCRAM_LOGIN_MODULE} username=\"{}\" password=\"{}\";
 {trust}",
-            self.bootstrap(),
+            self.bootstrap_servers(),
             user.name,
             user.password.expose(),
         )
     }
 
     /// Trust settings with the CA certificate inline, so that the file is self-contained.
-    fn inline_trust(&self) -> String {
+    fn inline_trust_properties(&self) -> String {
         let certificate = self.authority.certificate.trim_end().replace('\n', "\\n");
         format!("ssl.truststore.type=PEM\nssl.truststore.certificates={certificate}\n")
     }
 
-    fn pkcs12_trust(&self, user: &User) -> String {
-        let (path, password) = (self.user_file(user, "ca.p12"), user.store_password.expose());
+    fn pkcs12_trust_properties(&self, user: &User) -> String {
+        let (path, password) = (self.user_file_path(user, "ca.p12"), user.store_password.expose());
         format!(
             "ssl.truststore.type=PKCS12\nssl.truststore.location={path}\nssl.truststore.password={password}\n"
         )
     }
 
     /// librdkafka config in the line format that `kcat -F` reads.
-    fn librdkafka(&self, user: &User) -> String {
+    fn librdkafka_config(&self, user: &User) -> String {
         format!(
             "\
 bootstrap.servers={}
@@ -252,17 +255,17 @@ sasl.username={}
 sasl.password={}
 ssl.ca.location={}
 ",
-            self.bootstrap(),
+            self.bootstrap_servers(),
             user.name,
             user.password.expose(),
-            self.user_file(user, "ca.pem"),
+            self.user_file_path(user, "ca.pem"),
         )
     }
 
     /// JSON config for librdkafka-based clients that take a dictionary, with the CA certificate inline.
-    fn confluent_kafka(&self, user: &User) -> String {
+    fn confluent_kafka_config(&self, user: &User) -> String {
         let settings = json!({
-            "bootstrap.servers": self.bootstrap(),
+            "bootstrap.servers": self.bootstrap_servers(),
             "security.protocol": "SASL_SSL",
             "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.username": user.name,
@@ -272,14 +275,14 @@ ssl.ca.location={}
         format!("{settings:#}\n")
     }
 
-    fn kafka_python(&self, user: &User) -> String {
+    fn kafka_python_config(&self, user: &User) -> String {
         let settings = json!({
-            "bootstrap_servers": self.bootstrap(),
+            "bootstrap_servers": self.bootstrap_servers(),
             "security_protocol": "SASL_SSL",
             "sasl_mechanism": "SCRAM-SHA-512",
             "sasl_plain_username": user.name,
             "sasl_plain_password": user.password.expose(),
-            "ssl_cafile": self.user_file(user, "ca.pem"),
+            "ssl_cafile": self.user_file_path(user, "ca.pem"),
         });
         format!("{settings:#}\n")
     }

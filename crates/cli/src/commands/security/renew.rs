@@ -11,7 +11,7 @@ use ottla_tls::{Authority, CertificateInfo, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
 
-use super::{CA_VALIDITY_DAYS, DEFAULT_CERT_DAYS, tls_failure, validity};
+use super::{CA_VALIDITY_DAYS, DEFAULT_CERT_DAYS, backdated_validity, tls_failure};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 
@@ -40,8 +40,8 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
     let directory = &args.directory;
     let key = args.ca_key.clone().unwrap_or_else(|| directory.join("ca-key.pem"));
     let authority = Authority::open(
-        &read(&directory.join("ca.pem"))?,
-        &Secret::from(read(&key)?),
+        &read_text_file(&directory.join("ca.pem"))?,
+        &Secret::from(read_text_file(&key)?),
         &key.display().to_string(),
     );
     let authority = authority.map_err(tls_failure)?;
@@ -57,15 +57,16 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
     for path in nodes {
         let CertificateInfo { name, hosts, .. } = read_certificate(&path)?;
         let name = name.strip_prefix("CN=").unwrap_or(&name);
-        let issued =
-            authority.issue(name, &hosts, validity(args.days.into())).map_err(tls_failure)?;
+        let issued = authority
+            .issue(name, &hosts, backdated_validity(args.days.into()))
+            .map_err(tls_failure)?;
         replace_secret_file(&path, &format!("{}{}", issued.key.expose(), issued.certificate))?;
         files.push(path.display().to_string());
     }
     Ok(RenewReport { days: args.days, files })
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+fn read_text_file(path: &Path) -> Result<String, Failure> {
     fs::read_to_string(path).map_err(|error| {
         let message = format!("failed to read {}: {error}", path.display());
         Failure::new(Exit::NotFound, message)

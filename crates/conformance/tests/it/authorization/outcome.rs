@@ -30,7 +30,7 @@ const NAME_FIELDS: [&str; 10] = [
     "principalName",
 ];
 
-pub(crate) fn outcome(response: &Json) -> String {
+pub(crate) fn summarize_response(response: &Json) -> String {
     match response {
         Json::Object(fields) => summarize_fields(fields),
         // The connection was closed.
@@ -76,5 +76,5 @@ fn summary_keeps_only_codes_and_names() {
         "brokers": [{"host": "localhost", "port": 1}], "clusterAuthorizedOperations": 5,
     });
     let expected = "topics[t 0 no partitions, u 29 no partitions] operations=5";
-    assert_eq!(outcome(&response), expected);
+    assert_eq!(summarize_response(&response), expected);
 }

@@ -38,8 +38,9 @@ fn users_and_acls_survive_kafka_to_ottla_and_back() -> Result<()> {
         [NodeKind::Kafka, NodeKind::Ottla, NodeKind::Kafka].into_iter().enumerate()
     {
         node.start_as(broker)?;
-        let result = take_turn(&node, &address, turn, &mut credentials, &previous);
-        previous = result.with_context(|| format!("turn {turn}, {broker:?}\n{}", node.tail()))?;
+        let result = verify_and_extend_state(&node, &address, turn, &mut credentials, &previous);
+        previous =
+            result.with_context(|| format!("turn {turn}, {broker:?}\n{}", node.output_tail()))?;
         node.stop()?;
     }
     Ok(())
@@ -48,7 +49,7 @@ fn users_and_acls_survive_kafka_to_ottla_and_back() -> Result<()> {
 #[test]
 fn delegation_tokens_tool_matches_kafka() -> Result<()> {
     ensure_java!();
-    let node = Node::start(NodeKind::target(), options())?;
+    let node = Node::start(NodeKind::under_test(), options())?;
     let file = node.dir().join("client");
     let jaas = format!("{PLAIN} username=\"root\" password=\"{PASSWORD}\";");
     std::fs::write(
@@ -96,24 +97,27 @@ fn delegation_tokens_tool_matches_kafka() -> Result<()> {
 fn options() -> NodeOptions {
     let options = NodeOptions { listeners: vec!["LOGIN"], ..NodeOptions::default() };
     options
-        .with(
+        .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
         )
-        .with("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
-        .with(
+        .with_property("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
+        .with_property(
             "listener.name.login.plain.sasl.jaas.config",
             &format!("{PLAIN} user_root=\"{PASSWORD}\";"),
         )
-        .with("listener.name.login.scram-sha-512.sasl.jaas.config", &format!("{SCRAM};"))
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with_property("listener.name.login.scram-sha-512.sasl.jaas.config", &format!("{SCRAM};"))
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
         // The node's own connections are not authenticated, so ANONYMOUS must be a super user.
-        .with("super.users", "User:root;User:ANONYMOUS")
-        .with("delegation.token.secret.key", "secret")
+        .with_property("super.users", "User:root;User:ANONYMOUS")
+        .with_property("delegation.token.secret.key", "secret")
 }
 
 /// Checks the state that earlier brokers left, adds a user, an ACL and a token, and returns the new state.
-fn take_turn(
+fn verify_and_extend_state(
     node: &Node,
     address: &str,
     turn: usize,
@@ -124,8 +128,8 @@ fn take_turn(
         address: address.to_owned(),
         credentials: Some(("root".to_owned(), PASSWORD.to_owned())),
     };
-    let controller = Endpoint { address: node.controller().to_owned(), credentials: None };
-    let mut runner = ScriptRunner::connect_to(node, [root, controller])?;
+    let controller = Endpoint { address: node.controller_address().to_owned(), credentials: None };
+    let mut runner = ScriptRunner::connect_to_endpoints(node, [root, controller])?;
     let mut describe_all = || {
         DESCRIBE_REQUESTS
             .iter()

@@ -25,7 +25,7 @@ pub(crate) enum Operation {
 
 /// An ACL resource type with its wire code.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ResourceKind {
     Topic = 2,
     Group = 3,
     Cluster = 4,
@@ -35,7 +35,7 @@ pub(crate) enum Kind {
 }
 
 /// One permission: an operation on a resource.
-pub(crate) type Permission = (Operation, Kind, &'static str);
+pub(crate) type Permission = (Operation, ResourceKind, &'static str);
 
 /// A request, and the permissions that it needs.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ macro_rules! table {
         pub(crate) const fn requests(api: ApiKey) -> &'static [Request] {
             match api {
                 $(ApiKey::$api => &[$(Request {
-                    permissions: &[$((Operation::$operation, Kind::$kind, $name)),*],
+                    permissions: &[$((Operation::$operation, ResourceKind::$kind, $name)),*],
                     line: $line,
                 }),*],)*
             }

@@ -10,7 +10,8 @@ use super::Fixture;
 /// Materialize, Debezium, Kafbat and others read these broker configs.
 #[test]
 fn broker_configs_include_those_that_applications_read() -> Result<()> {
-    let mut fixture = Fixture::with(NodeOptions::default().with("num.partitions", "3"))?;
+    let mut fixture =
+        Fixture::start_with(NodeOptions::default().with_property("num.partitions", "3"))?;
     let response = fixture.send(r#"DescribeConfigs 4 {"resources": [{"resourceType": 4, "resourceName": "1"}], "includeSynonyms": true, "includeDocumentation": true}"#)?;
     let configs = response["results"][0]["configs"].as_array().cloned().context("configs")?;
     let value = |name: &str| {
@@ -64,7 +65,8 @@ fn every_topic_config_is_described() -> Result<()> {
 /// and a created topic appears in the metadata.
 #[test]
 fn topics_use_the_broker_defaults() -> Result<()> {
-    let mut fixture = Fixture::with(NodeOptions::default().with("num.partitions", "4"))?;
+    let mut fixture =
+        Fixture::start_with(NodeOptions::default().with_property("num.partitions", "4"))?;
     let request = |name: &str, validate: bool| {
         format!(
             r#"CreateTopics 7 {{"topics": [{{"name": "{name}", "numPartitions": -1, "replicationFactor": -1}}], "timeoutMs": 20000, "validateOnly": {validate}}}"#

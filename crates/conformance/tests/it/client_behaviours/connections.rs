@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_codec::decode_exact;
 use ottla_conformance::script::ScriptRunner;
-use ottla_conformance::{RawClient, frame};
+use ottla_conformance::{RawClient, encode_frame};
 use ottla_protocol::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use ottla_testkit::{Node, NodeKind, NodeOptions, report_skip};
 use serde_json::{Value as Json, json};
@@ -88,7 +88,7 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
             .with_context(|| request.to_string())?;
     }
     // Replace the `w` in the client id `raw` with an ISO 8859-1 umlaut, which is not valid UTF-8.
-    let frame = frame(ApiKey::ListGroups, 1, 1, &[])?;
+    let frame = encode_frame(ApiKey::ListGroups, 1, 1, &[])?;
     let frame: Vec<u8> = frame.into_iter().map(|b| if b == b'w' { 0xfc } else { b }).collect();
     ensure!(frame.contains(&0xfc), "the client id has no `w` to replace");
     let response_count = RawClient::connect(fixture.node.bootstrap())?.send_bytes(&frame, TIMEOUT);
@@ -102,7 +102,7 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
 fn telemetry_is_advertised_only_with_a_receiver() -> Result<()> {
     let mut fixture = Fixture::start()?;
     let keys = supported_apis(&mut fixture)?;
-    let has_receiver = NodeKind::target() != NodeKind::Kafka;
+    let has_receiver = NodeKind::under_test() != NodeKind::Kafka;
     ensure!(
         [71, 72].iter().all(|key| version_range(&keys, *key).is_some() == has_receiver),
         "{keys:?}"
@@ -112,23 +112,26 @@ fn telemetry_is_advertised_only_with_a_receiver() -> Result<()> {
 
 #[test]
 fn an_idle_connection_is_closed_and_a_busy_one_is_not() -> Result<()> {
-    let fixture = Fixture::with(NodeOptions::default().with("connections.max.idle.ms", "3000"))?;
+    let fixture = Fixture::start_with(
+        NodeOptions::default().with_property("connections.max.idle.ms", "3000"),
+    )?;
     let mut idle = TcpStream::connect(fixture.node.bootstrap())?;
     idle.set_read_timeout(Some(Duration::from_millis(200)))?;
     let mut busy = ScriptRunner::connect(&fixture.node)?;
     let closed = ottla_testkit::wait_until("the idle connection to be closed", TIMEOUT, || {
-        assert!(send_script(&mut busy, "ApiVersions 0").is_ok(), "{}", fixture.node.tail());
+        assert!(send_script(&mut busy, "ApiVersions 0").is_ok(), "{}", fixture.node.output_tail());
         matches!(idle.read(&mut [0; 1]), Ok(0))
     });
-    closed.with_context(|| fixture.node.tail())
+    closed.with_context(|| fixture.node.output_tail())
 }
 
 /// Responses contain the advertised address, not the bind address.
 #[test]
 fn clients_are_sent_to_the_advertised_address() -> Result<()> {
     let advertised = "PLAINTEXT://kafka.example:12345";
-    let mut fixture =
-        Fixture::with(NodeOptions::default().with("advertised.listeners", advertised))?;
+    let mut fixture = Fixture::start_with(
+        NodeOptions::default().with_property("advertised.listeners", advertised),
+    )?;
     let expected = json!(["kafka.example", 12345]);
     let metadata = fixture.send("Metadata 12 {}")?;
     let host_and_port = |broker: &Json| json!([broker["host"], broker["port"]]);
@@ -146,7 +149,11 @@ fn clients_are_sent_to_the_advertised_address() -> Result<()> {
 #[test]
 fn localhost_is_served_over_ipv4_and_ipv6() -> Result<()> {
     // Skip Kafka, which binds only the first address that `localhost` resolves to.
-    if NodeKind::target() == NodeKind::Ottla { check_ipv4_and_ipv6("localhost") } else { Ok(()) }
+    if NodeKind::under_test() == NodeKind::Ottla {
+        check_ipv4_and_ipv6("localhost")
+    } else {
+        Ok(())
+    }
 }
 
 #[test]
@@ -167,8 +174,8 @@ fn check_ipv4_and_ipv6(host: &str) -> Result<()> {
         .replace("\nlisteners=PLAINTEXT://127.0.0.1:", &format!("\nlisteners=PLAINTEXT://{host}:"));
     ensure!(original != modified, "{original}");
     std::fs::write(&file, modified)?;
-    node.format(NodeKind::target())?;
-    node.start_as(NodeKind::target())?;
+    node.format(NodeKind::under_test())?;
+    node.start_as(NodeKind::under_test())?;
     let port = node.bootstrap().rsplit(':').next().context("port")?.to_string();
     for address in ["127.0.0.1", "[::1]"] {
         let mut client = RawClient::connect(&format!("{address}:{port}"))?;
@@ -186,7 +193,7 @@ fn responses_arrive_in_request_order() -> Result<()> {
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut requests = Vec::new();
     for id in 1..=50 {
-        requests.extend(frame(ApiKey::ApiVersions, 0, id, b"")?);
+        requests.extend(encode_frame(ApiKey::ApiVersions, 0, id, b"")?);
     }
     std::io::Write::write_all(&mut stream, &requests)?;
     for id in 1..=50_i32 {

@@ -26,7 +26,7 @@ fn every_documented_test_exists() -> Result<()> {
             ensure!(!names.is_empty() || cell.starts_with(NOT_OFFERED), "{row}");
             for name in names {
                 let (file, test) = name.rsplit_once("::").with_context(|| row.to_string())?;
-                let source = source(file).with_context(|| row.to_string())?;
+                let source = read_test_module_source(file).with_context(|| row.to_string())?;
                 ensure!(
                     source.contains(&format!("fn {test}()")),
                     "{file} has no test {test}: {row}"
@@ -39,7 +39,7 @@ fn every_documented_test_exists() -> Result<()> {
 
 /// Returns the source of a test module. A module path such as `groups` or `client_behaviours::records` is looked up in
 /// this crate's tests, then in the server crate's.
-fn source(file: &str) -> Result<String> {
+fn read_test_module_source(file: &str) -> Result<String> {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = file.replace("::", "/");
     let candidates = ["tests/it", "../server/tests"].map(|tests| crate_dir.join(tests).join(&path));

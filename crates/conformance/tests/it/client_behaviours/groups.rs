@@ -108,8 +108,8 @@ fn member_metadata_and_assignments_are_opaque() -> Result<()> {
 /// No member gets UNKNOWN_MEMBER_ID because others join concurrently.
 #[test]
 fn concurrent_joins_share_one_generation() -> Result<()> {
-    let options = NodeOptions::default().with("group.initial.rebalance.delay.ms", "3000");
-    let mut fixture = Fixture::with(options)?;
+    let options = NodeOptions::default().with_property("group.initial.rebalance.delay.ms", "3000");
+    let mut fixture = Fixture::start_with(options)?;
     fixture.create_topic("t", 1, "")?;
     wait_for_coordinator(&mut fixture)?;
     let join = |_| -> Result<_> {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use ottla_codec::encode_to_bytes;
 use ottla_conformance::script::ScriptRunner;
-use ottla_conformance::{RawClient, frame};
+use ottla_conformance::{RawClient, encode_frame};
 use ottla_protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{ApiKey, DeleteRecordsRequest, ProduceRequest};
@@ -304,7 +304,7 @@ fn duplicate_batch_gets_its_original_offset() -> Result<()> {
     fixture.runner = ScriptRunner::connect(&fixture.node)?;
     // Ottla restores a producer's last five batches after a restart; Kafka restores only the last one.
     let remembered: &[u32] =
-        if NodeKind::target() == NodeKind::Ottla { &[6, 2, 4, 3, 5] } else { &[6] };
+        if NodeKind::under_test() == NodeKind::Ottla { &[6, 2, 4, 3, 5] } else { &[6] };
     for number in remembered {
         assert_eq!(send(&mut fixture, number * 2)?, json!([0, number * 2]), "a duplicate batch");
     }
@@ -377,9 +377,9 @@ fn alternative_snappy_and_lz4_framings_are_accepted() -> Result<()> {
         let options = if validation.is_empty() {
             options
         } else {
-            options.with("ottla.produce.validation", validation)
+            options.with_property("ottla.produce.validation", validation)
         };
-        let mut fixture = Fixture::with(options)?;
+        let mut fixture = Fixture::start_with(options)?;
         let config = format!(r#"{{"name": "compression.type", "value": "{recompress}"}}"#);
         fixture.create_topic("t", 1, &config)?;
         for (codec, compressed) in [(2, &snappy), (2, &xerial.concat()), (3, &lz4.concat())] {
@@ -448,11 +448,11 @@ fn delete_records_keeps_records_pipelined_after_it() -> Result<()> {
         topic_data: [topic].into(),
         ..Default::default()
     };
-    let produce = frame(ApiKey::Produce, 9, 1, &encode_to_bytes(&produce, 9)?)?;
+    let produce = encode_frame(ApiKey::Produce, 9, 1, &encode_to_bytes(&produce, 9)?)?;
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
     let delete = DeleteRecordsRequest { topics, timeout_ms: 20_000 };
-    let delete = frame(ApiKey::DeleteRecords, 2, 1, &encode_to_bytes(&delete, 2)?)?;
+    let delete = encode_frame(ApiKey::DeleteRecords, 2, 1, &encode_to_bytes(&delete, 2)?)?;
     let requests = [&produce[..], &delete, &produce].concat();
     let mut stream = RawClient::connect(fixture.node.bootstrap())?.into_stream();
     for last in (1..40).step_by(2) {

@@ -42,10 +42,10 @@ fn produce(
 #[test]
 fn max_timestamp_is_computed_from_the_records() -> Result<()> {
     let options = NodeOptions::default()
-        .with("log.retention.check.interval.ms", "100")
-        .with("log.initial.task.delay.ms", "100")
-        .with("producer.id.expiration.check.interval.ms", "100");
-    let mut fixture = Fixture::with(options)?;
+        .with_property("log.retention.check.interval.ms", "100")
+        .with_property("log.initial.task.delay.ms", "100")
+        .with_property("producer.id.expiration.check.interval.ms", "100");
+    let mut fixture = Fixture::start_with(options)?;
     fixture.create_topic("t", 1, r#"{"name": "retention.ms", "value": "86400000"}"#)?;
     fixture.create_topic("old", 1, r#"{"name": "retention.ms", "value": "1"}"#)?;
     fixture.create_topic(

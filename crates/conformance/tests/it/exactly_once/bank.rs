@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// Returns the amounts that a `read_committed` consumer currently sees.
 fn committed_amounts(cluster: &Cluster) -> Result<Vec<i64>> {
     let consume = ["consume", "bank", "--from-beginning", "--exit-at-end", "--read-committed"];
-    let text = cluster.ottla(&consume, "")?;
+    let text = cluster.run_ottla(&consume, "")?;
     text.lines().map(|line| line.parse().with_context(|| line.to_owned())).collect()
 }
 
@@ -50,7 +50,7 @@ fn sums_are_constant_in_every_snapshot() -> Result<()> {
                     || producers.iter().all(|producer| producer.is_finished())
             })
         };
-        for node in cluster.ids() {
+        for node in cluster.node_ids() {
             wait_for_entries(50)?;
             cluster.kill9(node)?;
             wait_for_entries(1)?;

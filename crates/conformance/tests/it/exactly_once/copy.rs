@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::Driver;
-use ottla_testkit::{Cluster, ottla_at, wait_for, wait_until};
+use ottla_testkit::{Cluster, run_ottla_at, wait_for, wait_until};
 use ottla_types::java_string_hash;
 use serde_json::{Value, json};
 
@@ -30,8 +30,8 @@ pub(crate) fn start_cluster_with_coordinators() -> Result<Cluster> {
         aborts: false,
     };
     first.create_topics(&cluster)?;
-    first.fill(&mut driver, 1)?;
-    driver.call(&first.command(None))?;
+    first.fill_source_topic(&mut driver, 1)?;
+    driver.call(&first.driver_command(None))?;
     Ok(cluster)
 }
 
@@ -50,7 +50,7 @@ impl CopyJob {
     pub(crate) fn new(cluster: &Cluster, number: u32, aborts: bool) -> Result<Self> {
         // A node that was down must rejoin the ISR before it can become leader.
         wait_until("preferred leaders", TIMEOUT, || {
-            cluster.ottla(&["partition", "elect"], "").is_ok()
+            cluster.run_ottla(&["partition", "elect"], "").is_ok()
         })?;
         let (from, to) = (format!("in{number}"), format!("out{number}"));
         let mut copy =
@@ -66,12 +66,12 @@ impl CopyJob {
         [&self.from, &self.to].into_iter().try_for_each(|topic| create_topic(cluster, topic, "3"))
     }
 
-    pub(crate) fn fill(&self, driver: &mut Driver, records: u32) -> Result<()> {
+    pub(crate) fn fill_source_topic(&self, driver: &mut Driver, records: u32) -> Result<()> {
         let generate = json!({"count": records, "size": 40, "partitions": 3});
         driver.call(&json!({"do": "produce", "topic": self.from, "generate": generate})).map(drop)
     }
 
-    pub(crate) fn command(&self, count: Option<u32>) -> Value {
+    pub(crate) fn driver_command(&self, count: Option<u32>) -> Value {
         let timeout = TRANSACTION_TIMEOUT.as_millis().to_string();
         let config = json!({
             "transactional.id": self.transactional_id, "transaction.timeout.ms": timeout, "request.timeout.ms": "5000",
@@ -95,14 +95,14 @@ impl CopyJob {
         mut driver: Driver,
         count: Option<u32>,
     ) -> ScopedJoinHandle<'scope, Result<Value>> {
-        let command = self.command(count);
+        let command = self.driver_command(count);
         scope.spawn(move || driver.call(&command))
     }
 
     /// Returns the sum of the group's committed offsets, as reported by one broker.
-    fn progress(&self, cluster: &Cluster, via_node: u64) -> Option<u64> {
+    fn committed_offset_sum(&self, cluster: &Cluster, via_node: u64) -> Option<u64> {
         let describe = ["--timeout", "5", "--output", "json", "group", "describe", &self.group];
-        let text = ottla_at(cluster.bootstrap_of(via_node), &describe, "").ok()?;
+        let text = run_ottla_at(cluster.bootstrap_of(via_node), &describe, "").ok()?;
         let found: Value = serde_json::from_str(&text).ok()?;
         let offsets = found[0]["offsets"].as_array()?;
         Some(offsets.iter().filter_map(|offset| offset["committed"].as_u64()).sum())
@@ -116,10 +116,14 @@ impl CopyJob {
         more: u64,
         is_finished: impl Fn() -> bool,
     ) -> Result<()> {
-        let before = wait_for("the group's offsets", TIMEOUT, || self.progress(cluster, via_node))?;
+        let before = wait_for("the group's offsets", TIMEOUT, || {
+            self.committed_offset_sum(cluster, via_node)
+        })?;
         wait_until("more records to be copied", TIMEOUT, || {
             is_finished()
-                || self.progress(cluster, via_node).is_some_and(|now| before + more <= now)
+                || self
+                    .committed_offset_sum(cluster, via_node)
+                    .is_some_and(|now| before + more <= now)
         })
     }
 
@@ -127,21 +131,21 @@ impl CopyJob {
     pub(crate) fn wait_for_transaction_end(&self, cluster: &Cluster) -> Result<()> {
         wait_until("the transaction to complete", TRANSACTION_TIMEOUT + ABORT_GRACE, || {
             let describe = ["--output", "json", "txn", "describe", &self.transactional_id];
-            let text = cluster.ottla(&describe, "").unwrap_or_default();
+            let text = cluster.run_ottla(&describe, "").unwrap_or_default();
             let found: Value = serde_json::from_str(&text).unwrap_or_default();
             let state = found[0]["state"].as_str().unwrap_or_default();
             ["Empty", "CompleteCommit", "CompleteAbort"].contains(&state)
         })
     }
 
-    pub(crate) fn check(&self, cluster: &Cluster, records: u32) -> Result<()> {
+    pub(crate) fn check_copied_exactly_once(&self, cluster: &Cluster, records: u32) -> Result<()> {
         wait_until("all transactions to complete", TRANSACTION_TIMEOUT + ABORT_GRACE, || {
-            let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
+            let open = cluster.run_ottla(&["--output", "json", "txn", "open"], "");
             open.is_ok_and(|open| open.trim() == "[]")
         })?;
         let consume =
             ["consume", &self.to, "--from-beginning", "--exit-at-end", "--read-committed"];
-        let found = cluster.ottla(&consume, "")?;
+        let found = cluster.run_ottla(&consume, "")?;
         let found: Vec<&str> = found.lines().collect();
         let distinct: BTreeSet<&&str> = found.iter().collect();
         let expected = usize::try_from(records)?;
@@ -174,6 +178,6 @@ pub(crate) fn id_with_coordinator(
         .with_context(|| format!("node {node} leads no coordinator partition"))
 }
 
-pub(crate) fn join(handle: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
+pub(crate) fn join_copy_thread(handle: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
     handle.join().ok().context("the copy job panicked")?
 }

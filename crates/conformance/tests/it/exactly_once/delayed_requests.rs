@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_codec::Str;
-use ottla_conformance::{Driver, Proxy, RawClient, Setup, ensure_java};
+use ottla_conformance::{Driver, NodeFixture, Proxy, RawClient, ensure_java};
 use ottla_protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use ottla_protocol::{
     ApiKey, EndTxnRequest, EndTxnResponse, ProduceResponse, WriteTxnMarkersRequest,
@@ -19,14 +19,14 @@ use super::TIMEOUT;
 
 /// A node, and a producer that reaches it through a proxy.
 struct Fixture {
-    setup: Setup,
+    setup: NodeFixture,
     proxy: Proxy,
     producer: Driver,
 }
 
 impl Fixture {
     fn new(version: i16, config: Value) -> Result<Self> {
-        let mut setup = Setup::start()?;
+        let mut setup = NodeFixture::start()?;
         setup.create_topic("t", 1)?;
         if version < 2 {
             let downgrade = json!({"do": "updateFeatures", "feature": "transaction.version", "level": version, "type": "SAFE_DOWNGRADE"});
@@ -35,11 +35,11 @@ impl Fixture {
         let proxy = Proxy::start(setup.node.bootstrap())?;
         let producer = Driver::start(proxy.bootstrap())?;
         let mut fixture = Self { setup, proxy, producer };
-        fixture.step("init", json!({"config": config}))?;
+        fixture.run_producer_step("init", json!({"config": config}))?;
         Ok(fixture)
     }
 
-    fn step(&mut self, step: &str, extra: Value) -> Result<()> {
+    fn run_producer_step(&mut self, step: &str, extra: Value) -> Result<()> {
         let mut command = json!({"do": "producer", "name": "p", "step": step});
         let fields = command.as_object_mut().context("the command is not an object")?;
         fields.extend(extra.as_object().cloned().unwrap_or_default());
@@ -47,12 +47,12 @@ impl Fixture {
     }
 
     fn send(&mut self, value: &str) -> Result<()> {
-        self.step("send", json!({"topic": "t", "value": value}))
+        self.run_producer_step("send", json!({"topic": "t", "value": value}))
     }
 
     /// Waits until no transaction is open, and returns the values of all committed records.
     fn committed_values(&mut self) -> Result<Vec<String>> {
-        let end = |setup: &mut Setup, isolation: &str| -> Result<u64> {
+        let end = |setup: &mut NodeFixture, isolation: &str| -> Result<u64> {
             let found = setup.call(json!({"do": "listOffsets", "topic": "t", "partition": 0, "spec": "latest", "isolation": isolation}))?;
             found["offset"].as_u64().with_context(|| found.to_string())
         };
@@ -79,7 +79,7 @@ impl Fixture {
     }
 }
 
-fn config() -> Value {
+fn producer_config() -> Value {
     json!({"transactional.id": "late", "request.timeout.ms": "2000"})
 }
 
@@ -89,21 +89,21 @@ const FENCED: [ErrorCode; 2] = [ErrorCode::InvalidProducerEpoch, ErrorCode::Prod
 #[test]
 fn delayed_end_txn_does_not_end_a_later_transaction() -> Result<()> {
     ensure_java!();
-    let mut fixture = Fixture::new(2, config())?;
-    fixture.step("begin", json!({}))?;
+    let mut fixture = Fixture::new(2, producer_config())?;
+    fixture.run_producer_step("begin", json!({}))?;
     fixture.send("first")?;
-    let held = fixture.proxy.hold(ApiKey::EndTxn);
-    fixture.step("commit", json!({}))?;
-    fixture.step("begin", json!({}))?;
+    let held = fixture.proxy.hold_next_request(ApiKey::EndTxn);
+    fixture.run_producer_step("commit", json!({}))?;
+    fixture.run_producer_step("begin", json!({}))?;
     fixture.send("second")?;
-    fixture.step("abort", json!({}))?;
-    fixture.step("begin", json!({}))?;
+    fixture.run_producer_step("abort", json!({}))?;
+    fixture.run_producer_step("begin", json!({}))?;
     fixture.send("half of the third")?;
     let response: EndTxnResponse = held.recv_timeout(TIMEOUT)?.release()?;
     let code = ErrorCode::from_code(response.error_code);
     ensure!(code.is_some_and(|code| FENCED.contains(&code)), "{response:?}");
     fixture.send("the other half")?;
-    fixture.step("abort", json!({}))?;
+    fixture.run_producer_step("abort", json!({}))?;
     assert_eq!(fixture.committed_values()?, ["first"]);
     Ok(())
 }
@@ -114,19 +114,19 @@ fn delayed_end_txn_does_not_end_a_later_transaction() -> Result<()> {
 fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
     ensure_java!();
     for version in [2, 1] {
-        let mut config = config();
+        let mut config = producer_config();
         config["request.timeout.ms"] = json!("1000");
         config["delivery.timeout.ms"] = json!("1500");
         config["linger.ms"] = json!("0");
         let mut fixture = Fixture::new(version, config)?;
-        fixture.step("begin", json!({}))?;
+        fixture.run_producer_step("begin", json!({}))?;
         fixture.send("counts")?;
-        fixture.step("commit", json!({}))?;
-        fixture.step("begin", json!({}))?;
+        fixture.run_producer_step("commit", json!({}))?;
+        fixture.run_producer_step("begin", json!({}))?;
         // Hold both the first attempt and the retry, after which the send times out.
-        let held = [(); 2].map(|()| fixture.proxy.hold(ApiKey::Produce));
+        let held = [(); 2].map(|()| fixture.proxy.hold_next_request(ApiKey::Produce));
         ensure!(fixture.send("lost").is_err(), "the send should fail while its requests are held");
-        fixture.step("abort", json!({}))?;
+        fixture.run_producer_step("abort", json!({}))?;
         let held = Vec::from_iter(held.iter().filter_map(|held| held.try_recv().ok()));
         ensure!(!held.is_empty(), "version {version}: no Produce request was held");
         for request in held {
@@ -146,12 +146,12 @@ fn delayed_produce_does_not_open_a_transaction() -> Result<()> {
 #[test]
 fn wrong_epoch_cannot_end_a_transaction() -> Result<()> {
     ensure_java!();
-    let mut fixture = Fixture::new(2, config())?;
+    let mut fixture = Fixture::new(2, producer_config())?;
     for value in ["first", "second"] {
-        fixture.step("begin", json!({}))?;
+        fixture.run_producer_step("begin", json!({}))?;
         fixture.send(value)?;
         if value == "first" {
-            fixture.step("commit", json!({}))?;
+            fixture.run_producer_step("commit", json!({}))?;
         }
     }
     let (producer_id, epoch) = fixture.producer_id_and_epoch()?;
@@ -180,7 +180,7 @@ fn wrong_epoch_cannot_end_a_transaction() -> Result<()> {
         let response: EndTxnResponse = client.call(ApiKey::EndTxn, 5, &request)?;
         ensure!(response.error_code != 0, "epoch {wrong_epoch} instead of {epoch}: {response:?}");
     }
-    fixture.step("commit", json!({}))?;
+    fixture.run_producer_step("commit", json!({}))?;
     assert_eq!(fixture.committed_values()?, ["first", "second"]);
     Ok(())
 }
@@ -189,10 +189,10 @@ fn wrong_epoch_cannot_end_a_transaction() -> Result<()> {
 #[test]
 fn timed_out_producer_gets_an_epoch_error() -> Result<()> {
     ensure_java!();
-    let mut config = config();
+    let mut config = producer_config();
     config["transaction.timeout.ms"] = json!("1000");
     let mut fixture = Fixture::new(2, config)?;
-    fixture.step("begin", json!({}))?;
+    fixture.run_producer_step("begin", json!({}))?;
     fixture.send("too slow")?;
     let aborted = wait_until("the abort", TIMEOUT, || {
         let setup = &mut fixture.setup;
@@ -217,7 +217,7 @@ fn timed_out_producer_gets_an_epoch_error() -> Result<()> {
 fn lost_responses_cause_no_duplicates() -> Result<()> {
     const RECORDS: usize = 10_000;
     ensure_java!();
-    let mut setup = Setup::start()?;
+    let mut setup = NodeFixture::start()?;
     setup.create_topic("t", 1)?;
     let proxy = Proxy::start(setup.node.bootstrap())?;
     proxy.drop_responses(ApiKey::Produce, 3);
@@ -246,12 +246,12 @@ fn lost_responses_cause_no_duplicates() -> Result<()> {
 fn producer_continues_after_its_state_expires() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
-        .with("producer.id.expiration.ms", "500")
-        .with("producer.id.expiration.check.interval.ms", "100")
-        .with("log.retention.check.interval.ms", "100");
-    let mut setup = Setup::start_with(options)?;
+        .with_property("producer.id.expiration.ms", "500")
+        .with_property("producer.id.expiration.check.interval.ms", "100")
+        .with_property("log.retention.check.interval.ms", "100");
+    let mut setup = NodeFixture::start_with(options)?;
     setup.create_topic("t", 1)?;
-    let producers = |setup: &mut Setup| -> Result<usize> {
+    let producers = |setup: &mut NodeFixture| -> Result<usize> {
         let found = setup.call(json!({"do": "describeProducers", "topic": "t", "partition": 0}))?;
         found.as_array().map(Vec::len).with_context(|| found.to_string())
     };

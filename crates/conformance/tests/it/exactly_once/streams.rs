@@ -17,7 +17,7 @@ const LINES: u64 = 700;
 const TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Returns the successive counts emitted for each word, in the order in which a `read_committed` consumer sees them.
-fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
+fn consume_word_counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
     let consume = [
         "consume",
         "counts",
@@ -27,7 +27,7 @@ fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
         "--format",
         "%k\\t%v\\n",
     ];
-    let text = cluster.ottla(&consume, "")?;
+    let text = cluster.run_ottla(&consume, "")?;
     let mut counts: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for line in text.lines() {
         let (word, count) = line.split_once('\t').with_context(|| line.to_owned())?;
@@ -74,21 +74,21 @@ impl WordCountFixture {
             writeln!(lines, "word{} word{}", line % WORDS, (line / 2) % WORDS)?;
         }
         self.written += 2 * LINES;
-        self.cluster.ottla(&["produce", "lines"], &lines).map(drop)
+        self.cluster.run_ottla(&["produce", "lines"], &lines).map(drop)
     }
 
     /// Produces more input and waits until all of it has been counted.
     fn check_progress(&mut self) -> Result<()> {
         self.produce_lines()?;
         wait_until("all words to be counted", TIMEOUT, || {
-            let found = counts(&self.cluster).unwrap_or_default();
+            let found = consume_word_counts(&self.cluster).unwrap_or_default();
             found.values().map(|counts| counts.len() as u64).sum::<u64>() >= self.written
         })
     }
 
     /// Kills and restarts each broker in turn, and thereby every coordinator.
     fn kill_each_broker(&mut self) -> Result<()> {
-        for node in self.cluster.ids() {
+        for node in self.cluster.node_ids() {
             self.produce_lines()?;
             self.cluster.kill9(node)?;
             self.check_progress()?;
@@ -99,8 +99,8 @@ impl WordCountFixture {
     }
 
     /// Checks that each word's counts run from 1 without gaps or duplicates.
-    fn check(self) -> Result<()> {
-        let found = counts(&self.cluster)?;
+    fn check_counts_are_exact(self) -> Result<()> {
+        let found = consume_word_counts(&self.cluster)?;
         assert_eq!(found.values().map(|counts| counts.len() as u64).sum::<u64>(), self.written);
         for (word, counts) in found {
             let expected: Vec<u64> = (1..=counts.len() as u64).collect();
@@ -116,7 +116,7 @@ impl WordCountFixture {
         let settled = wait_until("a stable group", TIMEOUT, || {
             last = self
                 .cluster
-                .ottla(&["group", "describe", "words", "--json"], "")
+                .run_ottla(&["group", "describe", "words", "--json"], "")
                 .unwrap_or_default();
             let group = &serde_json::from_str::<Value>(&last).unwrap_or_default()[0];
             let all = group["members"].as_array().cloned().unwrap_or_default();
@@ -146,7 +146,7 @@ fn word_counts_stay_exact_when_instances_and_brokers_are_killed() -> Result<()> 
     fixture.check_progress()?;
     fixture.kill_each_broker()?;
     first.call(&json!({"do": "closeStreams"}))?;
-    fixture.check()
+    fixture.check_counts_are_exact()
 }
 
 /// The application is stopped and switched from the classic protocol to a streams group. It scales to five instances.
@@ -163,7 +163,7 @@ fn streams_group_counts_stay_exact_during_scaling_and_broker_kills() -> Result<(
     old.call(&close)?;
     drop(old);
     let described =
-        || fixture.cluster.ottla(&["group", "describe", "words"], "").unwrap_or_default();
+        || fixture.cluster.run_ottla(&["group", "describe", "words"], "").unwrap_or_default();
     wait_until("an empty classic group", TIMEOUT, || described().contains("Empty"))?;
     let mut instances = vec![run(&fixture, 0, "streams")?];
     fixture.check_progress()?;
@@ -183,5 +183,5 @@ fn streams_group_counts_stay_exact_during_scaling_and_broker_kills() -> Result<(
     }
     fixture.check_progress()?;
     fixture.wait_until_stable(1)?;
-    fixture.check()
+    fixture.check_counts_are_exact()
 }

@@ -8,7 +8,7 @@ use ottla_testkit::{Signal, send_signal, wait_until};
 use serde_json::json;
 
 use super::copy::{
-    ABORT_GRACE, CopyJob, TRANSACTION_TIMEOUT, id_with_coordinator, join,
+    ABORT_GRACE, CopyJob, TRANSACTION_TIMEOUT, id_with_coordinator, join_copy_thread,
     start_cluster_with_coordinators,
 };
 
@@ -22,11 +22,11 @@ fn group_copies_exactly_once_across_a_rebalance() -> Result<()> {
     ensure_java!();
     let cluster = start_cluster_with_coordinators()?;
     let job = CopyJob::new(&cluster, 1, true)?;
-    job.fill(&mut Driver::start(cluster.bootstrap())?, RECORDS)?;
+    job.fill_source_topic(&mut Driver::start(cluster.bootstrap())?, RECORDS)?;
     std::thread::scope(|scope| -> Result<()> {
         let start = |number: u64| -> Result<_> {
             let mut driver = Driver::start(cluster.bootstrap())?;
-            let mut command = job.command(None);
+            let mut command = job.driver_command(None);
             command["config"]["transactional.id"] =
                 json!(id_with_coordinator(&cluster, "__transaction_state", "worker", number)?);
             // Use small transactions, so that the job outlasts all faults.
@@ -43,16 +43,16 @@ fn group_copies_exactly_once_across_a_rebalance() -> Result<()> {
         job.wait_for_progress(&cluster, 2, 500, || false)?;
         cluster.inject_fault("cut/1")?;
         send_signal(second_pid, Signal::KILL)?;
-        ensure!(join(second).is_err(), "the killed member should fail");
+        ensure!(join_copy_thread(second).is_err(), "the killed member should fail");
         job.wait_for_progress(&cluster, 2, 500, || first.is_finished() || third.is_finished())?;
         cluster.inject_fault("heal")?;
         let (_, fourth) = start(2)?;
         for handle in [first, third, fourth] {
-            join(handle)?;
+            join_copy_thread(handle)?;
         }
         Ok(())
     })?;
-    job.check(&cluster, RECORDS)?;
+    job.check_copied_exactly_once(&cluster, RECORDS)?;
     cluster.stop()
 }
 
@@ -70,7 +70,7 @@ fn no_transaction_hangs_after_a_client_dies_at_any_step() -> Result<()> {
     ];
     ensure_java!();
     let cluster = start_cluster_with_coordinators()?;
-    for node in cluster.ids() {
+    for node in cluster.node_ids() {
         let mut driver = Driver::start(cluster.bootstrap())?;
         for (number, steps) in STEPS.iter().enumerate() {
             let name = format!("{node}-{number}");
@@ -91,11 +91,11 @@ fn no_transaction_hangs_after_a_client_dies_at_any_step() -> Result<()> {
         "all transactions to complete",
         TRANSACTION_TIMEOUT + ABORT_GRACE + Duration::from_secs(10),
         || {
-            let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
+            let open = cluster.run_ottla(&["--output", "json", "txn", "open"], "");
             open.is_ok_and(|open| open.trim() == "[]")
         },
     )?;
-    let transactions = cluster.ottla(&["--output", "json", "txn", "list"], "")?;
+    let transactions = cluster.run_ottla(&["--output", "json", "txn", "list"], "")?;
     ensure!(
         !transactions.contains("Ongoing") && !transactions.contains("Prepare"),
         "{transactions}"

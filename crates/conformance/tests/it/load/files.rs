@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{LoadFixture, node};
+use super::{LoadFixture, start_node};
 
 /// The bootstrap address for dry runs, which never connect to it.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
@@ -77,7 +77,7 @@ fn encoding_and_line_endings_do_not_change_a_plan() -> Result<()> {
 
 #[test]
 fn open_messaging_workloads_run() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     let workload = "{name: w, topics: 2, partitionsPerTopic: 2, messageSize: 4, payloadFile: p.data, keyDistributor: RANDOM_NANO, \
         subscriptionsPerTopic: 2, consumerPerSubscription: 1, producersPerTopic: 1, producerRate: 100, consumerBacklogSizeGB: 0, \
         warmupDurationMinutes: 0, testDurationMinutes: 0.025}";

@@ -10,7 +10,7 @@ use ottla_conformance::http_request;
 use ottla_testkit::{Process, free_port, run_with_timeout, wait_until};
 use serde_json::Value;
 
-use super::{LoadFixture, TIMEOUT, node};
+use super::{LoadFixture, TIMEOUT, start_node};
 
 const PLAN: &str = r#"
 name: <script>
@@ -26,9 +26,10 @@ thresholds:
 
 #[test]
 fn samples_use_the_k6_format_and_match_the_summary() -> Result<()> {
-    let node = node()?;
+    let node = start_node()?;
     let load = LoadFixture::new(node.bootstrap(), PLAN)?;
-    let summary = load.run_summary(99, "--out json=l.json.gz --out csv --out html --xk6-names")?;
+    let summary =
+        load.run_and_read_summary(99, "--out json=l.json.gz --out csv --out html --xk6-names")?;
     let (csv, page) = (load.read("file.csv")?, load.read("report.html")?);
     let latencies = csv.lines().filter(|line| line.starts_with("kafka_e2e_latency,"));
     assert_eq!(
@@ -118,7 +119,8 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
     let Some(program) = crate::dashboards::binary_path("load test totals", "prometheus") else {
         return Ok(());
     };
-    let (node, address, port) = (node()?, format!("127.0.0.1:{}", free_port()?), free_port()?);
+    let (node, address, port) =
+        (start_node()?, format!("127.0.0.1:{}", free_port()?), free_port()?);
     let load = LoadFixture::new(
         node.bootstrap(),
         &PLAN.replace("iterations: 67", "rate: 67, timeUnit: 3s, duration: 3s"),
@@ -149,14 +151,18 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
         http_request(&format!("127.0.0.1:{port}"), "GET", "/metrics", "")
             .is_ok_and(|it| it.contains(series))
     })?;
-    ensure!(running.wait(TIMEOUT)?.code() == Some(99), running.tail());
+    ensure!(running.wait(TIMEOUT)?.code() == Some(99), running.output_tail());
     let response: Value = serde_json::from_str(&http_request(
         &address,
         "GET",
         "/api/v1/query?query=k6_kafka_records_sent_total",
         "",
     )?)?;
-    ensure!(response["data"]["result"][0]["value"][1] == "201", "{response} {}", running.tail());
+    ensure!(
+        response["data"]["result"][0]["value"][1] == "201",
+        "{response} {}",
+        running.output_tail()
+    );
     let is_final = |it: &ottla_metrics::Point| {
         it.name.starts_with("k6_kafka_records_sent") && it.is_counter && it.value == 201.0
     };

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use ottla_conformance::{ToolRunner, ensure_java};
 
-use super::{LoadFixture, node};
+use super::{LoadFixture, start_node};
 
 /// Masks numbers but keeps their format, so `12.345` becomes `N.ddd`. Omits periodic progress lines.
 fn masked_output(text: &str) -> String {
@@ -24,7 +24,7 @@ fn masked_output(text: &str) -> String {
 #[test]
 fn perf_tools_print_the_same_lines_as_kafka() -> Result<()> {
     ensure_java!();
-    let node = node()?;
+    let node = start_node()?;
     let (load, mut java) =
         (LoadFixture::new(node.bootstrap(), "one\ntwo\n")?, ToolRunner::start(node.dir())?);
     let file = load.dir.path().join("plan.yaml").display().to_string();

@@ -18,16 +18,19 @@ pub(super) fn store_path(name: &str) -> PathBuf {
 /// Returns options for a node whose listener `TLS` requires client certificates.
 pub(super) fn mtls_options(key_store: &Path, trust_store: &Path) -> NodeOptions {
     NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
-        .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
-        .with("ssl.client.auth", "required")
-        .with("ssl.keystore.type", "PEM")
-        .with("ssl.truststore.type", "PEM")
-        .with("ssl.keystore.location", &key_store.display().to_string())
-        .with("ssl.truststore.location", &trust_store.display().to_string())
+        .with_property(
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL",
+        )
+        .with_property("ssl.client.auth", "required")
+        .with_property("ssl.keystore.type", "PEM")
+        .with_property("ssl.truststore.type", "PEM")
+        .with_property("ssl.keystore.location", &key_store.display().to_string())
+        .with_property("ssl.truststore.location", &trust_store.display().to_string())
 }
 
 /// Returns whether a client with this key store gets a response over TLS.
-pub(super) fn is_served(
+pub(super) fn can_connect_over_tls(
     address: &str,
     key_store: Option<&Path>,
     trust_store: &Path,
@@ -48,7 +51,7 @@ pub(super) fn is_served(
 fn client_certificate_validation_matches_kafka() -> Result<()> {
     let trust = store_path("certificates/trust.pem");
     let node = Node::start(
-        NodeKind::target(),
+        NodeKind::under_test(),
         mtls_options(&store_path("certificates/accept-p521.pem"), &trust),
     )?;
     let (mut count, mut mismatches) = (0, Vec::new());
@@ -61,7 +64,7 @@ fn client_certificate_validation_matches_kafka() -> Result<()> {
             _ => continue,
         };
         count += 1;
-        if is_served(node.listener("TLS")?, Some(&path), &trust)? != is_expected {
+        if can_connect_over_tls(node.listener("TLS")?, Some(&path), &trust)? != is_expected {
             mismatches.push(name);
         }
     }
@@ -83,20 +86,26 @@ fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,BER:SSL,EMPTY:SSL,KEY:SSL";
     let mut options =
         NodeOptions { listeners: stores.map(|it| it.0).into(), ..NodeOptions::default() }
-            .with("listener.security.protocol.map", map)
-            .with("ssl.truststore.location", &store_path("trust-empty.p12").display().to_string())
-            .with("ssl.truststore.password", "secret");
+            .with_property("listener.security.protocol.map", map)
+            .with_property(
+                "ssl.truststore.location",
+                &store_path("trust-empty.p12").display().to_string(),
+            )
+            .with_property("ssl.truststore.password", "secret");
     for (listener, file, password, key_password) in stores {
         let key = |name| format!("listener.name.{}.ssl.{name}", listener.to_lowercase());
         options = options
-            .with(&key("keystore.location"), &store_path(file).display().to_string())
-            .with(&key("keystore.type"), "PKCS12")
-            .with(&key("keystore.password"), password)
-            .with(&key("key.password"), key_password);
+            .with_property(&key("keystore.location"), &store_path(file).display().to_string())
+            .with_property(&key("keystore.type"), "PKCS12")
+            .with_property(&key("keystore.password"), password)
+            .with_property(&key("key.password"), key_password);
     }
-    let node = Node::start(NodeKind::target(), options)?;
+    let node = Node::start(NodeKind::under_test(), options)?;
     for (listener, ..) in stores {
-        ensure!(is_served(node.listener(listener)?, None, &store_path("ca.pem"))?, "{listener}");
+        ensure!(
+            can_connect_over_tls(node.listener(listener)?, None, &store_path("ca.pem"))?,
+            "{listener}"
+        );
     }
     Ok(())
 }

@@ -8,13 +8,13 @@ use ottla_testkit::{
     Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions, wait_until,
 };
 
-use super::certificates::{is_served, store_path};
+use super::certificates::{can_connect_over_tls, store_path};
 use super::*;
 
 const MAP: &str = "listener.security.protocol.map";
 
 fn static_listeners(node: &Node) -> String {
-    format!("PLAINTEXT://{},CONTROLLER://{}", node.bootstrap(), node.controller())
+    format!("PLAINTEXT://{},CONTROLLER://{}", node.bootstrap(), node.controller_address())
 }
 
 fn free_address() -> Result<String> {
@@ -23,8 +23,8 @@ fn free_address() -> Result<String> {
 
 #[test]
 fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
-    let node = Node::start(NodeKind::target(), NodeOptions::default())?;
-    let (mut admin, fixed) = (admin(&node)?, static_listeners(&node));
+    let node = Node::start(NodeKind::under_test(), NodeOptions::default())?;
+    let (mut admin, fixed) = (connect_as_admin(&node)?, static_listeners(&node));
     let (users, tls) = (free_address()?, free_address()?);
     let added = format!("{fixed},USERS://{users},TLS://{tls}");
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
@@ -67,12 +67,13 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
         RawClient::connect(&users).and_then(|mut it| it.authenticate(name, PASSWORD).map(|_| it))
     };
     wait_until("both listeners", TIMEOUT, || {
-        authenticate("ada").is_ok() && is_served(&tls, None, &store_path("ca.pem")).unwrap_or(false)
+        authenticate("ada").is_ok()
+            && can_connect_over_tls(&tls, None, &store_path("ca.pem")).unwrap_or(false)
     })
-    .with_context(|| node.tail())?;
+    .with_context(|| node.output_tail())?;
     ensure!(authenticate("eve").is_err());
 
-    let mut connected = client(&node, &users, Some("ada"))?;
+    let mut connected = connect_client(&node, &users, Some("ada"))?;
     run_script(&mut connected, "ApiVersions 0")?;
     ensure!(
         alter_broker_configs(&mut admin, 1, &[("listeners", &format!("{fixed},TLS://{tls}"))])?
@@ -82,27 +83,30 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
     wait_until("its connections to close", TIMEOUT, || {
         run_script(&mut connected, "ApiVersions 0").is_err()
     })?;
-    ensure!(is_served(&tls, None, &store_path("ca.pem"))?);
+    ensure!(can_connect_over_tls(&tls, None, &store_path("ca.pem"))?);
     Ok(())
 }
 
 /// Kafka accepts the changes that Ottla rejects here, and advertises a new listener only after a restart.
 #[test]
 fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
-    let mut node =
-        Node::start(NodeKind::Ottla, NodeOptions::default().with("advertised.listeners", ""))?;
+    let mut node = Node::start(
+        NodeKind::Ottla,
+        NodeOptions::default().with_property("advertised.listeners", ""),
+    )?;
     let (fixed, address, occupied) =
         (static_listeners(&node), free_address()?, TcpListener::bind("127.0.0.1:0")?);
     let add = |node: &Node, address: &str, protocol| {
         let map = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:{protocol}");
         let configs = [("listeners", &*format!("{fixed},NEW://{address}")), (MAP, &map)];
-        alter_broker_configs(&mut admin(node)?, 1, &configs).map(Option::unwrap_or_default)
+        alter_broker_configs(&mut connect_as_admin(node)?, 1, &configs)
+            .map(Option::unwrap_or_default)
     };
     ensure!(add(&node, &occupied.local_addr()?.to_string(), "PLAINTEXT")?.contains("in use"));
     ensure!(add(&node, &address, "SSL")?.contains("needs ssl.keystore.location"));
     ensure!(add(&node, &address, "PLAINTEXT")?.is_empty());
     let is_advertised = |node: &Node| {
-        let metadata = client(node, &address, None)
+        let metadata = connect_client(node, &address, None)
             .and_then(|mut it| run_script(&mut it, r#"Metadata 9 {"topics": []}"#));
         metadata.is_ok_and(|it| it["brokers"].as_array().is_some_and(|all| all.len() == 1))
     };
@@ -111,7 +115,9 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     node.kill9()?;
     node.restart()?;
     wait_until("the listener after a restart", TIMEOUT, || is_advertised(&node))?;
-    ensure!(alter_broker_configs(&mut admin(&node)?, 1, &[("listeners", &fixed)])?.is_none());
+    ensure!(
+        alter_broker_configs(&mut connect_as_admin(&node)?, 1, &[("listeners", &fixed)])?.is_none()
+    );
     wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&address).is_err())
 }
 
@@ -125,75 +131,80 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
     std::fs::copy(&dynamic_store, &static_store)?;
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
     let options = NodeOptions { listeners: vec!["USERS", "TLS"], ..options() }
-        .with(MAP, map)
-        .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &static_store.display().to_string());
+        .with_property(MAP, map)
+        .with_property("ssl.keystore.type", "PEM")
+        .with_property("ssl.keystore.location", &static_store.display().to_string());
     let first = Node::start(NodeKind::Ottla, options.clone())?;
-    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
+    let mut node =
+        Node::start_broker(NodeKind::Ottla, &first, options.with_property("node.id", "2"))?;
     let key_store =
         ("listener.name.tls.ssl.keystore.location", &*dynamic_store.display().to_string());
-    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?.is_none());
+    ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[key_store])?.is_none());
     node.stop()?;
     std::fs::copy(store_path("self-signed.pem"), &static_store)?;
     node.restart()?;
-    ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
+    ensure!(can_connect_over_tls(node.listener("TLS")?, None, &store_path("ca.pem"))?);
 
     // The controller cannot validate another node's key store, so that node must reject the expired certificate.
     let expired = (key_store.0, &*store_path("expired.pem").display().to_string());
     ensure!(
-        alter_broker_configs(&mut client(&first, first.controller(), None)?, 2, &[expired])?
-            .is_none()
+        alter_broker_configs(
+            &mut connect_client(&first, first.controller_address(), None)?,
+            2,
+            &[expired]
+        )?
+        .is_none()
     );
     wait_until("the error to be logged", TIMEOUT, || {
-        node.tail().contains("failed to reload TLS certificates")
+        node.output_tail().contains("failed to reload TLS certificates")
     })?;
-    ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
-    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?.is_none());
+    ensure!(can_connect_over_tls(node.listener("TLS")?, None, &store_path("ca.pem"))?);
+    ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[key_store])?.is_none());
 
     std::fs::remove_file(&dynamic_store)?;
     ensure!(
-        alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?
+        alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[key_store])?
             .is_some_and(|it| it.contains("No such file"))
     );
     ensure!(
         alter_broker_configs(
-            &mut admin(&node)?,
+            &mut connect_as_admin(&node)?,
             2,
             &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))]
         )?
         .is_none()
     );
-    wait_until("the user to be removed", TIMEOUT, || user(&node, "eve").is_err())
+    wait_until("the user to be removed", TIMEOUT, || connect_as_user(&node, "eve").is_err())
 }
 
 #[test]
 fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Result<()> {
     let options = NodeOptions { listeners: vec!["LATE"], ..options() }
-        .with("process.roles", "controller")
-        .with("controller.listener.names", "CONTROLLER,LATE")
-        .with(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LATE:PLAINTEXT")
-        .with("early.start.listeners", "CONTROLLER");
+        .with_property("process.roles", "controller")
+        .with_property("controller.listener.names", "CONTROLLER,LATE")
+        .with_property(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LATE:PLAINTEXT")
+        .with_property("early.start.listeners", "CONTROLLER");
     let mut nodes = Node::prepare_quorum(2, &options)?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::target()))?;
-    nodes[0].start_as(NodeKind::target())?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::under_test()))?;
+    nodes[0].start_as(NodeKind::under_test())?;
     let late = nodes[0].listener("LATE")?.replace("localhost", "127.0.0.1");
     let responds = || responds_to_api_versions(&late, Duration::from_secs(1));
     ensure!(!responds(), "the listener opened without a quorum");
-    nodes[1].start_as(NodeKind::target())?;
+    nodes[1].start_as(NodeKind::under_test())?;
     wait_until("the listener to open", TIMEOUT, responds)
 }
 
 #[test]
 fn ottla_controller_validates_changes_to_its_own_key_store() -> Result<()> {
     let options = NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
-        .with("process.roles", "controller")
-        .with("controller.listener.names", "CONTROLLER,TLS")
-        .with(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
-        .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &store_path("server.pem").display().to_string());
+        .with_property("process.roles", "controller")
+        .with_property("controller.listener.names", "CONTROLLER,TLS")
+        .with_property(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
+        .with_property("ssl.keystore.type", "PEM")
+        .with_property("ssl.keystore.location", &store_path("server.pem").display().to_string());
     let node = Node::start(NodeKind::Ottla, options)?;
     let error = alter_broker_configs(
-        &mut admin(&node)?,
+        &mut connect_as_admin(&node)?,
         1,
         &[("listener.name.tls.ssl.keystore.location", "/missing")],
     )?;

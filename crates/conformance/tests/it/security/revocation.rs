@@ -19,14 +19,14 @@ use ottla_testkit::{
 };
 use ottla_tls::Authority;
 
-use super::certificates::{is_served, mtls_options};
-use super::rotation::validity;
+use super::certificates::{can_connect_over_tls, mtls_options};
+use super::rotation::ninety_day_validity;
 use super::*;
 
 const CHECK_REVOCATION: &str = "-Dcom.sun.net.ssl.checkRevocation=true";
 
 /// A CA that publishes its CRL on loopback.
-struct Ca {
+struct TestAuthority {
     dir: TempDir,
     certificate: X509,
     key: PKey<Private>,
@@ -34,10 +34,11 @@ struct Ca {
     published: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Ca {
+impl TestAuthority {
     fn start() -> Result<Self> {
-        let (dir, authority) = (TempDir::new("crls")?, Authority::new("ca", validity()?)?);
-        let files = authority.files();
+        let (dir, authority) =
+            (TempDir::new("crls")?, Authority::new("ca", ninety_day_validity()?)?);
+        let files = authority.certificate_and_key();
         std::fs::write(dir.path().join("ca.pem"), &files.certificate)?;
         let server = TcpListener::bind("127.0.0.1:0")?;
         let (url, published) =
@@ -79,7 +80,7 @@ impl Ca {
     }
 
     /// Writes a key store for localhost. Its CRL distribution point is the path `crl_name` on this CA's server.
-    fn issue(&self, serial: u32, crl_name: &str) -> Result<PathBuf> {
+    fn issue_key_store(&self, serial: u32, crl_name: &str) -> Result<PathBuf> {
         let mut name = X509Name::builder()?;
         name.append_entry_by_text("CN", "localhost")?;
         let key = PKey::ec_gen("prime256v1")?;
@@ -138,22 +139,23 @@ fn asn1_integer(value: u32) -> Result<Asn1Integer> {
 
 #[test]
 fn jvm_options_enable_crl_distribution_point_checks() -> Result<()> {
-    let ca = Ca::start()?;
+    let ca = TestAuthority::start()?;
     ca.revoke(&[3])?;
     let trust = ca.path("ca.pem");
-    let mut options = mtls_options(&ca.issue(1, "ca.crl")?, &trust);
+    let mut options = mtls_options(&ca.issue_key_store(1, "ca.crl")?, &trust);
     options.jvm =
         vec![CHECK_REVOCATION.to_owned(), "-Dcom.sun.security.enableCRLDP=true".to_owned()];
     options.environment = vec![("KAFKA_OPTS".to_owned(), options.jvm.join(" "))];
-    let node = Node::start(NodeKind::target(), options)?;
+    let node = Node::start(NodeKind::under_test(), options)?;
     for (serial, crl_name, is_expected) in
         [(2, "ca.crl", true), (3, "ca.crl", false), (4, "missing.crl", false)]
     {
-        let client_store = ca.issue(serial, crl_name)?;
+        let client_store = ca.issue_key_store(serial, crl_name)?;
         ensure!(
-            is_served(node.listener("TLS")?, Some(&client_store), &trust)? == is_expected,
+            can_connect_over_tls(node.listener("TLS")?, Some(&client_store), &trust)?
+                == is_expected,
             "{serial}: {}",
-            node.tail()
+            node.output_tail()
         );
     }
     Ok(())
@@ -161,16 +163,16 @@ fn jvm_options_enable_crl_distribution_point_checks() -> Result<()> {
 
 #[test]
 fn listener_without_a_trust_store_uses_the_jvm_trust_store() -> Result<()> {
-    let (ca, other) = (Ca::start()?, Ca::start()?);
-    let mut options =
-        mtls_options(&ca.issue(1, "")?, Path::new("")).with("ssl.truststore.type", "");
+    let (ca, other) = (TestAuthority::start()?, TestAuthority::start()?);
+    let mut options = mtls_options(&ca.issue_key_store(1, "")?, Path::new(""))
+        .with_property("ssl.truststore.type", "");
     options.jvm = ca.java_trust_store()?;
     options.jvm.push("-Djdk.tls.server.protocols=TLSv1.3,TLSv1.2".to_owned());
     options.environment = vec![("KAFKA_OPTS".to_owned(), options.jvm.join(" "))];
-    let node = Node::start(NodeKind::target(), options)?;
+    let node = Node::start(NodeKind::under_test(), options)?;
     let (address, trust) = (node.listener("TLS")?, ca.path("ca.pem"));
-    ensure!(is_served(address, Some(&ca.issue(2, "")?), &trust)?);
-    ensure!(!is_served(address, Some(&other.issue(2, "")?), &trust)?);
+    ensure!(can_connect_over_tls(address, Some(&ca.issue_key_store(2, "")?), &trust)?);
+    ensure!(!can_connect_over_tls(address, Some(&other.issue_key_store(2, "")?), &trust)?);
     let log = std::fs::read_to_string(node.dir().join("log"))?;
     let is_warned = log.contains("-Djdk.tls.server.protocols has no effect");
     if node.kind() == NodeKind::Kafka {
@@ -180,36 +182,42 @@ fn listener_without_a_trust_store_uses_the_jvm_trust_store() -> Result<()> {
     std::fs::copy(other.path("ca.pem"), ca.path("ca.p12"))?;
     let key_store =
         ("listener.name.tls.ssl.keystore.location", &*ca.path("1.pem").display().to_string());
-    ensure!(alter_broker_configs(&mut admin(&node)?, 1, &[key_store])?.is_none());
-    ensure!(!is_served(address, Some(&ca.path("2.pem")), &trust)?, "the store was not reloaded");
-    ensure!(is_served(address, Some(&other.path("2.pem")), &trust)?);
+    ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 1, &[key_store])?.is_none());
+    ensure!(
+        !can_connect_over_tls(address, Some(&ca.path("2.pem")), &trust)?,
+        "the store was not reloaded"
+    );
+    ensure!(can_connect_over_tls(address, Some(&other.path("2.pem")), &trust)?);
     Ok(())
 }
 
 #[test]
 fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Result<()> {
-    let ca = Ca::start()?;
+    let ca = TestAuthority::start()?;
     ca.revoke(&[9])?;
-    let (trust, crls, client_store) =
-        (ca.path("ca.pem"), ca.path("ca.crl").display().to_string(), ca.issue(2, "ca.crl")?);
-    let options =
-        mtls_options(&ca.issue(1, "ca.crl")?, &trust).with("ottla.ssl.crl.location", &crls);
+    let (trust, crls, client_store) = (
+        ca.path("ca.pem"),
+        ca.path("ca.crl").display().to_string(),
+        ca.issue_key_store(2, "ca.crl")?,
+    );
+    let options = mtls_options(&ca.issue_key_store(1, "ca.crl")?, &trust)
+        .with_property("ottla.ssl.crl.location", &crls);
     let node = Node::start(NodeKind::Ottla, options)?;
-    let (address, mut admin) = (node.listener("TLS")?, admin(&node)?);
-    ensure!(is_served(address, Some(&client_store), &trust)?);
+    let (address, mut admin) = (node.listener("TLS")?, connect_as_admin(&node)?);
+    ensure!(can_connect_over_tls(address, Some(&client_store), &trust)?);
     let key = "listener.name.tls.ottla.ssl.crl.location";
     let error = alter_broker_configs(&mut admin, 1, &[(key, &trust.display().to_string())])?;
     ensure!(error.as_ref().is_some_and(|it| it.contains("no CRL")), "{error:?}");
     ca.revoke(&[1, 2])?;
     ensure!(alter_broker_configs(&mut admin, 1, &[(key, &crls)])?.is_none());
-    ensure!(!is_served(address, Some(&client_store), &trust)?);
+    ensure!(!can_connect_over_tls(address, Some(&client_store), &trust)?);
     let reason = "it is revoked (serial number 02)";
-    wait_until("the revocation to be logged", TIMEOUT, || node.tail().contains(reason))?;
+    wait_until("the revocation to be logged", TIMEOUT, || node.output_tail().contains(reason))?;
 
     let settings = format!(
         "security.protocol=SSL\nssl.keystore.type=PEM\nssl.truststore.type=PEM\nssl.keystore.location={}\n\
          ssl.truststore.location={}\n",
-        ca.issue(3, "ca.crl")?.display(),
+        ca.issue_key_store(3, "ca.crl")?.display(),
         trust.display()
     );
     let with_file = format!("ottla.ssl.crl.location={crls}");
@@ -230,22 +238,22 @@ fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Resul
 /// The node's HTTPS listener stands in for the JWKS, token, JMX and OTLP servers, since only the TLS handshake matters.
 #[test]
 fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
-    let ca = Ca::start()?;
+    let ca = TestAuthority::start()?;
     ca.revoke(&[1])?;
     let path = |name| ca.path(name).display().to_string();
     let port = free_port()?;
     let url = format!("https://localhost:{port}");
     let https = options()
-        .with("ottla.http.listener", &format!("127.0.0.1:{port}"))
-        .with("ottla.http.ssl.keystore.type", "PEM")
-        .with("ottla.http.ssl.keystore.location", &ca.issue(1, "ca.crl")?.display().to_string())
-        .with("listener.name.users.sasl.enabled.mechanisms", "OAUTHBEARER")
-        .with("sasl.oauthbearer.jwks.endpoint.url", &url)
-        .with(
+        .with_property("ottla.http.listener", &format!("127.0.0.1:{port}"))
+        .with_property("ottla.http.ssl.keystore.type", "PEM")
+        .with_property("ottla.http.ssl.keystore.location", &ca.issue_key_store(1, "ca.crl")?.display().to_string())
+        .with_property("listener.name.users.sasl.enabled.mechanisms", "OAUTHBEARER")
+        .with_property("sasl.oauthbearer.jwks.endpoint.url", &url)
+        .with_property(
             "listener.name.users.oauthbearer.sasl.server.callback.handler.class",
             "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
         )
-        .with(
+        .with_property(
             "listener.name.users.oauthbearer.sasl.jaas.config",
             &format!(
                 "org.apache.kafka.OAuthBearerLoginModule required ssl.truststore.type=PEM ssl.truststore.location=\"{}\" \
@@ -256,7 +264,7 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
         );
     let node = Node::start(NodeKind::Ottla, https)?;
     let reason = "it is revoked (serial number 01)";
-    wait_until("the JWKS request to fail", TIMEOUT, || node.tail().contains(reason))?;
+    wait_until("the JWKS request to fail", TIMEOUT, || node.output_tail().contains(reason))?;
 
     let write_client = |name, option: &str| {
         let settings = format!(

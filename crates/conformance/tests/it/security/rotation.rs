@@ -14,7 +14,7 @@ use super::*;
 const KEY_STORE: &str = "listener.name.inner.ssl.keystore.location";
 const TRUST_STORE: &str = "listener.name.inner.ssl.truststore.location";
 
-pub(super) fn validity() -> Result<Validity> {
+pub(super) fn ninety_day_validity() -> Result<Validity> {
     let now = WallTime::from_millis(
         SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?,
     );
@@ -23,8 +23,8 @@ pub(super) fn validity() -> Result<Validity> {
 }
 
 /// Issues a certificate for `host` and writes it as a PEM key store.
-fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
-    let issued = authority.issue("node", &[host.to_owned()], validity()?)?;
+fn issue_key_store(path: &Path, authority: &Authority, host: &str) -> Result<String> {
+    let issued = authority.issue("node", &[host.to_owned()], ninety_day_validity()?)?;
     std::fs::write(path, format!("{}{}", issued.key.expose(), issued.certificate))?;
     Ok(path.display().to_string())
 }
@@ -32,7 +32,7 @@ fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
 fn write_trust_store(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
     std::fs::write(
         &path,
-        String::from_iter(authorities.iter().map(|it| &*it.files().certificate)),
+        String::from_iter(authorities.iter().map(|it| &*it.certificate_and_key().certificate)),
     )?;
     Ok(path.display().to_string())
 }
@@ -40,47 +40,49 @@ fn write_trust_store(path: PathBuf, authorities: &[&Authority]) -> Result<String
 /// Returns options for brokers that replicate over mutual TLS.
 fn inter_broker_tls_options(key_store: &str, trust_store: &str) -> NodeOptions {
     NodeOptions { listeners: vec!["INNER"], ..NodeOptions::default() }
-        .with(
+        .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INNER:SSL",
         )
-        .with("inter.broker.listener.name", "INNER")
-        .with("ssl.client.auth", "required")
-        .with("ssl.keystore.type", "PEM")
-        .with("ssl.truststore.type", "PEM")
-        .with("ssl.keystore.location", key_store)
-        .with("ssl.truststore.location", trust_store)
+        .with_property("inter.broker.listener.name", "INNER")
+        .with_property("ssl.client.auth", "required")
+        .with_property("ssl.keystore.type", "PEM")
+        .with_property("ssl.truststore.type", "PEM")
+        .with_property("ssl.keystore.location", key_store)
+        .with_property("ssl.truststore.location", trust_store)
 }
 
 #[test]
 fn unusable_key_store_is_rejected() -> Result<()> {
     let dir = TempDir::new("stores")?;
     let path = |name: &str| dir.path().join(name);
-    let (trusted_ca, other_ca) =
-        (Authority::new("own", validity()?)?, Authority::new("other", validity()?)?);
-    let key_store = issue(&path("node"), &trusted_ca, "localhost")?;
+    let (trusted_ca, other_ca) = (
+        Authority::new("own", ninety_day_validity()?)?,
+        Authority::new("other", ninety_day_validity()?)?,
+    );
+    let key_store = issue_key_store(&path("node"), &trusted_ca, "localhost")?;
     let node = Node::start(
-        NodeKind::target(),
+        NodeKind::under_test(),
         inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&trusted_ca])?),
     )?;
-    let mut admin = admin(&node)?;
+    let mut admin = connect_as_admin(&node)?;
     for (key, store) in [
         (KEY_STORE, path("missing").display().to_string()),
-        (KEY_STORE, issue(&path("another-host"), &trusted_ca, "elsewhere.example")?),
-        (KEY_STORE, issue(&path("untrusted"), &other_ca, "localhost")?),
+        (KEY_STORE, issue_key_store(&path("another-host"), &trusted_ca, "elsewhere.example")?),
+        (KEY_STORE, issue_key_store(&path("untrusted"), &other_ca, "localhost")?),
         (TRUST_STORE, path("missing").display().to_string()),
         (TRUST_STORE, write_trust_store(path("without-own"), &[&other_ca])?),
     ] {
         ensure!(alter_broker_configs(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
     }
     let (keys, trusted) = (
-        issue(&path("other"), &other_ca, "localhost")?,
+        issue_key_store(&path("other"), &other_ca, "localhost")?,
         write_trust_store(path("other-ca"), &[&other_ca])?,
     );
     let both = [(KEY_STORE, &*keys), (TRUST_STORE, &*trusted)];
     ensure!(alter_broker_configs(&mut admin, 1, &both)?.is_some(), "a new CA in one step");
     ensure!(alter_broker_configs(&mut admin, 1, &[(TRUST_STORE, "")])?.is_some(), "an empty path");
-    let renewed = issue(&path("renewed"), &trusted_ca, "localhost")?;
+    let renewed = issue_key_store(&path("renewed"), &trusted_ca, "localhost")?;
     ensure!(alter_broker_configs(&mut admin, 1, &[(KEY_STORE, &renewed)])?.is_none());
     Ok(())
 }
@@ -89,18 +91,19 @@ fn unusable_key_store_is_rejected() -> Result<()> {
 fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Result<()> {
     let dir = TempDir::new("stores")?;
     let (path, trusted_ca) =
-        (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
+        (|name: &str| dir.path().join(name), Authority::new("own", ninety_day_validity()?)?);
     let options = inter_broker_tls_options(
-        &issue(&path("node"), &trusted_ca, "localhost")?,
+        &issue_key_store(&path("node"), &trusted_ca, "localhost")?,
         &write_trust_store(path("trust"), &[&trusted_ca])?,
     )
-    .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
-    .with("ssl.endpoint.identification.algorithm", " ");
+    .with_property("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
+    .with_property("ssl.endpoint.identification.algorithm", " ");
     let controller = Node::start(NodeKind::Ottla, options.clone())?;
-    let broker = Node::start_broker(NodeKind::Ottla, &controller, options.with("node.id", "2"))?;
-    let other = issue(&path("another-host"), &trusted_ca, "elsewhere.example")?;
+    let broker =
+        Node::start_broker(NodeKind::Ottla, &controller, options.with_property("node.id", "2"))?;
+    let other = issue_key_store(&path("another-host"), &trusted_ca, "elsewhere.example")?;
     let error = alter_broker_configs(
-        &mut admin(&broker)?,
+        &mut connect_as_admin(&broker)?,
         2,
         &[("listener.name.controller.ssl.keystore.location", &other)],
     )?;
@@ -112,35 +115,43 @@ fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Re
 #[test]
 fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<()> {
     let folder = TempDir::new("stores")?;
-    let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
-    let (fixed, trust) =
-        (issue(&path("static"), &own, "localhost")?, write_trust_store(path("trust"), &[&own])?);
+    let (path, own) =
+        (|name: &str| folder.path().join(name), Authority::new("own", ninety_day_validity()?)?);
+    let (fixed, trust) = (
+        issue_key_store(&path("static"), &own, "localhost")?,
+        write_trust_store(path("trust"), &[&own])?,
+    );
     let options = inter_broker_tls_options(&fixed, &trust);
     let first = Node::start(NodeKind::Ottla, options.clone())?;
-    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
+    let mut node =
+        Node::start_broker(NodeKind::Ottla, &first, options.with_property("node.id", "2"))?;
     let key = "listener.name.inner.ssl.keystore.location";
-    let stored = issue(&path("stored"), &own, "localhost")?;
-    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[(key, &stored)])?.is_none());
+    let stored = issue_key_store(&path("stored"), &own, "localhost")?;
+    ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[(key, &stored)])?.is_none());
     node.stop()?;
-    issue(&path("static"), &own, "elsewhere.example")?;
+    issue_key_store(&path("static"), &own, "elsewhere.example")?;
     std::fs::remove_file(&stored)?;
     let log = node.dir().join("log");
     let is_logged = |text| std::fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
     std::thread::scope(|scope| {
         let started = scope.spawn(|| node.restart());
         wait_until("the error to be logged", TIMEOUT, || is_logged("the listener stays closed"))?;
-        issue(&path("stored"), &own, "localhost")?;
+        issue_key_store(&path("stored"), &own, "localhost")?;
         started.join().ok().context("the restart thread panicked")?
     })?;
-    let error = alter_broker_configs(&mut admin(&node)?, 2, &[(key, &stored)])?;
+    let error = alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[(key, &stored)])?;
     ensure!(error.is_none(), "{error:?}");
 
     // Set an untrusted key store through the controller, which does not validate it, so the broker must reject it.
     std::fs::write(&log, "")?;
-    let untrusted = issue(&path("untrusted"), &Authority::new("other", validity()?)?, "localhost")?;
+    let untrusted = issue_key_store(
+        &path("untrusted"),
+        &Authority::new("other", ninety_day_validity()?)?,
+        "localhost",
+    )?;
     ensure!(
         alter_broker_configs(
-            &mut client(&first, first.controller(), None)?,
+            &mut connect_client(&first, first.controller_address(), None)?,
             2,
             &[(key, &untrusted)]
         )?
@@ -153,28 +164,31 @@ fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<
 #[test]
 fn ottla_does_not_reload_an_inter_broker_certificate_that_brokers_would_reject() -> Result<()> {
     let dir = TempDir::new("stores")?;
-    let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
-    let key_store = issue(&path("node"), &own, "localhost")?;
+    let (path, own) =
+        (|name: &str| dir.path().join(name), Authority::new("own", ninety_day_validity()?)?);
+    let key_store = issue_key_store(&path("node"), &own, "localhost")?;
     let options = inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&own])?);
     let node = Node::start(NodeKind::Ottla, options)?;
-    issue(&path("node"), &Authority::new("other", validity()?)?, "localhost")?;
+    issue_key_store(&path("node"), &Authority::new("other", ninety_day_validity()?)?, "localhost")?;
     ensure!(
-        alter_broker_configs(&mut admin(&node)?, 1, &[("log.cleaner.threads", "1")])?.is_none()
+        alter_broker_configs(&mut connect_as_admin(&node)?, 1, &[("log.cleaner.threads", "1")])?
+            .is_none()
     );
     wait_until("both rejections", TIMEOUT, || {
         ["failed to reload TLS certificates", "to outgoing connections; keeping"]
             .iter()
-            .all(|text| node.tail().contains(text))
+            .all(|text| node.output_tail().contains(text))
     })
 }
 
 #[test]
 fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     let dir = TempDir::new("stores")?;
-    let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
-    let key_store = issue(&path("node"), &own, "localhost")?;
+    let (path, own) =
+        (|name: &str| dir.path().join(name), Authority::new("own", ninety_day_validity()?)?);
+    let key_store = issue_key_store(&path("node"), &own, "localhost")?;
     let options = inter_broker_tls_options(&key_store, &write_trust_store(path("trust"), &[&own])?);
-    let node = Node::start(NodeKind::Ottla, settings::with_file_provider(options))?;
+    let node = Node::start(NodeKind::Ottla, sasl_configs::with_file_provider(options))?;
     std::fs::write(path("secrets"), format!("word={PASSWORD}"))?;
     let reference = format!("${{file:{}:word}}", path("secrets").display());
     for (key, prefix) in
@@ -182,7 +196,7 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     {
         let (key, value) =
             (format!("listener.name.inner.ssl.{key}"), format!("{prefix}{reference}"));
-        let error = alter_broker_configs(&mut admin(&node)?, 1, &[(&key, &value)])?;
+        let error = alter_broker_configs(&mut connect_as_admin(&node)?, 1, &[(&key, &value)])?;
         ensure!(
             error.as_ref().is_some_and(|it| !it.to_lowercase().contains(PASSWORD)),
             "{error:?}"
@@ -194,13 +208,14 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
         ("listener.security.protocol.map", map),
         ("listener.name.extra.ssl.keystore.location", &reference),
     ];
-    let error = alter_broker_configs(&mut admin(&node)?, 1, &stored)?;
+    let error = alter_broker_configs(&mut connect_as_admin(&node)?, 1, &stored)?;
     ensure!(error.is_none(), "{error:?}");
     let config = std::fs::read_to_string(node.dir().join("server.properties"))?;
     let listeners =
         config.lines().find_map(|it| it.strip_prefix("listeners=")).context("listeners")?;
     let listeners = format!("{listeners},EXTRA://127.0.0.1:{}", ottla_testkit::free_port()?);
-    let error = alter_broker_configs(&mut admin(&node)?, 1, &[("listeners", &listeners)])?;
+    let error =
+        alter_broker_configs(&mut connect_as_admin(&node)?, 1, &[("listeners", &listeners)])?;
     ensure!(error.as_ref().is_some_and(|it| it.contains("withheld")), "{error:?}");
     Ok(())
 }
@@ -210,44 +225,53 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
 fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -> Result<()> {
     let dir = TempDir::new("stores")?;
     let path = |name: &str| dir.path().join(name);
-    let (own, removed) =
-        (Authority::new("own", validity()?)?, Authority::new("removed", validity()?)?);
-    let (key_store, own_trust) =
-        (issue(&path("node"), &own, "localhost")?, write_trust_store(path("trust"), &[&own])?);
+    let (own, removed) = (
+        Authority::new("own", ninety_day_validity()?)?,
+        Authority::new("removed", ninety_day_validity()?)?,
+    );
+    let (key_store, own_trust) = (
+        issue_key_store(&path("node"), &own, "localhost")?,
+        write_trust_store(path("trust"), &[&own])?,
+    );
     let options = |key_store: &str, trust_store: &str| {
         inter_broker_tls_options(key_store, &own_trust)
-            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
-            .with("ssl.endpoint.identification.algorithm", " ")
-            .with(TRUST_STORE, trust_store)
+            .with_property(
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL",
+            )
+            .with_property("ssl.endpoint.identification.algorithm", " ")
+            .with_property(TRUST_STORE, trust_store)
     };
     let first = Node::start(NodeKind::Ottla, options(&key_store, &own_trust))?;
     let (static_keys, static_trust) = (
-        issue(&path("static"), &own, "localhost")?,
+        issue_key_store(&path("static"), &own, "localhost")?,
         write_trust_store(path("static-trust"), &[&own])?,
     );
-    let options = options(&key_store, &static_trust).with(KEY_STORE, &static_keys);
-    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
-    let missing = issue(&path("missing"), &own, "localhost")?;
+    let options = options(&key_store, &static_trust).with_property(KEY_STORE, &static_keys);
+    let mut node =
+        Node::start_broker(NodeKind::Ottla, &first, options.with_property("node.id", "2"))?;
+    let missing = issue_key_store(&path("missing"), &own, "localhost")?;
     let configs = [
         (KEY_STORE, &*key_store),
         (TRUST_STORE, &*own_trust),
         ("listener.name.controller.ssl.keystore.location", &*missing),
     ];
-    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &configs)?.is_none());
+    ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &configs)?.is_none());
     node.stop()?;
     std::fs::remove_file(&missing)?;
-    issue(&path("static"), &removed, "localhost")?;
+    issue_key_store(&path("static"), &removed, "localhost")?;
     write_trust_store(path("static-trust"), &[&removed])?;
     node.restart()?;
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2, "configs": [{"name": "min.insync.replicas", "value": "2"}]}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
-    let mut producer = admin(&first)?;
+    let mut producer = connect_as_admin(&first)?;
     run_script(&mut producer, create)?;
     wait_until("a replicated record", TIMEOUT, || produce(&mut producer).is_ok_and(|it| 0 < it))
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {
-    let response = run_script(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
+    let response =
+        run_script(&mut connect_as_admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
     let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
     let is_in_sync = |it: &Json| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 3);
     Ok(partitions.len() == 3 && partitions.iter().all(is_in_sync))
@@ -269,33 +293,38 @@ fn produce(admin: &mut ScriptRunner) -> Result<usize> {
 fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
     let dir = TempDir::new("stores")?;
     let name = |n| format!("Example Trust Services Incorporated, Root Certification Authority {n}");
-    let others =
-        (0..250).map(|n| Ok(Authority::new(&name(n), validity()?)?)).collect::<Result<Vec<_>>>()?;
-    let (old, new) = (Authority::new("old", validity()?)?, Authority::new("new", validity()?)?);
+    let others = (0..250)
+        .map(|n| Ok(Authority::new(&name(n), ninety_day_validity()?)?))
+        .collect::<Result<Vec<_>>>()?;
+    let (old, new) = (
+        Authority::new("old", ninety_day_validity()?)?,
+        Authority::new("new", ninety_day_validity()?)?,
+    );
     let write = |issuer, trusted: &[&Authority]| {
         let trusted = Vec::from_iter(others.iter().chain(trusted.iter().copied()));
-        let key_store = issue(&dir.path().join("node"), issuer, "localhost")?;
+        let key_store = issue_key_store(&dir.path().join("node"), issuer, "localhost")?;
         anyhow::Ok((key_store, write_trust_store(dir.path().join("trust"), &trusted)?))
     };
     let (key_store, trust_store) = write(&old, &[&old])?;
     let unchanged = dir.path().join("static").display().to_string();
     std::fs::copy(&trust_store, &unchanged)?;
-    let first = Node::start(NodeKind::target(), inter_broker_tls_options(&key_store, &unchanged))?;
+    let first =
+        Node::start(NodeKind::under_test(), inter_broker_tls_options(&key_store, &unchanged))?;
     let broker = |id, trust_store| {
         Node::start_broker(
-            NodeKind::target(),
+            NodeKind::under_test(),
             &first,
-            inter_broker_tls_options(&key_store, trust_store).with("node.id", id),
+            inter_broker_tls_options(&key_store, trust_store).with_property("node.id", id),
         )
     };
     let (second, mut third) = (broker("2", &unchanged)?, broker("3", &trust_store)?);
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 3}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
-    run_script(&mut admin(&first)?, create)?;
+    run_script(&mut connect_as_admin(&first)?, create)?;
     let (is_done, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
-            let mut producers = [admin(&first)?, admin(&second)?];
+            let mut producers = [connect_as_admin(&first)?, connect_as_admin(&second)?];
             while !is_done.load(Ordering::Relaxed) {
                 for producer in &mut producers {
                     acknowledged.fetch_add(produce(producer)?, Ordering::Relaxed);
@@ -308,7 +337,7 @@ fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
         let rotated = steps.into_iter().try_for_each(|(issuer, trusted)| {
             write(issuer, trusted)?;
             for (id, node) in (1..).zip([&first, &second, &third]) {
-                let error = alter_broker_configs(&mut admin(node)?, id, &[(KEY_STORE, &key_store), (TRUST_STORE, &trust_store)])?;
+                let error = alter_broker_configs(&mut connect_as_admin(node)?, id, &[(KEY_STORE, &key_store), (TRUST_STORE, &trust_store)])?;
                 ensure!(error.is_none(), "broker {id}: {error:?}");
             }
             third.stop()?;
@@ -316,10 +345,10 @@ fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
             // The other brokers must also fetch from the restarted broker.
             let elect = r#"ElectLeaders 2 {"electionType": 0, "topicPartitions": null, "timeoutMs": 20000}"#;
             wait_until("the third broker to become a leader", TIMEOUT, || {
-                let leads = || admin(&third).and_then(|mut it| run_script(&mut it, elect).and_then(|_| produce(&mut it)));
+                let leads = || connect_as_admin(&third).and_then(|mut it| run_script(&mut it, elect).and_then(|_| produce(&mut it)));
                 leads().is_ok_and(|count| 0 < count) && are_all_in_sync(&first).unwrap_or(false)
             })
-            .with_context(|| first.tail())
+            .with_context(|| first.output_tail())
         });
         is_done.store(true, Ordering::Relaxed);
         load.join().ok().context("the producer thread panicked")?.and(rotated)

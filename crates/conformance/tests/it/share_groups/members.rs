@@ -7,22 +7,22 @@ use ottla_client::{
     Acknowledgement, Client, ClientOptions, HostPort, ShareConsumer, ShareOptions, SharedRecord,
 };
 use ottla_conformance::repetitions;
-use ottla_testkit::{Node, ottla_at, wait_until};
+use ottla_testkit::{Node, run_ottla_at, wait_until};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::{TIMEOUT, options};
-use crate::matrix::{self, Language};
+use crate::client_matrix::{self, DriverLanguage};
 
 /// Creates a topic with these lines, and a share group of the same name that starts at the earliest offset.
 pub(super) fn create_share_group(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
-    ottla_at(bootstrap, &["topic", "create", name], "")?;
-    ottla_at(
+    run_ottla_at(bootstrap, &["topic", "create", name], "")?;
+    run_ottla_at(
         bootstrap,
         &["config", "alter", "group", name, "--set", "share.auto.offset.reset=earliest"],
         "",
     )?;
-    ottla_at(bootstrap, &["produce", name], lines).map(drop)
+    run_ottla_at(bootstrap, &["produce", name], lines).map(drop)
 }
 
 /// Creates a member of the share group named after this topic.
@@ -49,7 +49,7 @@ pub(super) async fn expect_poll(
 
 fn wait_until_drained(node: &Node, group: &str) -> Result<()> {
     let described =
-        || ottla_at(node.bootstrap(), &["group", "describe", group], "").unwrap_or_default();
+        || run_ottla_at(node.bootstrap(), &["group", "describe", group], "").unwrap_or_default();
     wait_until("the group to have no members and no lag", TIMEOUT, || {
         described().contains("members         0\nlag             0\n")
     })
@@ -60,7 +60,7 @@ fn wait_until_drained(node: &Node, group: &str) -> Result<()> {
 pub(super) fn check_rust_share_consumer(node: &Node) -> Result<()> {
     use Acknowledgement::{Accept, Reject, Release, Renew};
     create_share_group(node.bootstrap(), "rust", "a\nb\nc\nd\ne\n")?;
-    ottla_at(
+    run_ottla_at(
         node.bootstrap(),
         &["group", "reset-offsets", "isolation", "--to-earliest", "--yes"],
         "",
@@ -98,26 +98,27 @@ pub(super) fn check_rust_share_consumer(node: &Node) -> Result<()> {
     ["rust", "isolation"].into_iter().try_for_each(|group| wait_until_drained(node, group))
 }
 
-fn check_library(language: &Language, library: &str) -> Result<()> {
-    if !matrix::is_fetched(language, library) {
+fn check_library_share_consumer(language: &DriverLanguage, library: &str) -> Result<()> {
+    if !client_matrix::is_downloaded(language, library) {
         return Ok(());
     }
     let node = Node::start_target(options())?;
     create_share_group(node.bootstrap(), "jobs", "a\nb\nc\nd\n")?;
     let command = json!({"do": "queue", "group": "jobs", "topic": "jobs", "count": 4});
-    let actual = matrix::start(language, library, node.bootstrap())?.call(&command)?;
+    let actual =
+        client_matrix::start_driver(language, library, node.bootstrap())?.call(&command)?;
     assert_eq!(actual, json!([[0, 1], [1, 1], [2, 1], [3, 1], [1, 2], [3, 2]]));
     wait_until_drained(&node, "jobs")
 }
 
 #[test]
 fn librdkafka_share_consumer_works() -> Result<()> {
-    check_library(&matrix::PYTHON, "confluent-kafka")
+    check_library_share_consumer(&client_matrix::PYTHON, "confluent-kafka")
 }
 
 #[test]
 fn franz_go_share_consumer_works() -> Result<()> {
-    check_library(&matrix::GO, "franz-go")
+    check_library_share_consumer(&client_matrix::GO, "franz-go")
 }
 
 /// Runs fifty members at a time, each of which processes one record. Set `OTTLA_MEMBERS=10000` for a long run.

@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::json;
 
-use super::nodes::{CURRENT, Nodes, TIMEOUT, options};
+use super::nodes::{CURRENT, TIMEOUT, UpgradeCluster, options};
 
-fn expect_failure(nodes: &Nodes, args: &str, code: i32, message: &str) -> Result<()> {
+fn expect_failure(nodes: &UpgradeCluster, args: &str, code: i32, message: &str) -> Result<()> {
     let output = nodes.try_ottla(args)?;
     ensure!(output.code == Some(code) && output.stderr.contains(message), "{args}: {output:?}");
     Ok(())
@@ -16,21 +16,21 @@ fn expect_failure(nodes: &Nodes, args: &str, code: i32, message: &str) -> Result
 fn features_stay_off_until_they_are_finalized() -> Result<()> {
     let mut options = options();
     options.format_arguments = vec!["--release-version=3.9".to_owned()];
-    let mut nodes = Nodes::prepare(0, &options)?;
+    let mut nodes = UpgradeCluster::prepare(0, &options)?;
     nodes.start(&CURRENT)?;
     nodes.ottla("topic create t")?;
     let wait_for_level = |level: i16| {
         nodes.all.iter().try_for_each(|node| {
             let args = format!("cluster upgrade status -b {}", node.bootstrap());
             wait_until("the metadata version", TIMEOUT, || {
-                nodes.json(&args).is_ok_and(|it| it["levels"]["metadata.version"] == level)
+                nodes.ottla_json(&args).is_ok_and(|it| it["levels"]["metadata.version"] == level)
             })
         })
     };
     // The controllers register shortly after they start.
     wait_until("a dry run", TIMEOUT, || nodes.ottla("cluster upgrade finalize --dry-run").is_ok())?;
     expect_failure(&nodes, "cluster upgrade finalize", 2, "--yes")?;
-    let status = nodes.json("cluster upgrade status")?;
+    let status = nodes.ottla_json("cluster upgrade status")?;
     assert_eq!(status["levels"], json!({"metadata.version": 21}));
     assert_eq!(status["nodes"][2]["software"], concat!("Ottla ", env!("CARGO_PKG_VERSION")));
     assert_eq!(status["changes"][0]["irreversible"], true);
@@ -52,7 +52,7 @@ fn features_stay_off_until_they_are_finalized() -> Result<()> {
 
 #[test]
 fn roll_stops_when_unsafe_and_resumes_later() -> Result<()> {
-    let mut nodes = Nodes::prepare(0, &options())?;
+    let mut nodes = UpgradeCluster::prepare(0, &options())?;
     nodes.start(&CURRENT)?;
     nodes.ottla("topic create t --partitions 3")?;
     nodes.ottla("topic create lonely --replication-factor 1")?;
@@ -71,10 +71,11 @@ fn roll_stops_when_unsafe_and_resumes_later() -> Result<()> {
     )?;
     ensure!(!nodes.dir.path().join("ran").exists());
     nodes.all[2].restart()?;
-    let leader =
-        usize::try_from(nodes.json("quorum describe")?["leader"].as_u64().context("leader")?)?;
+    let leader = usize::try_from(
+        nodes.ottla_json("quorum describe")?["leader"].as_u64().context("leader")?,
+    )?;
     let (done, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    nodes.mark_done(done)?;
+    nodes.mark_node_rolled(done)?;
     assert_eq!(nodes.roll(&CURRENT, &["--allow-downtime"])?, [next, leader]);
     ensure!(!nodes.dir.path().join("ottla-roll.json").exists());
     Ok(())
@@ -84,11 +85,11 @@ fn roll_stops_when_unsafe_and_resumes_later() -> Result<()> {
 fn lagging_broker_is_ready_but_not_in_sync() -> Result<()> {
     let cluster = Cluster::start_with_separate_roles(2, 1, &[])?;
     let brokers: Vec<u64> = cluster
-        .ids()
+        .node_ids()
         .into_iter()
         .filter(|id| cluster.node_info(*id)["bootstrap"].is_string())
         .collect();
-    cluster.ottla(&["topic", "create", "t", "--replication-factor", "2"], "")?;
+    cluster.run_ottla(&["topic", "create", "t", "--replication-factor", "2"], "")?;
     let wait_for_status = |node, text: &str| {
         let address = cluster.node_info(node)["http"].as_str().context("http")?;
         let response = || ottla_conformance::http_request(address, "GET", "/readyz/in-sync", "");
@@ -96,11 +97,11 @@ fn lagging_broker_is_ready_but_not_in_sync() -> Result<()> {
             .with_context(|| format!("{:?}", response()))
     };
     cluster.stop_node(brokers[0])?;
-    cluster.ottla(&["produce", "t"], "missed\n")?;
+    cluster.run_ottla(&["produce", "t"], "missed\n")?;
     cluster.stop_node(brokers[1])?;
     cluster.start_node(brokers[0])?;
     wait_for_status(brokers[0], "replicas of this broker are not in sync")?;
     ensure!(cluster.is_ready(brokers[0]));
     cluster.start_node(brokers[1])?;
-    cluster.ids().into_iter().try_for_each(|node| wait_for_status(node, "in sync"))
+    cluster.node_ids().into_iter().try_for_each(|node| wait_for_status(node, "in sync"))
 }

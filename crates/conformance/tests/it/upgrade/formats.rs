@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::RawClient;
 use ottla_record::{Batches, crc32c};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_at, ottla_binary, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until,
 };
 
 use super::golden::{archives, unpack};
@@ -22,18 +22,18 @@ const FORMATS: [(&str, &[u8], usize); 3] = [
     ("ottla-journal", b"OTLJ", 2),
 ];
 
-fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     paths
         .flat_map(|path| {
             std::fs::read(&path)
-                .map_or_else(|_| files(&path), |bytes| [(path.clone(), bytes)].into())
+                .map_or_else(|_| read_all_files(&path), |bytes| [(path.clone(), bytes)].into())
         })
         .collect()
 }
 
-fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
-    let files = files(&node.data_dir());
+fn format_versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
+    let files = read_all_files(&node.data_dir());
     let found = files.values().flat_map(|bytes| {
         FORMATS.map(|(name, magic, len)| {
             let digits = bytes.strip_prefix(magic)?.get(..len)?;
@@ -48,17 +48,17 @@ fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
 fn every_written_format_version_has_a_golden_directory() -> Result<()> {
     let mut recorded = BTreeSet::new();
     for archive in archives()? {
-        recorded.extend(unpack(&archive)?.all.iter().flat_map(versions));
+        recorded.extend(unpack(&archive)?.all.iter().flat_map(format_versions));
     }
     let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
-    ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "16"], "")?;
+    run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "16"], "")?;
     let keyed: String = (0..200).map(|key| format!("{key}:v\n")).collect();
     wait_until("a group commit to create the journal", TIMEOUT, || {
-        ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &keyed).is_ok()
-            && versions(&node).len() == FORMATS.len()
+        run_ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &keyed).is_ok()
+            && format_versions(&node).len() == FORMATS.len()
     })?;
     let page = include_str!("../../../../../docs/formats/versions.md");
-    for written @ (name, version) in versions(&node) {
+    for written @ (name, version) in format_versions(&node) {
         ensure!(
             recorded.contains(&written),
             "no release has {name} {version}: see docs/formats/versions.md"
@@ -83,14 +83,14 @@ fn check_refuses_to_start(
     let mut bytes = std::fs::read(&path)?;
     change(&mut bytes)?;
     std::fs::write(&path, bytes)?;
-    let before = files(&node.data_dir());
+    let before = read_all_files(&node.data_dir());
     let output = run_with_timeout(
         Command::new(ottla_binary()?).arg("server").arg(node.properties_file()),
         "",
         TIMEOUT,
     )?;
     ensure!(output.code == Some(1) && output.stderr.contains(message), "{output:?}");
-    let after = files(&node.data_dir());
+    let after = read_all_files(&node.data_dir());
     let changed: Vec<_> = before
         .keys()
         .chain(after.keys())
@@ -134,7 +134,7 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
             let record =
                 [&[1, 12, 0, u8::try_from(feature.len() + 1)?], feature.as_bytes(), &[0, level, 0]]
                     .concat();
-            let mut batch = ottla_conformance::load::batch(&record, 1)?.to_vec();
+            let mut batch = ottla_conformance::produce_requests::batch(&record, 1)?.to_vec();
             batch[..8].copy_from_slice(&last.header().next_offset().0.to_be_bytes());
             batch[12..16].copy_from_slice(&last.bytes()[12..16]);
             log.extend(batch);
@@ -148,8 +148,9 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
 fn messages_of_a_newer_controller_are_rejected() -> Result<()> {
     let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     // Length, API 20000, version 2, correlation id, an empty client id.
-    RawClient::connect(node.controller())?
+    RawClient::connect(node.controller_address())?
         .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], TIMEOUT);
     let message = "a controller sent a Raft message of version 2, but this release supports only versions up to 1";
-    wait_until(message, TIMEOUT, || node.tail().contains(message)).with_context(|| node.tail())
+    wait_until(message, TIMEOUT, || node.output_tail().contains(message))
+        .with_context(|| node.output_tail())
 }

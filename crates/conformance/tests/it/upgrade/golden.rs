@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, run_ottla_at, wait_until};
 use serde_json::json;
 
-use super::nodes::{CURRENT, Nodes, Program, TIMEOUT};
+use super::nodes::{CURRENT, NodeProgram, TIMEOUT, UpgradeCluster};
 use super::workload::{OUTPUTS, Workload, committed_records};
 use crate::released_interface::{recording_target, release_dirs};
 
@@ -16,21 +16,21 @@ use crate::released_interface::{recording_target, release_dirs};
 fn options() -> NodeOptions {
     let never = i32::MAX.to_string();
     super::nodes::options()
-        .with("log.retention.ms", "-1")
-        .with("offsets.retention.minutes", &never)
-        .with("transaction.remove.expired.transaction.cleanup.interval.ms", &never)
-        .with("log.index.size.max.bytes", "4096")
-        .with("broker.session.timeout.ms", "5000")
-        .with("broker.heartbeat.interval.ms", "500")
+        .with_property("log.retention.ms", "-1")
+        .with_property("offsets.retention.minutes", &never)
+        .with_property("transaction.remove.expired.transaction.cleanup.interval.ms", &never)
+        .with_property("log.index.size.max.bytes", "4096")
+        .with_property("broker.session.timeout.ms", "5000")
+        .with_property("broker.heartbeat.interval.ms", "500")
 }
 
 #[test]
 fn directories_of_every_release_open_without_data_loss() -> Result<()> {
     if let Some((binary, dir)) = recording_target() {
-        return record(binary, &dir);
+        return record_golden_directories(binary, &dir);
     }
     for archive in archives()? {
-        check(&archive).with_context(|| archive.display().to_string())?;
+        check_archive_opens(&archive).with_context(|| archive.display().to_string())?;
     }
     Ok(())
 }
@@ -44,8 +44,8 @@ pub(super) fn archives() -> Result<Vec<PathBuf>> {
 
 /// Prepares nodes with the directories from an archive. Their ports differ from those in the metadata, as after a move
 /// to new machines.
-pub(super) fn unpack(archive: &Path) -> Result<Nodes> {
-    let nodes = Nodes::prepare(0, &options())?;
+pub(super) fn unpack(archive: &Path) -> Result<UpgradeCluster> {
+    let nodes = UpgradeCluster::prepare(0, &options())?;
     ensure!(
         Command::new("tar")
             .arg("-xzf")
@@ -60,27 +60,27 @@ pub(super) fn unpack(archive: &Path) -> Result<Nodes> {
     Ok(nodes)
 }
 
-fn check(archive: &Path) -> Result<()> {
+fn check_archive_opens(archive: &Path) -> Result<()> {
     let mut nodes = unpack(archive)?;
     nodes.start(&CURRENT)?;
     let expected = std::fs::read_to_string(archive.with_file_name("contents.txt"))?;
     let mut found = String::new();
     // New leaders expose records only once their followers have fetched.
     let _ = wait_until("all contents", TIMEOUT, || {
-        found = contents(&nodes).unwrap_or_else(|error| format!("{error:#}"));
+        found = client_visible_state(&nodes).unwrap_or_else(|error| format!("{error:#}"));
         found == expected
     });
-    assert_eq!(found, expected, "{}", nodes.tails());
+    assert_eq!(found, expected, "{}", nodes.log_tails());
     // Only a coordinator that has restored the open transaction can abort it, which unblocks consumers.
     nodes.ottla("txn fence mixed --yes")?;
-    ottla_at(&nodes.brokers(), &["produce", "mixed"], "later\n")?;
+    run_ottla_at(&nodes.bootstrap_servers(), &["produce", "mixed"], "later\n")?;
     wait_until("the end of the open transaction", TIMEOUT, || {
         committed_records(&nodes, "mixed", "%v").is_ok_and(|values| values == ["commit", "later"])
     })
 }
 
 /// Returns the client-visible state, omitting anything that changes with a restart.
-fn contents(nodes: &Nodes) -> Result<String> {
+fn client_visible_state(nodes: &UpgradeCluster) -> Result<String> {
     let mut lines = Vec::new();
     for topic in OUTPUTS.into_iter().chain(["numbers", "count-counts-changelog"]) {
         let records = committed_records(
@@ -89,7 +89,7 @@ fn contents(nodes: &Nodes) -> Result<String> {
             if topic.ends_with("changelog") { "%p,%o,%T,%k" } else { "%p,%o,%T,%k,%v" },
         )?;
         let crc = ottla_record::crc32c(records.join("\n").as_bytes());
-        let described = nodes.json(&format!("topic describe {topic}"))?;
+        let described = nodes.ottla_json(&format!("topic describe {topic}"))?;
         lines.push(format!(
             "topic {topic} {}: {} committed records, CRC {crc:08x}",
             described[0]["id"],
@@ -104,7 +104,7 @@ fn contents(nodes: &Nodes) -> Result<String> {
         lines.push(format!("topic mixed {flags}: {}", records.replace('\n', "")));
     }
     for group in ["classic", "consumer", "count"] {
-        let described = nodes.json(&format!("group describe {group}"))?;
+        let described = nodes.ottla_json(&format!("group describe {group}"))?;
         for entry in described[0]["offsets"].as_array().context("offsets")? {
             lines.push(format!(
                 "group {group} {} {} at {}",
@@ -112,7 +112,7 @@ fn contents(nodes: &Nodes) -> Result<String> {
             ));
         }
     }
-    for entry in nodes.json("txn list")?.as_array().context("transactions")? {
+    for entry in nodes.ottla_json("txn list")?.as_array().context("transactions")? {
         lines
             .push(format!("transactional id {} of producer {}", entry["id"], entry["producer_id"]));
     }
@@ -120,9 +120,9 @@ fn contents(nodes: &Nodes) -> Result<String> {
     Ok(lines.join("\n") + "\n")
 }
 
-fn record(binary: PathBuf, to: &Path) -> Result<()> {
+fn record_golden_directories(binary: PathBuf, to: &Path) -> Result<()> {
     let (mut nodes, release) =
-        (Nodes::prepare(0, &options())?, Program(NodeKind::Ottla, Some(binary)));
+        (UpgradeCluster::prepare(0, &options())?, NodeProgram(NodeKind::Ottla, Some(binary)));
     nodes.start(&release)?;
     let mut workload = Workload::start(&nodes, 30)?;
     nodes.roll(&release, &[])?;
@@ -137,7 +137,7 @@ fn record(binary: PathBuf, to: &Path) -> Result<()> {
     }
     workload.finish(&nodes)?;
     drop(workload);
-    std::fs::write(to.join("contents.txt"), contents(&nodes)?)?;
+    std::fs::write(to.join("contents.txt"), client_visible_state(&nodes)?)?;
     nodes.for_each_concurrently(Node::kill9)?;
     pack(&nodes, &to.join("killed.tar.gz"))?;
     nodes.start(&release)?;
@@ -145,7 +145,7 @@ fn record(binary: PathBuf, to: &Path) -> Result<()> {
     pack(&nodes, &to.join("stopped.tar.gz"))
 }
 
-fn pack(nodes: &Nodes, archive: &Path) -> Result<()> {
+fn pack(nodes: &UpgradeCluster, archive: &Path) -> Result<()> {
     let links = TempDir::new("golden")?;
     for (id, node) in (1..).zip(&nodes.all) {
         std::os::unix::fs::symlink(node.data_dir(), links.path().join(format!("node-{id}")))?;

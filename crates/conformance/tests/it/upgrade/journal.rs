@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_at};
+use ottla_testkit::{Node, NodeKind, NodeOptions, run_ottla_at};
 
 use crate::released_interface::{recording_target, release_dirs};
 
@@ -13,10 +13,10 @@ const ARCHIVE: &str = "journal.tar.gz";
 const PARTITIONS: usize = 8;
 const ROUNDS: usize = 10;
 
-fn node() -> Result<Node> {
+fn prepare_node() -> Result<Node> {
     let options = NodeOptions::default()
-        .with("log.retention.ms", "-1")
-        .with("log.index.size.max.bytes", "4096");
+        .with_property("log.retention.ms", "-1")
+        .with_property("log.index.size.max.bytes", "4096");
     Node::prepare(options)
 }
 
@@ -29,19 +29,22 @@ fn journals_of_every_release_are_replayed() -> Result<()> {
     if let Some((binary, dir)) = recording_target() {
         // Try up to 20 times, because it depends on timing whether the last records go through the journal.
         let archive = dir.join(ARCHIVE);
-        let attempt = || record(binary.clone(), &archive).and_then(|()| check(&archive));
+        let attempt = || {
+            record_journal_archive(binary.clone(), &archive)
+                .and_then(|()| check_journal_is_replayed(&archive))
+        };
         return (1..20).fold(attempt(), |result, _| result.or_else(|_| attempt()));
     }
     let archives = release_dirs()?.into_iter().map(|dir| dir.join(ARCHIVE));
     let archives: Vec<_> = archives.filter(|archive| archive.exists()).collect();
     ensure!(!archives.is_empty(), "no release has a recorded journal");
-    archives
-        .iter()
-        .try_for_each(|archive| check(archive).with_context(|| archive.display().to_string()))
+    archives.iter().try_for_each(|archive| {
+        check_journal_is_replayed(archive).with_context(|| archive.display().to_string())
+    })
 }
 
-fn check(archive: &Path) -> Result<()> {
-    let mut node = node()?;
+fn check_journal_is_replayed(archive: &Path) -> Result<()> {
+    let mut node = prepare_node()?;
     std::fs::create_dir_all(node.data_dir())?;
     ensure!(
         Command::new("tar")
@@ -77,7 +80,7 @@ fn check(archive: &Path) -> Result<()> {
     );
     node.start_as(NodeKind::Ottla)?;
     let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%k:%v\\n"];
-    let found = ottla_at(node.bootstrap(), &consume, "")?;
+    let found = run_ottla_at(node.bootstrap(), &consume, "")?;
     let mut found: Vec<_> = found.lines().collect();
     let mut expected: Vec<_> = (0..ROUNDS).flat_map(records).collect();
     found.sort_unstable();
@@ -86,19 +89,19 @@ fn check(archive: &Path) -> Result<()> {
     node.stop().map(drop)
 }
 
-fn record(binary: PathBuf, archive: &Path) -> Result<()> {
-    let mut node = node()?;
+fn record_journal_archive(binary: PathBuf, archive: &Path) -> Result<()> {
+    let mut node = prepare_node()?;
     node.use_program(Some(binary));
     node.format(NodeKind::Ottla)?;
     node.start_as(NodeKind::Ottla)?;
-    ottla_at(
+    run_ottla_at(
         node.bootstrap(),
         &["topic", "create", "t", "--partitions", &PARTITIONS.to_string()],
         "",
     )?;
     for round in 0..ROUNDS {
         let lines: String = records(round).map(|line| line + "\n").collect();
-        ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &lines)?;
+        run_ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &lines)?;
     }
     node.kill9()?;
     super::golden::pack_dir(&node.data_dir(), archive)

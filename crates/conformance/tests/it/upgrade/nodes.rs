@@ -15,11 +15,11 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The program that a node runs: an Ottla binary or a directory of Kafka's jars. `None` selects the default one.
 #[derive(Clone)]
-pub(super) struct Program(pub(super) NodeKind, pub(super) Option<PathBuf>);
+pub(super) struct NodeProgram(pub(super) NodeKind, pub(super) Option<PathBuf>);
 
-pub(super) const CURRENT: Program = Program(NodeKind::Ottla, None);
+pub(super) const CURRENT: NodeProgram = NodeProgram(NodeKind::Ottla, None);
 
-pub(super) struct Nodes {
+pub(super) struct UpgradeCluster {
     /// The nodes in id order, starting at 1. The last three are the brokers.
     pub(super) all: Vec<Node>,
     pub(super) dir: TempDir,
@@ -27,18 +27,18 @@ pub(super) struct Nodes {
 
 pub(super) fn options() -> NodeOptions {
     NodeOptions::default()
-        .with("default.replication.factor", "3")
-        .with("min.insync.replicas", "2")
-        .with("offsets.topic.replication.factor", "3")
-        .with("offsets.topic.num.partitions", "3")
-        .with("transaction.state.log.replication.factor", "3")
-        .with("transaction.state.log.min.isr", "2")
-        .with("transaction.state.log.num.partitions", "3")
+        .with_property("default.replication.factor", "3")
+        .with_property("min.insync.replicas", "2")
+        .with_property("offsets.topic.replication.factor", "3")
+        .with_property("offsets.topic.num.partitions", "3")
+        .with_property("transaction.state.log.replication.factor", "3")
+        .with_property("transaction.state.log.min.isr", "2")
+        .with_property("transaction.state.log.num.partitions", "3")
         // A low threshold, so that metadata snapshots are constantly written, loaded and transferred.
-        .with("metadata.log.max.record.bytes.between.snapshots", "8192")
+        .with_property("metadata.log.max.record.bytes.between.snapshots", "8192")
 }
 
-impl Nodes {
+impl UpgradeCluster {
     /// Prepares three brokers and this many dedicated controllers. With 0, the brokers are also the controllers.
     pub(super) fn prepare(dedicated_controllers: u32, options: &NodeOptions) -> Result<Self> {
         let dir = TempDir::new("roll")?;
@@ -47,22 +47,24 @@ impl Nodes {
         }
         let mut all = Node::prepare_quorum(
             dedicated_controllers,
-            &options.clone().with("process.roles", "controller"),
+            &options.clone().with_property("process.roles", "controller"),
         )?;
-        let voters: Vec<_> =
-            (1..).zip(&all).map(|(id, node)| format!("{id}@{}", node.controller())).collect();
+        let voters: Vec<_> = (1..)
+            .zip(&all)
+            .map(|(id, node)| format!("{id}@{}", node.controller_address()))
+            .collect();
         let broker = options
             .clone()
-            .with("process.roles", "broker")
-            .with("controller.quorum.voters", &voters.join(","));
+            .with_property("process.roles", "broker")
+            .with_property("controller.quorum.voters", &voters.join(","));
         for id in dedicated_controllers + 1..=dedicated_controllers + 3 {
-            all.push(Node::prepare(broker.clone().with("node.id", &id.to_string()))?);
+            all.push(Node::prepare(broker.clone().with_property("node.id", &id.to_string()))?);
         }
         Ok(Self { all, dir })
     }
 
     /// Formats new nodes and starts all nodes concurrently, because none responds without the others.
-    pub(super) fn start(&mut self, Program(kind, path): &Program) -> Result<()> {
+    pub(super) fn start(&mut self, NodeProgram(kind, path): &NodeProgram) -> Result<()> {
         self.for_each_concurrently(|node| {
             node.use_program(path.clone());
             if !node.data_dir().exists() {
@@ -72,7 +74,7 @@ impl Nodes {
         })?;
         let is_healthy =
             || self.ottla("cluster health").is_ok_and(|output| output.contains("3 brokers"));
-        wait_until("a healthy cluster", TIMEOUT, is_healthy).with_context(|| self.tails())
+        wait_until("a healthy cluster", TIMEOUT, is_healthy).with_context(|| self.log_tails())
     }
 
     pub(super) fn for_each_concurrently(
@@ -88,18 +90,21 @@ impl Nodes {
         })
     }
 
-    pub(super) fn brokers(&self) -> String {
+    pub(super) fn bootstrap_servers(&self) -> String {
         self.all[self.all.len() - 3..].iter().map(Node::bootstrap).collect::<Vec<_>>().join(",")
     }
 
-    pub(super) fn tails(&self) -> String {
-        self.all.iter().map(Node::tail).collect()
+    pub(super) fn log_tails(&self) -> String {
+        self.all.iter().map(Node::output_tail).collect()
     }
 
     /// Returns a command that runs the current `ottla` with these arguments.
     pub(super) fn command(&self, args: &str) -> Result<Command> {
         let mut command = Command::new(ottla_binary()?);
-        command.current_dir(self.dir.path()).args(["-b", &self.brokers()]).args(args.split(' '));
+        command
+            .current_dir(self.dir.path())
+            .args(["-b", &self.bootstrap_servers()])
+            .args(args.split(' '));
         Ok(command)
     }
 
@@ -113,13 +118,13 @@ impl Nodes {
         Ok(output.stdout)
     }
 
-    pub(super) fn json(&self, args: &str) -> Result<Value> {
+    pub(super) fn ottla_json(&self, args: &str) -> Result<Value> {
         Ok(serde_json::from_str(&self.ottla(&format!("{args} --json"))?)?)
     }
 
     /// Runs `ottla cluster roll`, restarting each node with the program `to`. Returns the node ids in restart order.
     /// The roll's restart command only writes a marker file and exits, like `kubectl delete pod --wait=false`.
-    pub(super) fn roll(&mut self, to: &Program, flags: &[&str]) -> Result<Vec<usize>> {
+    pub(super) fn roll(&mut self, to: &NodeProgram, flags: &[&str]) -> Result<Vec<usize>> {
         let marker = self.dir.path().join("next");
         let mut command = self.command("cluster roll --wait 100 --command")?;
         command.arg("echo $OTTLA_NODE_ID > note && mv note next").args(flags);
@@ -128,9 +133,14 @@ impl Nodes {
         loop {
             let waited =
                 wait_until("the roll", TIMEOUT, || marker.exists() || roll.exit_status().is_some());
-            waited.with_context(|| roll.tail() + &self.tails())?;
+            waited.with_context(|| roll.output_tail() + &self.log_tails())?;
             if let Some(status) = roll.exit_status() {
-                ensure!(status.success() && !marker.exists(), "{}{}", roll.tail(), self.tails());
+                ensure!(
+                    status.success() && !marker.exists(),
+                    "{}{}",
+                    roll.output_tail(),
+                    self.log_tails()
+                );
                 return Ok(order);
             }
             let id: usize = std::fs::read_to_string(&marker)?.trim().parse()?;
@@ -140,7 +150,7 @@ impl Nodes {
             ensure!(
                 !marker.exists(),
                 "the roll continued while node {id} was down\n{}",
-                roll.tail()
+                roll.output_tail()
             );
             node.use_program(to.1.clone());
             node.start_with_timeout(to.0, TIMEOUT)?;
@@ -149,7 +159,7 @@ impl Nodes {
     }
 
     /// Writes the state file of an interrupted roll that has finished node `id`.
-    pub(super) fn mark_done(&self, id: usize) -> Result<()> {
+    pub(super) fn mark_node_rolled(&self, id: usize) -> Result<()> {
         let cluster = self.ottla("cluster id")?;
         let state = serde_json::json!({"version": 1, "cluster_id": cluster.trim(), "done": [id]});
         Ok(std::fs::write(self.dir.path().join("ottla-roll.json"), state.to_string())?)

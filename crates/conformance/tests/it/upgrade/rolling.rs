@@ -7,35 +7,44 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_testkit::NodeKind;
 
-use super::nodes::{CURRENT, Nodes, Program, options};
+use super::nodes::{CURRENT, NodeProgram, UpgradeCluster, options};
 use super::workload::Workload;
 
 const MAX_GAP_MS: u64 = 3_000;
 
-fn previous_program(kind: NodeKind) -> Program {
-    Program(kind, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))
+fn previous_program(kind: NodeKind) -> NodeProgram {
+    NodeProgram(kind, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))
 }
 
 #[test]
 fn ottla_combined_nodes_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(0, &options())?, &previous_program(NodeKind::Ottla))
+    check_roll_under_load(
+        UpgradeCluster::prepare(0, &options())?,
+        &previous_program(NodeKind::Ottla),
+    )
 }
 
 #[test]
 fn ottla_brokers_and_controllers_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(3, &options())?, &previous_program(NodeKind::Ottla))
+    check_roll_under_load(
+        UpgradeCluster::prepare(3, &options())?,
+        &previous_program(NodeKind::Ottla),
+    )
 }
 
 /// Kafka's controller is not rolled, because Kafka and Ottla controllers cannot share a quorum.
 #[test]
 fn kafka_brokers_roll_to_ottla_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(1, &options())?, &previous_program(NodeKind::Kafka))
+    check_roll_under_load(
+        UpgradeCluster::prepare(1, &options())?,
+        &previous_program(NodeKind::Kafka),
+    )
 }
 
-fn check(mut nodes: Nodes, previous: &Program) -> Result<()> {
+fn check_roll_under_load(mut nodes: UpgradeCluster, previous: &NodeProgram) -> Result<()> {
     let rounds: Option<usize> =
         std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|text| text.parse()).transpose()?;
     let rolls = rounds.map_or(1, |rounds| 2 * rounds);
@@ -44,12 +53,12 @@ fn check(mut nodes: Nodes, previous: &Program) -> Result<()> {
     let mut workload = Workload::start(&nodes, 200)?;
     for (roll, to) in (1..=rolls).zip([&CURRENT, previous].into_iter().cycle()) {
         if is_from_kafka {
-            nodes.mark_done(1)?;
+            nodes.mark_node_rolled(1)?;
         }
         let order = nodes.roll(to, if is_from_kafka { &["--allow-downtime"] } else { &[] })?;
         assert_eq!(order.len(), nodes.all.len() - usize::from(is_from_kafka));
-        workload.wait_for_progress(&nodes).with_context(|| nodes.tails())?;
-        let status = nodes.json("cluster upgrade status")?;
+        workload.wait_for_progress(&nodes).with_context(|| nodes.log_tails())?;
+        let status = nodes.ottla_json("cluster upgrade status")?;
         let software = &status["nodes"][nodes.all.len() - 1]["software"];
         assert_eq!(software == "Apache Kafka", to.0 == NodeKind::Kafka, "{status}");
         eprintln!(

@@ -6,7 +6,7 @@ use ottla_conformance::Driver;
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, TIMEOUT};
+use super::nodes::{TIMEOUT, UpgradeCluster};
 
 /// The output topics. Each must receive every number exactly once, as a key with the value 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
@@ -15,11 +15,11 @@ pub(super) struct Workload(pub(super) Driver);
 
 impl Workload {
     /// Starts the clients and returns once all of them are making progress.
-    pub(super) fn start(nodes: &Nodes, per_second: u32) -> Result<Self> {
+    pub(super) fn start(nodes: &UpgradeCluster, per_second: u32) -> Result<Self> {
         for topic in OUTPUTS.into_iter().chain(["numbers"]) {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
         }
-        let mut driver = Driver::start(&nodes.brokers())?;
+        let mut driver = Driver::start(&nodes.bootstrap_servers())?;
         let streams = json!({"application.id": "count", "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
         for command in [
             json!({"do": "steady.copy", "from": "numbers", "protocol": "classic"}),
@@ -47,24 +47,25 @@ impl Workload {
     }
 
     /// Waits until every group has committed offsets for everything sent so far.
-    pub(super) fn wait_for_progress(&mut self, nodes: &Nodes) -> Result<()> {
+    pub(super) fn wait_for_progress(&mut self, nodes: &UpgradeCluster) -> Result<()> {
         let sent = self.state()?["sent"].as_u64().context("sent")?.max(1);
         for group in ["classic", "consumer", "count"] {
             let committed = || {
-                let described = nodes.json(&format!("group describe {group}")).unwrap_or_default();
+                let described =
+                    nodes.ottla_json(&format!("group describe {group}")).unwrap_or_default();
                 let all = described[0]["offsets"].as_array().into_iter().flatten();
                 all.filter(|entry| entry["topic"] == "numbers")
                     .filter_map(|entry| entry["committed"].as_u64())
                     .sum::<u64>()
             };
             wait_until(group, TIMEOUT, || self.state().is_err() || sent <= committed())
-                .with_context(|| nodes.tails())?;
+                .with_context(|| nodes.log_tails())?;
         }
         self.state().map(drop)
     }
 
     /// Stops all clients, and checks that each number arrived exactly once in every output topic.
-    pub(super) fn finish(&mut self, nodes: &Nodes) -> Result<Value> {
+    pub(super) fn finish(&mut self, nodes: &UpgradeCluster) -> Result<Value> {
         let sent = self.0.call(&json!({"do": "load.stop", "load": "numbers"}))?["sent"]
             .as_u64()
             .context("sent")?;
@@ -96,7 +97,11 @@ impl Workload {
 }
 
 /// Returns a topic's committed records in this format, sorted.
-pub(super) fn committed_records(nodes: &Nodes, topic: &str, format: &str) -> Result<Vec<String>> {
+pub(super) fn committed_records(
+    nodes: &UpgradeCluster,
+    topic: &str,
+    format: &str,
+) -> Result<Vec<String>> {
     let text = nodes.ottla(&format!(
         "consume {topic} --from-beginning --exit-at-end --read-committed --format {format}\\n"
     ))?;

@@ -80,7 +80,7 @@ impl<'a> AssignmentBuilder<'a> {
             let ((p1, s1), (p2, s2)) = (shape(one), shape(other));
             // Compares p2 / s2 with p1 / s1 by cross-multiplying.
             let ratio: Ordering = (p2 * s1).cmp(&(p1 * s2));
-            ratio.then(s1.cmp(&s2)).then(java_order(*one).cmp(&java_order(*other)))
+            ratio.then(s1.cmp(&s2)).then(java_sort_key(*one).cmp(&java_sort_key(*other)))
         });
         topics
     }
@@ -120,7 +120,7 @@ impl<'a> AssignmentBuilder<'a> {
     /// Balances one topic; returns whether a partition moved.
     fn balance_topic(&mut self, topic: TopicId) -> bool {
         let Some(mut balancer) = self.load_balancer(topic) else { return false };
-        if balancer.spread(&self.sizes) <= 1 {
+        if balancer.load_spread(&self.sizes) <= 1 {
             return false;
         }
         let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
@@ -198,7 +198,7 @@ fn increment_size(sizes: &mut [usize], member: usize) {
     }
 }
 
-fn java_order(id: TopicId) -> (i64, i64) {
+fn java_sort_key(id: TopicId) -> (i64, i64) {
     let bits = u128::from_be_bytes(id.0.0);
     let half = |part: u128| u64::try_from(part & u128::from(u64::MAX)).unwrap_or(0).cast_signed();
     (half(bits >> 64), half(bits))
@@ -235,7 +235,7 @@ impl LoadBalancer {
         Some(Self { sorted, low, high })
     }
 
-    fn spread(&self, sizes: &[usize]) -> isize {
+    fn load_spread(&self, sizes: &[usize]) -> isize {
         let size = |member: Option<&usize>| member.map_or(0, |member| load_of(sizes, *member));
         size(self.sorted.last()) - size(self.sorted.first())
     }

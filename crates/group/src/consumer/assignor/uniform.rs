@@ -16,7 +16,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     if subscribed.is_empty() {
         return BTreeMap::new();
     }
-    let (mut free, total) = free_partitions(group);
+    let (mut free, total) = unassigned_partitions(group);
     let count = group.members.len();
     let (min_quota, mut extra) = (total / count, total % count);
     let mut assignment: BTreeMap<MemberId, Partitions> = BTreeMap::new();
@@ -71,7 +71,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
 }
 
 /// Returns the unassigned partitions and the total partition count.
-fn free_partitions(group: &GroupSpec) -> (Vec<(TopicId, PartitionIndex)>, usize) {
+fn unassigned_partitions(group: &GroupSpec) -> (Vec<(TopicId, PartitionIndex)>, usize) {
     let (mut free, mut total) = (Vec::new(), 0);
     for (topic, count) in &group.partitions {
         let count = usize::try_from(*count).unwrap_or(usize::MAX);

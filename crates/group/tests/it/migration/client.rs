@@ -11,11 +11,13 @@ use ottla_group::{
 };
 use ottla_types::{Generation, PartitionIndex, Uuid};
 
-use super::wire::{assignment, decode_assignment, decode_owned_partitions, subscription};
-use super::{Client, Owned, Protocol, SESSION_MILLIS, TOPIC, World};
+use super::wire::{
+    decode_assignment, decode_owned_partitions, encode_assignment, encode_subscription,
+};
+use super::{Client, OwnedPartitions, Protocol, SESSION_MILLIS, Simulation, TOPIC};
 use crate::consumer::id;
 
-impl World {
+impl Simulation {
     pub(super) fn start(&mut self, number: usize, protocol: Protocol) {
         self.members += 1;
         let member = format!("m{}", self.members);
@@ -25,7 +27,7 @@ impl World {
         let member =
             if uses_consumer_protocol { member.as_str().into() } else { MemberId::default() };
         let (instance, last_response_at) = (client.instance.clone(), self.now);
-        let (owned, assigned) = (Owned::new(), Owned::new());
+        let (owned, assigned) = (OwnedPartitions::new(), OwnedPartitions::new());
         *client = Client {
             alive: true,
             protocol,
@@ -108,7 +110,7 @@ impl World {
             client.owned.clear();
             client.assigned.clear();
         }
-        let metadata = subscription(&client.owned);
+        let metadata = encode_subscription(&client.owned);
         let request = JoinGroup {
             group: "g".into(),
             member: client.member.clone(),
@@ -155,7 +157,7 @@ impl World {
                     .map(|index| (index, &joined_member.member))
             })
             .collect();
-        let share = |at: usize, member: &MemberId| -> Owned {
+        let share = |at: usize, member: &MemberId| -> OwnedPartitions {
             (0..self.cluster.topics[0].2)
                 .filter(|index| usize::try_from(*index).unwrap() % joined.members.len() == at)
                 .filter(|index| previous_owners.get(index).is_none_or(|owner| *owner == member))
@@ -164,7 +166,7 @@ impl World {
         let members = joined.members.iter().enumerate();
         members
             .map(|(at, joined_member)| {
-                (joined_member.member.clone(), assignment(&share(at, &joined_member.member)))
+                (joined_member.member.clone(), encode_assignment(&share(at, &joined_member.member)))
             })
             .collect()
     }

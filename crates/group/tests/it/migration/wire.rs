@@ -3,10 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_codec::Reader;
 
-use super::{Owned, TOPIC};
+use super::{OwnedPartitions, TOPIC};
 
 /// Encodes a version 1 subscription with the member's owned partitions.
-pub(super) fn subscription(owned: &Owned) -> Bytes {
+pub(super) fn encode_subscription(owned: &OwnedPartitions) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(1);
     bytes.put_i32(1);
@@ -16,7 +16,7 @@ pub(super) fn subscription(owned: &Owned) -> Bytes {
     bytes.freeze()
 }
 
-pub(super) fn assignment(share: &Owned) -> Bytes {
+pub(super) fn encode_assignment(share: &OwnedPartitions) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(1);
     put_partitions(&mut bytes, share);
@@ -29,7 +29,7 @@ fn put_topic(bytes: &mut BytesMut) {
     bytes.put_slice(TOPIC.as_bytes());
 }
 
-fn put_partitions(bytes: &mut BytesMut, partitions: &Owned) {
+fn put_partitions(bytes: &mut BytesMut, partitions: &OwnedPartitions) {
     bytes.put_i32(1);
     put_topic(bytes);
     bytes.put_i32(i32::try_from(partitions.len()).unwrap());
@@ -39,7 +39,7 @@ fn put_partitions(bytes: &mut BytesMut, partitions: &Owned) {
 }
 
 /// The partitions that a member's metadata reports as owned.
-pub(super) fn decode_owned_partitions(metadata: &Bytes) -> Owned {
+pub(super) fn decode_owned_partitions(metadata: &Bytes) -> OwnedPartitions {
     let mut reader = Reader::new(metadata.clone());
     reader.i16("version").unwrap();
     assert_eq!(reader.i32("topics").unwrap(), 1);
@@ -48,17 +48,17 @@ pub(super) fn decode_owned_partitions(metadata: &Bytes) -> Owned {
     read_partitions(&mut reader)
 }
 
-pub(super) fn decode_assignment(assignment: &Bytes) -> Owned {
+pub(super) fn decode_assignment(assignment: &Bytes) -> OwnedPartitions {
     if assignment.is_empty() {
-        return Owned::new();
+        return OwnedPartitions::new();
     }
     let mut reader = Reader::new(assignment.clone());
     reader.i16("version").unwrap();
     read_partitions(&mut reader)
 }
 
-fn read_partitions(reader: &mut Reader) -> Owned {
-    let mut all = Owned::new();
+fn read_partitions(reader: &mut Reader) -> OwnedPartitions {
+    let mut all = OwnedPartitions::new();
     for _ in 0..reader.i32("topics").unwrap() {
         assert_eq!(&*reader.string("topic").unwrap(), TOPIC);
         for _ in 0..reader.i32("partitions").unwrap() {

@@ -145,7 +145,7 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
     if !is_producer && !is_consumer {
         let operations = operations(options);
         let valid_operations: Vec<Operation> = operations.iter().copied().flatten().collect();
-        let entries = entries(options, &valid_operations)?;
+        let entries = requested_entries(options, &valid_operations)?;
         let patterns = required_patterns(options)?;
         let has_principals = options.has("allow-principal") || options.has("deny-principal");
         if has_principals && valid_operations.len() < operations.len() {
@@ -159,7 +159,7 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
     }
     let patterns = required_patterns(options)?;
     let mut add_entries = |kind, operations: &[Operation]| -> ToolResult<()> {
-        let entries = entries(options, operations)?;
+        let entries = requested_entries(options, operations)?;
         for pattern in patterns.iter().filter(|pattern| pattern.kind == kind) {
             requested_acls.entry(pattern.clone()).or_default().extend(entries.iter().cloned());
         }
@@ -175,7 +175,8 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
         add_entries(ResourceType::Group, &[Operation::Read])?;
     }
     if options.has("idempotent") {
-        requested_acls.insert(cluster_pattern(), entries(options, &[Operation::IdempotentWrite])?);
+        requested_acls
+            .insert(cluster_pattern(), requested_entries(options, &[Operation::IdempotentWrite])?);
     }
     Ok(requested_acls)
 }
@@ -200,7 +201,7 @@ fn operations(options: &Options) -> Vec<Option<Operation>> {
     }
 }
 
-fn entries(options: &Options, operations: &[Operation]) -> ToolResult<AclEntries> {
+fn requested_entries(options: &Options, operations: &[Operation]) -> ToolResult<AclEntries> {
     let mut entries = AclEntries::new();
     for (permission, principal, host) in [
         (Permission::Allow, "allow-principal", "allow-host"),

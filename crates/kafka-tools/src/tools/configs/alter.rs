@@ -12,7 +12,7 @@ use super::describe::{describe_configs, entity_quotas};
 use super::{Entities, INVALID_CONFIG, UNSUPPORTED, check_broker_id, resource_type, singular};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{hash_order, parse_double, scala_filtered_order, scala_order};
+use crate::java::{parse_double, scala_filtered_order, scala_order, sort_in_hash_map_order};
 use crate::joptsimple::Options;
 use crate::output::print_line;
 
@@ -109,7 +109,7 @@ fn configs_to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
         }
     }
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
-    hash_order(&mut configs, 16, |(key, _)| key);
+    sort_in_hash_map_order(&mut configs, 16, |(key, _)| key);
     match configs.iter().find(|(key, _)| !key.chars().all(is_plain)) {
         Some((key, _)) => Err(EarlyExit::illegal_argument(format!(
             "Invalid character found for config key: {key}"
@@ -251,7 +251,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
         true => ("quota", "clients"),
         false => ("quota and SCRAM credential", "users"),
     };
-    let (mechanisms, unknown) = partition_non_quota_keys(changes.added_keys());
+    let (mechanisms, unknown) = classify_non_quota_keys(changes.added_keys());
     let mut unknown = scala_filtered_order(unknown, changes.add.len());
     let mut set = "Set";
     if has_client {
@@ -269,7 +269,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if !unknown.is_empty() {
         return Err(unexpected("added", set, &unknown));
     }
-    let (mechanisms, mut unknown) = partition_non_quota_keys(changes.delete.clone());
+    let (mechanisms, mut unknown) = classify_non_quota_keys(changes.delete.clone());
     if has_client {
         unknown.extend(mechanisms);
     }
@@ -295,7 +295,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
 }
 
 /// Drops the quota keys and partitions the rest into SCRAM mechanisms and unknown keys.
-fn partition_non_quota_keys(keys: Vec<String>) -> (Vec<String>, Vec<String>) {
+fn classify_non_quota_keys(keys: Vec<String>) -> (Vec<String>, Vec<String>) {
     let others = keys.into_iter().filter(|key| !CLIENT_QUOTAS.contains(&key.as_str()));
     others.partition(|key| scram_mechanism(key).is_some())
 }

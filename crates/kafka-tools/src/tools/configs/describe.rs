@@ -8,9 +8,11 @@ use ottla_client::{
 use ottla_types::{ErrorCode, TopicName};
 
 use super::{Entities, check_broker_id, resource_type, singular};
-use crate::connect::nodes;
+use crate::connect::list_nodes;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{format_double, hash, hash_order, hash_order_by, scala_order};
+use crate::java::{
+    format_double, hash, scala_order, sort_in_hash_map_order, sort_in_hash_map_order_by,
+};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
@@ -104,12 +106,12 @@ async fn all_topics(admin: &Admin) -> ToolResult<Vec<String>> {
     let all_topics =
         admin.client().metadata(None, false).await.map_err(EarlyExit::execution_exception)?.topics;
     let mut names: Vec<String> = all_topics.into_iter().map(|topic| topic.name).collect();
-    hash_order(&mut names, 16, |name| name);
+    sort_in_hash_map_order(&mut names, 16, |name| name);
     Ok(names)
 }
 
 async fn all_broker_ids(admin: &Admin) -> ToolResult<Vec<String>> {
-    let nodes = nodes(admin, admin.client().options().controllers)
+    let nodes = list_nodes(admin, admin.client().options().controllers)
         .await
         .map_err(EarlyExit::wrap_in_execution_exception)?;
     Ok(nodes.iter().map(|node| node.id.to_wire().to_string()).collect())
@@ -118,7 +120,7 @@ async fn all_broker_ids(admin: &Admin) -> ToolResult<Vec<String>> {
 async fn all_groups(admin: &Admin) -> ToolResult<Vec<String>> {
     let all_groups = admin.list_groups().await.map_err(EarlyExit::execution_exception)?;
     let mut ids: Vec<String> = all_groups.into_iter().map(|group| group.id).collect();
-    hash_order(&mut ids, 16, |id| id);
+    sort_in_hash_map_order(&mut ids, 16, |id| id);
     Ok(ids)
 }
 
@@ -177,7 +179,9 @@ async fn all_resource_names(admin: &Admin, resource: ResourceType) -> ToolResult
 
 fn check_topic(name: &str) -> ToolResult<()> {
     let checked = TopicName::parse(name).map(drop);
-    checked.map_err(|error| EarlyExit::kafka(ErrorCode::InvalidTopicException, error.message(name)))
+    checked.map_err(|error| {
+        EarlyExit::from_error_code(ErrorCode::InvalidTopicException, error.message(name))
+    })
 }
 
 /// A resource's configs, sorted by name; only the dynamic ones unless `all` is set.
@@ -223,7 +227,7 @@ pub(super) async fn entity_quotas(
     let found = admin.describe_client_quotas(&filter, true).await;
     let mut found = found.map_err(EarlyExit::execution_exception)?;
     let capacity = found.len();
-    hash_order_by(&mut found, capacity, |entity_quotas| {
+    sort_in_hash_map_order_by(&mut found, capacity, |entity_quotas| {
         let parts = entity_quotas.entity.iter();
         let hashes = parts.map(|(kind, name)| hash(kind) ^ name.as_deref().map_or(0, hash));
         hashes.fold(31, u32::wrapping_add)
@@ -242,7 +246,7 @@ fn format_quotas(mut quotas: ClientQuotas) -> String {
     });
     let entity_parts: Vec<String> = entity_parts.collect();
     let capacity = quotas.values.len();
-    hash_order(&mut quotas.values, capacity, |(key, _)| key);
+    sort_in_hash_map_order(&mut quotas.values, capacity, |(key, _)| key);
     let values: Vec<String> = quotas
         .values
         .iter()

@@ -64,18 +64,19 @@ impl LineReader {
     pub(super) fn parse_record(&mut self, line: &str) -> ToolResult<OutgoingRecord> {
         self.line_number += 1;
         let headers = self.headers.as_deref();
-        let (headers, rest) = self.split_part(line, line, headers, "headers delimiter")?;
-        let (key, value) = self.split_part(line, rest, self.key.as_deref(), "key separator")?;
+        let (headers, rest) = self.split_off_field(line, line, headers, "headers delimiter")?;
+        let (key, value) =
+            self.split_off_field(line, rest, self.key.as_deref(), "key separator")?;
         let headers = headers.filter(|text| !self.is_null(text));
         Ok(OutgoingRecord {
-            key: key.and_then(|text| self.bytes(text)),
-            value: self.bytes(value),
+            key: key.and_then(|text| self.to_nullable_bytes(text)),
+            value: self.to_nullable_bytes(value),
             headers: headers.map_or_else(|| Ok(Vec::new()), |text| self.parse_headers(text))?,
             ..OutgoingRecord::default()
         })
     }
 
-    fn split_part<'a>(
+    fn split_off_field<'a>(
         &self,
         line: &str,
         rest: &'a str,
@@ -108,7 +109,9 @@ impl LineReader {
             Some((key, _)) if self.is_null(key) => Err(kafka_exception(format!(
                 "Header keys should not be equal to the null marker '{key}' as they can't be null"
             ))),
-            Some((key, value)) => Ok((Bytes::copy_from_slice(key.as_bytes()), self.bytes(value))),
+            Some((key, value)) => {
+                Ok((Bytes::copy_from_slice(key.as_bytes()), self.to_nullable_bytes(value)))
+            }
         };
         pairs.into_iter().map(header).collect()
     }
@@ -117,7 +120,7 @@ impl LineReader {
         self.null_marker.as_deref() == Some(text)
     }
 
-    fn bytes(&self, text: &str) -> Option<Bytes> {
+    fn to_nullable_bytes(&self, text: &str) -> Option<Bytes> {
         (!self.is_null(text)).then(|| Bytes::copy_from_slice(text.as_bytes()))
     }
 }

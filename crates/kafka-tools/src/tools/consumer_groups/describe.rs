@@ -165,10 +165,10 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
             &group.id,
             &row.topic,
             &row.partition.to_string(),
-            &or_missing(row.committed.and_then(|(_, epoch)| epoch)),
-            &or_missing(row.committed.map(|(offset, _)| offset)),
-            &or_missing(row.end),
-            &or_missing(lag),
+            &format_or_dash(row.committed.and_then(|(_, epoch)| epoch)),
+            &format_or_dash(row.committed.map(|(offset, _)| offset)),
+            &format_or_dash(row.end),
+            &format_or_dash(lag),
             id,
             host,
             client,
@@ -178,7 +178,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
     print_bytes(out.as_bytes());
 }
 
-fn or_missing(value: Option<impl ToString>) -> String {
+fn format_or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
@@ -186,7 +186,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
     let has_rows = print_state_notice(group, group.members.len());
     let columns = MemberColumns::new(group, has_rows, verbose);
     print_bytes(b"\n");
-    columns.line([
+    columns.print_row([
         "GROUP",
         "CONSUMER-ID",
         "GROUP-INSTANCE-ID",
@@ -202,18 +202,18 @@ fn print_members(group: &GroupDescription, verbose: bool) {
     for member in &group.members {
         let count: usize = member.assigned.values().map(Vec::len).sum();
         let consumer = member.consumer.as_ref();
-        columns.line([
+        columns.print_row([
             &group.id,
             &member.id,
             member.instance_id.as_deref().unwrap_or_default(),
             &member.host,
             &member.client_id,
             &count.to_string(),
-            &or_missing(consumer.map(|consumer| consumer.epoch)),
+            &format_or_dash(consumer.map(|consumer| consumer.epoch)),
             &format_assignment(&member.assigned),
-            &or_missing(group.epochs.map(|(_, target)| target)),
+            &format_or_dash(group.epochs.map(|(_, target)| target)),
             &format_target_assignment(member),
-            &or_missing(consumer.and_then(|consumer| consumer.upgraded)),
+            &format_or_dash(consumer.and_then(|consumer| consumer.upgraded)),
         ]);
     }
 }
@@ -260,7 +260,7 @@ impl MemberColumns {
         }
     }
 
-    fn line(&self, cells: [&str; 11]) {
+    fn print_row(&self, cells: [&str; 11]) {
         let mut out = String::new();
         let column_count = if self.verbose { 10 } else { 6 };
         for (column, (cell, width)) in cells.iter().zip(self.widths).enumerate().take(column_count)
@@ -325,8 +325,8 @@ fn print_state(group: &GroupDescription, verbose: bool) {
         &coordinator,
         assignor,
         &group.state,
-        &or_missing(group.epochs.map(|(epoch, _)| epoch)),
-        &or_missing(group.epochs.map(|(_, target)| target)),
+        &format_or_dash(group.epochs.map(|(epoch, _)| epoch)),
+        &format_or_dash(group.epochs.map(|(_, target)| target)),
         &group.members.len().to_string(),
     ]);
     print_line(&format!("{header}{row}"));

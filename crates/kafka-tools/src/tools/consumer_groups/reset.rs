@@ -11,7 +11,7 @@ use super::{
     Partitions, RESET_SCENARIOS, distinct_selected_groups, print_group_error, runtime_exception,
 };
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{hash_order_by, partition_hash};
+use crate::java::{partition_hash, sort_in_hash_map_order_by};
 use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
@@ -62,7 +62,7 @@ async fn reset_group(
         true => plan_from_file(admin, group, file_plans).await?,
         false => {
             let partitions = partitions_in_scope(admin, options, group).await?;
-            plan(admin, options, group, partitions).await?
+            plan_reset(admin, options, group, partitions).await?
         }
     };
     if options.has("execute") && !plan.is_empty() {
@@ -127,7 +127,7 @@ pub(super) fn parse_topic_partitions(argument: &str) -> ToolResult<Partitions> {
     list.split(',').map(partition).collect()
 }
 
-pub(in crate::tools) async fn plan(
+pub(in crate::tools) async fn plan_reset(
     admin: &Admin,
     options: &Options,
     group: &str,
@@ -261,11 +261,11 @@ pub(in crate::tools) async fn ensure_partitions_have_leaders(
     }
     if !missing.is_empty() {
         let text = format!("The partitions \"{}\" do not exist", missing.join(","));
-        return Err(EarlyExit::kafka(ErrorCode::UnknownTopicOrPartition, text));
+        return Err(EarlyExit::from_error_code(ErrorCode::UnknownTopicOrPartition, text));
     }
     if !leaderless.is_empty() {
         let text = format!("The partitions \"{}\" have no leader", leaderless.join(","));
-        return Err(EarlyExit::kafka(ErrorCode::LeaderNotAvailable, text));
+        return Err(EarlyExit::from_error_code(ErrorCode::LeaderNotAvailable, text));
     }
     Ok(())
 }
@@ -275,7 +275,7 @@ pub(in crate::tools) fn sort_in_hash_order<T>(
     items: &mut [T],
     key: impl Fn(&T) -> &(String, PartitionIndex),
 ) {
-    hash_order_by(items, 16, |item| {
+    sort_in_hash_map_order_by(items, 16, |item| {
         let (topic, index) = key(item);
         partition_hash(topic, *index)
     });

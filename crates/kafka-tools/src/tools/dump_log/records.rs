@@ -14,7 +14,7 @@ use ottla_schema::{JsonStyle, Table};
 use serde_json::{Value, json};
 
 use super::{absolute_path, parse_base_offset, read_file};
-use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught};
+use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught_exception};
 use crate::joptsimple::Options;
 use crate::output::{print_bytes, print_line};
 
@@ -95,7 +95,10 @@ impl Decoder {
             "LongDecoder" => Ok(Self::Long),
             "IntegerDecoder" => Ok(Self::Integer),
             "DefaultDecoder" => Ok(Self::Bytes),
-            _ => Err(uncaught("java.lang.RuntimeException", "Failed to load decoder class")),
+            _ => Err(uncaught_exception(
+                "java.lang.RuntimeException",
+                "Failed to load decoder class",
+            )),
         }
     }
 
@@ -142,7 +145,10 @@ pub(super) fn dump(
         let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
         let (offset, epoch) = (number(name.get(..20)), number(name.get(21..31)));
         let (Some(offset), Some(epoch)) = (offset, epoch) else {
-            return Err(uncaught("java.lang.RuntimeException", "invalid snapshot file name"));
+            return Err(uncaught_exception(
+                "java.lang.RuntimeException",
+                "invalid snapshot file name",
+            ));
         };
         print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
     }
@@ -163,7 +169,7 @@ pub(super) fn dump(
     {
         let size = i32::from_be_bytes(*size);
         if size < RECORD_OVERHEAD {
-            return Err(uncaught(
+            return Err(uncaught_exception(
                 "org.apache.kafka.common.errors.CorruptRecordException",
                 &format!(
                     "Found record size {size} smaller than minimum record overhead \
@@ -207,7 +213,7 @@ impl BatchPrinter<'_> {
 
     fn append_records(&mut self, batch: &Batch, text: &mut String) -> ToolResult<()> {
         let unreadable = |error: ottla_record::BatchError| {
-            uncaught("org.apache.kafka.common.KafkaException", &error.to_string())
+            uncaught_exception("org.apache.kafka.common.KafkaException", &error.to_string())
         };
         let control = batch.header().attributes.is_control();
         for record in batch.records(&DecompressLimits::default()).map_err(unreadable)? {
@@ -351,7 +357,7 @@ impl RecordParser {
                          (message had a missing key)",
                         record.offset.0
                     );
-                    return Err(uncaught("java.lang.RuntimeException", &text));
+                    return Err(uncaught_exception("java.lang.RuntimeException", &text));
                 };
                 let offset = record.offset.0;
                 Ok(match decode_coordinator_record(messages, key, record.value.clone()) {
@@ -422,15 +428,15 @@ fn decode_coordinator_record(
         && data.get("protocolType").is_some_and(|kind| kind == "consumer")
     {
         for member in data.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
-            decode_embedded(member, "subscription", "ConsumerProtocolSubscription");
-            decode_embedded(member, "assignment", "ConsumerProtocolAssignment");
+            decode_consumer_protocol_field(member, "subscription", "ConsumerProtocolSubscription");
+            decode_consumer_protocol_field(member, "assignment", "ConsumerProtocolAssignment");
         }
     }
     Ok(Some((key, json!({"version": version.to_string(), "data": data}).to_string())))
 }
 
 /// Replaces the bytes of a consumer's subscription or assignment with their decoded form, if they are valid.
-fn decode_embedded(member: &mut Value, field: &str, name: &str) {
+fn decode_consumer_protocol_field(member: &mut Value, field: &str, name: &str) {
     use base64::Engine;
     let Some(slot) = member.get_mut(field) else { return };
     let text = slot.as_str().unwrap_or_default();

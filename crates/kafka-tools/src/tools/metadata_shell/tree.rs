@@ -41,7 +41,7 @@ fn directory<N: ToString>(entries: impl IntoIterator<Item = (N, Node)>) -> Node 
     Node::Directory(entries.into_iter().map(|(name, node)| (name.to_string(), node)).collect())
 }
 
-pub(super) fn root(files: &MetadataFiles) -> Node {
+pub(super) fn build_tree(files: &MetadataFiles) -> Node {
     let image = files.image.stable();
     let (last_offset, epoch, time) =
         (image.end().to_wire() - 1, image.epoch(), format_utc(files.last_timestamp.0));
@@ -54,25 +54,28 @@ pub(super) fn root(files: &MetadataFiles) -> Node {
     });
     let parts = [
         ("provenance", file(format!("offset {last_offset}, epoch {epoch}, time {time}"))),
-        ("features", features(image)),
+        ("features", features_node(image)),
         (
             "cluster",
             directory([
-                ("brokers", directory(image.brokers().iter().map(|(id, it)| (id, broker(it))))),
+                (
+                    "brokers",
+                    directory(image.brokers().iter().map(|(id, it)| (id, broker_node(it)))),
+                ),
                 (
                     "controllers",
-                    directory(image.controllers().iter().map(|(id, it)| (id, controller(it)))),
+                    directory(image.controllers().iter().map(|(id, it)| (id, controller_node(it)))),
                 ),
             ]),
         ),
         (
             "topics",
             directory([
-                ("byName", directory(topics().map(|it| (&it.name, topic(it))))),
-                ("byId", directory(topics().map(|it| (it.id, topic(it))))),
+                ("byName", directory(topics().map(|it| (&it.name, topic_node(it))))),
+                ("byId", directory(topics().map(|it| (it.id, topic_node(it))))),
             ]),
         ),
-        ("configs", configs(image)),
+        ("configs", configs_node(image)),
         ("clientQuotas", directory(quotas)),
         (
             "producerIds",
@@ -83,18 +86,23 @@ pub(super) fn root(files: &MetadataFiles) -> Node {
         ),
         (
             "acls",
-            directory([("byId", directory(image.acls().iter().map(|(id, it)| (id, acl(it)))))]),
+            directory([(
+                "byId",
+                directory(image.acls().iter().map(|(id, it)| (id, acl_node(it)))),
+            )]),
         ),
         (
             "scram",
             directory(
                 [ScramMechanism::Sha256, ScramMechanism::Sha512]
-                    .map(|it| (it.name(), scram_users(image, it))),
+                    .map(|it| (it.name(), scram_users_node(image, it))),
             ),
         ),
         (
             "delegationToken",
-            directory(image.delegation_tokens().iter().map(|(id, it)| (id, token(it)))),
+            directory(
+                image.delegation_tokens().iter().map(|(id, it)| (id, delegation_token_node(it))),
+            ),
         ),
     ];
     let local = [
@@ -108,7 +116,7 @@ fn format_optional(value: Option<impl std::fmt::Display>) -> String {
     value.map_or_else(|| "Optional.empty".to_owned(), |value| format!("Optional[{value}]"))
 }
 
-fn features(image: &ClusterImage) -> Node {
+fn features_node(image: &ClusterImage) -> Node {
     let others = image.features().iter().filter(|(name, _)| *name != METADATA_VERSION);
     let version = ("metadataVersion".to_owned(), file(format_optional(image.metadata_version())));
     directory(
@@ -116,7 +124,7 @@ fn features(image: &ClusterImage) -> Node {
     )
 }
 
-fn configs(image: &ClusterImage) -> Node {
+fn configs_node(image: &ClusterImage) -> Node {
     directory(image.configs().iter().map(|(resource, all)| {
         let colon = if resource.name.is_empty() { "" } else { ":" };
         let is_secret =
@@ -141,16 +149,16 @@ fn entity_name(entity: &QuotaEntity) -> String {
     parts.collect::<Vec<_>>().join("_")
 }
 
-fn topic(topic: &TopicImage) -> Node {
+fn topic_node(topic: &TopicImage) -> Node {
     let partitions =
-        topic.partitions.iter().map(|(index, state)| (index.to_string(), partition(state)));
+        topic.partitions.iter().map(|(index, state)| (index.to_string(), partition_node(state)));
     directory(
         partitions
             .chain([("name".to_owned(), file(&topic.name)), ("id".to_owned(), file(topic.id))]),
     )
 }
 
-fn partition(state: &PartitionState) -> Node {
+fn partition_node(state: &PartitionState) -> Node {
     let [replicas, isr, removing, adding, elr, last_known] = [
         &state.replicas,
         &state.isr,
@@ -172,7 +180,7 @@ fn partition(state: &PartitionState) -> Node {
     ))
 }
 
-fn broker(registration: &BrokerRegistration) -> Node {
+fn broker_node(registration: &BrokerRegistration) -> Node {
     let BrokerRegistration {
         id,
         epoch,
@@ -183,7 +191,7 @@ fn broker(registration: &BrokerRegistration) -> Node {
         ..
     } = registration;
     let (listeners_and_features, rack) = (
-        listeners_and_features(&registration.listeners, &registration.features),
+        format_listeners_and_features(&registration.listeners, &registration.features),
         format_optional(registration.rack.as_ref()),
     );
     let cordoned = registration.cordoned.as_ref().map_or_else(|| "null".to_owned(), format_list);
@@ -195,16 +203,16 @@ fn broker(registration: &BrokerRegistration) -> Node {
     ))
 }
 
-fn controller(registration: &ControllerRegistration) -> Node {
+fn controller_node(registration: &ControllerRegistration) -> Node {
     let ControllerRegistration { id, incarnation, zk_migration_ready, .. } = registration;
     let listeners_and_features =
-        listeners_and_features(&registration.listeners, &registration.features);
+        format_listeners_and_features(&registration.listeners, &registration.features);
     file(format!(
         "ControllerRegistration(id={id}, incarnationId={incarnation}, zkMigrationReady={zk_migration_ready}, {listeners_and_features})"
     ))
 }
 
-fn listeners_and_features(
+fn format_listeners_and_features(
     listeners: &[Endpoint],
     features: &BTreeMap<String, VersionRange>,
 ) -> String {
@@ -223,7 +231,7 @@ fn listeners_and_features(
     format!("listeners={listeners}, supportedFeatures={{{}}}", features.join(", "))
 }
 
-fn acl(entry: &Acl) -> Node {
+fn acl_node(entry: &Acl) -> Node {
     let [kind, pattern, operation, permission] = [
         ResourceType::from_code(entry.resource_type).map(ResourceType::name),
         PatternType::from_code(entry.pattern_type).map(PatternType::name),
@@ -238,7 +246,7 @@ fn acl(entry: &Acl) -> Node {
     ))
 }
 
-fn scram_users(image: &ClusterImage, mechanism: ScramMechanism) -> Node {
+fn scram_users_node(image: &ClusterImage, mechanism: ScramMechanism) -> Node {
     let all = image
         .scram_credentials()
         .iter()
@@ -249,7 +257,7 @@ fn scram_users(image: &ClusterImage, mechanism: ScramMechanism) -> Node {
     }))
 }
 
-fn token(data: &DelegationToken) -> Node {
+fn delegation_token_node(data: &DelegationToken) -> Node {
     let [issued, max, expires] = [data.issued, data.max, data.expires].map(|time| time.as_millis());
     file(format!(
         "DelegationTokenData(owner={}, tokenRequester={}, renewers={}, issueTimestamp={issued}, maxTimestamp={max}, \

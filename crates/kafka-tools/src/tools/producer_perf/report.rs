@@ -40,7 +40,7 @@ pub(super) fn millis(time: Duration) -> u64 {
 }
 
 impl SendInfo {
-    pub(super) fn tag(&self) -> u64 {
+    pub(super) fn to_tag(&self) -> u64 {
         self.millis << 31 | self.bytes.min(MAX_SIZE_IN_TAG) << 1 | u64::from(self.is_steady)
     }
 

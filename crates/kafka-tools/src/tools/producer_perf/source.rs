@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use regex::Regex;
 
-use super::{parse_argument, positive_argument, usage_error};
+use super::{parse_argument, parse_positive_argument, usage_error};
 use crate::argparse4j::ParsedArgs;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
@@ -37,7 +37,8 @@ impl RecordSource {
             parse_argument::<i64>(args, "random-seed", "Long")?.unwrap_or_default().cast_unsigned(),
         );
         let distribution = args.value("key-distribution").unwrap_or("none").to_lowercase();
-        let keys = match (distribution.as_str(), positive_argument(args, "record-key-range")?) {
+        let keys = match (distribution.as_str(), parse_positive_argument(args, "record-key-range")?)
+        {
             ("none", None) => None,
             ("range" | "random", Some(count)) => Some((count, distribution == "random")),
             _ => {
@@ -47,7 +48,7 @@ impl RecordSource {
             }
         };
         let values = match (
-            positive_argument(args, "record-size")?.and_then(|it| usize::try_from(it).ok()),
+            parse_positive_argument(args, "record-size")?.and_then(|it| usize::try_from(it).ok()),
             args.value("payload-file"),
         ) {
             (Some(bytes), _) => {

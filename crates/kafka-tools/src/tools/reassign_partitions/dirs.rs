@@ -8,7 +8,7 @@ use ottla_types::{ErrorCode, NodeId};
 use tokio::time::Instant;
 
 use super::plan::Replica;
-use super::{comma_separated, command_failed, plain_error};
+use super::{comma_separated, command_failed, unprefixed_error};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
@@ -22,7 +22,7 @@ struct ReplicaLocation {
     future: Option<String>,
 }
 
-async fn locations(
+async fn describe_replica_locations(
     admin: &Admin,
     replicas: &BTreeSet<Replica>,
 ) -> ToolResult<BTreeMap<Replica, ReplicaLocation>> {
@@ -51,7 +51,7 @@ pub(super) async fn current_dirs(
     admin: &Admin,
     replicas: &BTreeSet<Replica>,
 ) -> ToolResult<BTreeMap<Replica, String>> {
-    let locations = locations(admin, replicas).await?;
+    let locations = describe_replica_locations(admin, replicas).await?;
     Ok(locations
         .into_iter()
         .filter_map(|(replica, location)| Some((replica, location.current?)))
@@ -59,8 +59,11 @@ pub(super) async fn current_dirs(
 }
 
 /// Prints the status of the moves to these directories; returns whether any is in progress.
-pub(super) async fn verify(admin: &Admin, targets: &BTreeMap<Replica, String>) -> ToolResult<bool> {
-    let locations = locations(admin, &targets.keys().cloned().collect()).await?;
+pub(super) async fn print_move_statuses(
+    admin: &Admin,
+    targets: &BTreeMap<Replica, String>,
+) -> ToolResult<bool> {
+    let locations = describe_replica_locations(admin, &targets.keys().cloned().collect()).await?;
     let mut any_moving = false;
     let lines = targets.iter().map(|(replica, target)| {
         let location = locations.get(replica).cloned().unwrap_or_default();
@@ -101,7 +104,7 @@ pub(super) async fn active_move_sources(
     admin: &Admin,
     targets: &BTreeMap<Replica, String>,
 ) -> ToolResult<BTreeMap<Replica, String>> {
-    let locations = locations(admin, &targets.keys().cloned().collect()).await?;
+    let locations = describe_replica_locations(admin, &targets.keys().cloned().collect()).await?;
     let sources = locations
         .into_iter()
         .filter_map(|(replica, location)| Some((replica, location.future.and(location.current)?)));
@@ -132,7 +135,7 @@ pub(super) async fn start_moves(
         if deadline <= Instant::now() {
             let plural = if targets.len() == 1 { "" } else { "s" };
             let list = comma_separated(targets.keys());
-            return Err(plain_error(format!(
+            return Err(unprefixed_error(format!(
                 "Timed out before log directory move{plural} could be started for: {list}"
             )));
         }

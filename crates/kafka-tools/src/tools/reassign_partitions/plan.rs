@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::command_failed;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::json_file::{
-    FileError, JsonFile, admin_operation_exception, array, check_version, field, integer, list,
-    partition, text,
+    FileError, JsonFile, admin_operation_exception, check_version, decode_array, decode_integer,
+    decode_list, decode_partition, decode_string, field,
 };
 
 /// Placeholder for any log directory.
@@ -51,7 +51,7 @@ impl ReassignmentPlan {
         check_version(value)?;
         let mut plan = Self::default();
         let Some(partitions) = value.get("partitions") else { return Ok(plan) };
-        for (element, entry) in array(partitions)?.iter().enumerate() {
+        for (element, entry) in decode_array(partitions)?.iter().enumerate() {
             let parsed =
                 parse_assignment(entry).map_err(|exit| document.with_location(element, exit));
             let (topic_partition, replicas, dirs) = parsed?;
@@ -101,7 +101,7 @@ impl ReassignmentPlan {
 }
 
 /// Reads the topics from the `--topics-to-move-json-file` of `--generate`.
-pub(super) fn topics(path: &str) -> ToolResult<Vec<String>> {
+pub(super) fn read_topics_to_move(path: &str) -> ToolResult<Vec<String>> {
     let document = read_json_file(path)?;
     let value = &document.value;
     if !value.is_object() {
@@ -110,9 +110,11 @@ pub(super) fn topics(path: &str) -> ToolResult<Vec<String>> {
     check_version(value)?;
     let Some(topics) = value.get("topics") else { return Ok(Vec::new()) };
     let topic = |(element, entry)| {
-        field(entry, "topic").and_then(text).map_err(|exit| document.with_location(element, exit))
+        field(entry, "topic")
+            .and_then(decode_string)
+            .map_err(|exit| document.with_location(element, exit))
     };
-    array(topics)?.iter().enumerate().map(topic).collect()
+    decode_array(topics)?.iter().enumerate().map(topic).collect()
 }
 
 fn read_json_file(path: &str) -> ToolResult<JsonFile> {
@@ -129,11 +131,13 @@ fn read_json_file(path: &str) -> ToolResult<JsonFile> {
 
 /// Parses one element of `partitions`: the partition, its replicas, and a log directory for each replica.
 fn parse_assignment(entry: &Value) -> ToolResult<(TopicPartition, Vec<i32>, Vec<String>)> {
-    let topic_partition = partition(entry)?;
-    let replicas: Vec<i32> =
-        list(field(entry, "replicas")?)?.iter().map(integer).collect::<ToolResult<_>>()?;
+    let topic_partition = decode_partition(entry)?;
+    let replicas: Vec<i32> = decode_list(field(entry, "replicas")?)?
+        .iter()
+        .map(decode_integer)
+        .collect::<ToolResult<_>>()?;
     let dirs: Vec<String> = match entry.get("log_dirs") {
-        Some(dirs) => list(dirs)?.iter().map(text).collect::<ToolResult<_>>()?,
+        Some(dirs) => decode_list(dirs)?.iter().map(decode_string).collect::<ToolResult<_>>()?,
         None => vec![ANY_LOG_DIR.to_owned(); replicas.len()],
     };
     if replicas.len() == dirs.len() {
@@ -182,7 +186,7 @@ pub(super) fn to_json(
 mod tests {
     use super::*;
 
-    fn message(exit: EarlyExit) -> String {
+    fn exit_message(exit: EarlyExit) -> String {
         exit.into_message()
     }
 
@@ -210,7 +214,7 @@ mod tests {
             let parsed =
                 JsonFile::parse("f", text).map(|parsed| ReassignmentPlan::parse(&parsed)).unwrap();
             let error = parsed.and_then(|plan| plan.check()).unwrap_err();
-            assert_eq!(message(error), expected, "{text}");
+            assert_eq!(exit_message(error), expected, "{text}");
         }
     }
 

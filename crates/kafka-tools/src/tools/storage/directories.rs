@@ -11,11 +11,11 @@ use ottla_config::BrokerConfig;
 use ottla_types::Uuid;
 
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::hash_order;
+use crate::java::sort_in_hash_map_order;
 use crate::output::print_line;
 
 /// The node's log and metadata directories, sorted.
-pub(super) fn configured(config: &BrokerConfig) -> Vec<String> {
+pub(super) fn configured_directories(config: &BrokerConfig) -> Vec<String> {
     let mut all: BTreeSet<String> = config.dirs.log_dirs.iter().cloned().collect();
     all.insert(config.dirs.metadata_log_dir.clone());
     all.into_iter().collect()
@@ -88,7 +88,7 @@ fn meta_properties_path(directory: &str) -> String {
 }
 
 /// Prints the output of `kafka-storage info`.
-pub(super) fn info(directories: &[String]) -> ToolResult<()> {
+pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
     let mut found = Vec::new();
     let mut problems = Vec::new();
     let mut first: Option<MetaProperties> = None;
@@ -169,9 +169,9 @@ impl DirectoryScan {
                 Err(_) => found.unreadable.push(path),
             }
         }
-        hash_order(&mut found.formatted, 16, |it| &it.path);
-        hash_order(&mut found.empty, 16, |path| path);
-        hash_order(&mut found.unreadable, 16, |path| path);
+        sort_in_hash_map_order(&mut found.formatted, 16, |it| &it.path);
+        sort_in_hash_map_order(&mut found.empty, 16, |path| path);
+        sort_in_hash_map_order(&mut found.unreadable, 16, |path| path);
         found
     }
 

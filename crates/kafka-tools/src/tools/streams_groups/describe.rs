@@ -8,7 +8,7 @@ use crate::joptsimple::Options;
 use crate::output::print_line;
 use crate::tools::consumer_groups::describe::lookup_offsets;
 use crate::tools::consumer_groups::{Partitions, print_group_error, reset, runtime_exception};
-use crate::tools::group_types::{column_width, format_row, or_dash};
+use crate::tools::group_types::{column_width, format_or_dash, format_row};
 
 /// Prints the selected view of a group. As in Kafka's tool, only `--state` prints anything for a group without members.
 pub(super) async fn print_group(
@@ -74,8 +74,8 @@ fn print_members(streams: &StreamsGroup, verbose: bool) {
         ["PROCESS", "CLIENT-ID", "ASSIGNMENTS"],
     );
     for (member, it) in group.members.iter().zip(&streams.members) {
-        let tasks = task_assignment("", &it.tasks)
-            + &if verbose { task_assignment("TARGET-", &it.target) } else { String::new() };
+        let tasks = format_task_assignment("", &it.tasks)
+            + &if verbose { format_task_assignment("TARGET-", &it.target) } else { String::new() };
         let epochs = [group.epochs.unwrap_or_default().1, it.topology_epoch, it.epoch]
             .map(|it| it.to_string());
         row(
@@ -87,7 +87,7 @@ fn print_members(streams: &StreamsGroup, verbose: bool) {
     }
 }
 
-fn task_assignment(prefix: &str, all: &StreamsTasks) -> String {
+fn format_task_assignment(prefix: &str, all: &StreamsTasks) -> String {
     let mut text = String::new();
     for (role, task_assignment) in
         [("ACTIVE", &all.active), ("STANDBY", &all.standby), ("WARMUP", &all.warmup)]
@@ -130,11 +130,13 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         let (commit, end) = (committed.get(key), end_offsets.get(key).copied());
         let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied());
         let lag = end.map(Offset::to_wire).zip(from).map(|(end, from)| end - from.to_wire());
-        let (offset, epoch) =
-            (or_dash(commit.map(|it| it.offset)), or_dash(commit.and_then(|it| it.leader_epoch)));
+        let (offset, epoch) = (
+            format_or_dash(commit.map(|it| it.offset)),
+            format_or_dash(commit.and_then(|it| it.leader_epoch)),
+        );
         row(
             [&group.id, &key.0, &key.1.to_string()],
-            [&offset, &epoch, &or_dash(end), &or_dash(lag)],
+            [&offset, &epoch, &format_or_dash(end), &format_or_dash(lag)],
         );
     }
     Ok(())

@@ -46,12 +46,13 @@ impl CrashMode {
 /// Returns the disk as it is after the power failure.
 pub(super) fn crash(disk: &Disk, mode: CrashMode) -> Disk {
     let mut survived = Disk { nodes: Vec::new(), ..Disk::default() };
-    let mut crash = Crash { disk, mode, random: Random::new(mode.seed()), copied: HashMap::new() };
+    let mut crash =
+        CrashSimulator { disk, mode, random: Random::new(mode.seed()), copied: HashMap::new() };
     crash.copy_node(ROOT, &mut survived.nodes);
     survived
 }
 
-struct Crash<'a> {
+struct CrashSimulator<'a> {
     disk: &'a Disk,
     mode: CrashMode,
     random: Random,
@@ -59,7 +60,7 @@ struct Crash<'a> {
     copied: HashMap<NodeId, NodeId>,
 }
 
-impl Crash<'_> {
+impl CrashSimulator<'_> {
     /// Copies a node with its contents, and returns its new id.
     fn copy_node(&mut self, node: NodeId, survived: &mut Vec<Node>) -> NodeId {
         if let Some(copy) = self.copied.get(&node) {
@@ -109,13 +110,13 @@ impl Crash<'_> {
             _ if file.unsynced.is_empty() => file.durable.clone(),
             CrashMode::Nothing | CrashMode::Names => file.durable.clone(),
             CrashMode::Everything | CrashMode::Content => file.content.clone(),
-            CrashMode::Prefix(_) => self.prefix(file),
-            CrashMode::Subset(_) => self.subset(file),
-            CrashMode::Blocks { size, .. } => self.blocks(file, size.max(1)),
+            CrashMode::Prefix(_) => self.apply_random_prefix(file),
+            CrashMode::Subset(_) => self.apply_random_subset(file),
+            CrashMode::Blocks { size, .. } => self.apply_random_blocks(file, size.max(1)),
         }
     }
 
-    fn prefix(&mut self, file: &FileNode) -> Vec<u8> {
+    fn apply_random_prefix(&mut self, file: &FileNode) -> Vec<u8> {
         let mut content = file.durable.clone();
         let surviving = self.random.below(file.unsynced.len() + 1);
         for change in file.unsynced.iter().take(surviving) {
@@ -131,7 +132,7 @@ impl Crash<'_> {
         content
     }
 
-    fn subset(&mut self, file: &FileNode) -> Vec<u8> {
+    fn apply_random_subset(&mut self, file: &FileNode) -> Vec<u8> {
         let mut content = file.durable.clone();
         for change in &file.unsynced {
             if self.random.below(2) == 0 {
@@ -142,7 +143,7 @@ impl Crash<'_> {
     }
 
     /// Applies the changes in order, and samples each block and the length at a random point.
-    fn blocks(&mut self, file: &FileNode, size: usize) -> Vec<u8> {
+    fn apply_random_blocks(&mut self, file: &FileNode, size: usize) -> Vec<u8> {
         let moments = file.unsynced.len() + 1;
         let mut longest = file.durable.len();
         let mut lengths = vec![longest];

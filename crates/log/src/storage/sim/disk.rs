@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Component, Path};
 
-use super::fault::Faults;
+use super::fault::FaultInjector;
 
 /// The id of a file or directory; [`ROOT`] is the root directory.
 pub(super) type NodeId = usize;
@@ -19,7 +19,7 @@ pub(super) type DirEntries = BTreeMap<OsString, NodeId>;
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) nodes: Vec<Node>,
-    pub(super) faults: Faults,
+    pub(super) faults: FaultInjector,
     pub(super) capacity: Option<usize>,
     /// Files and directories occupy whole blocks of this size; with `None`, only file bytes are counted.
     pub(super) block: Option<usize>,
@@ -106,7 +106,7 @@ impl DirChange {
 }
 
 impl DirNode {
-    fn change(&mut self, change: DirChange) {
+    fn apply_change(&mut self, change: DirChange) {
         change.apply(&mut self.names);
         self.unsynced.push(change);
     }
@@ -120,7 +120,7 @@ impl DirNode {
 }
 
 impl FileNode {
-    pub(super) fn change(&mut self, change: FileChange) {
+    pub(super) fn apply_change(&mut self, change: FileChange) {
         change.apply(&mut self.content);
         self.unsynced.push(change);
     }
@@ -180,7 +180,7 @@ impl Disk {
     /// Creates a file, or truncates an existing one.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<NodeId> {
         if let Ok(node) = self.find_file(path) {
-            self.file(node).change(FileChange::SetLen(0));
+            self.file(node).apply_change(FileChange::SetLen(0));
             return Ok(node);
         }
         let node = self.nodes.len();
@@ -192,7 +192,7 @@ impl Disk {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.check_entry_fits(parent, name.len() + ENTRY_BYTES, 0)?;
-        self.dir(parent)?.change(DirChange::Put(name.to_owned(), node));
+        self.dir(parent)?.apply_change(DirChange::Put(name.to_owned(), node));
         self.nodes.push(Node::File(FileNode::default()));
         Ok(node)
     }
@@ -216,7 +216,7 @@ impl Disk {
             at = match dir.names.get(*name) {
                 Some(node) => *node,
                 None => {
-                    dir.change(DirChange::Put((*name).to_owned(), new));
+                    dir.apply_change(DirChange::Put((*name).to_owned(), new));
                     if depth + 1 < names.len() {
                         dir.sync();
                     }
@@ -242,14 +242,14 @@ impl Disk {
             Err(_) => self.check_entry_fits(parent, new.len().saturating_sub(old.len()), 0)?,
         }
         let (old, new) = (old.to_owned(), new.to_owned());
-        self.dir(parent)?.change(DirChange::Rename(old, new, node));
+        self.dir(parent)?.apply_change(DirChange::Rename(old, new, node));
         Ok(())
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         self.find_file(path)?;
         let (parent, name) = parent_and_name(path)?;
-        self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
+        self.dir(parent)?.apply_change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl Disk {
             }
         }
         let (parent, name) = parent_and_name(path)?;
-        self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
+        self.dir(parent)?.apply_change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
 
@@ -282,18 +282,18 @@ impl Disk {
     }
 
     /// The length up to which a file of `len` bytes can grow; `None` without a limit.
-    pub(super) fn growth_limit(&self, len: usize) -> Option<usize> {
+    pub(super) fn max_file_len(&self, len: usize) -> Option<usize> {
         let block = self.block.unwrap_or(1);
         self.free_space().map(|free_space| self.occupied_bytes(len) + free_space / block * block)
     }
 
     /// Number of bytes that can still be written; `None` without a limit.
     pub(super) fn free_space(&self) -> Option<usize> {
-        self.capacity.map(|capacity| capacity.saturating_sub(self.used()))
+        self.capacity.map(|capacity| capacity.saturating_sub(self.used_bytes()))
     }
 
     /// Bytes in use. With a block size, a removed file occupies space for as long as it is open.
-    pub(super) fn used(&self) -> usize {
+    pub(super) fn used_bytes(&self) -> usize {
         let open = self.open.keys().filter(|_| self.block.is_some());
         self.subtree_bytes(ROOT) + open.map(|node| self.node_bytes(*node)).sum::<usize>()
     }

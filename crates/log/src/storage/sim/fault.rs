@@ -47,7 +47,7 @@ pub enum Operation {
 /// let disk = SimStorage::new();
 /// // The third write to a segment fails with a full disk after 7 bytes, and so does every later one.
 /// let fault = Fault::on(Operation::Write).path_ending(".log").nth(3);
-/// disk.inject(fault.from_then_on().full().after_bytes(7));
+/// disk.inject(fault.persistent().disk_full().after_bytes(7));
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a fault does nothing unless it is injected"]
@@ -89,12 +89,12 @@ impl Fault {
     }
 
     /// Makes all later calls fail too.
-    pub fn from_then_on(self) -> Self {
+    pub fn persistent(self) -> Self {
         Self { forever: true, ..self }
     }
 
     /// Fails with a full disk (`ENOSPC`) instead.
-    pub fn full(self) -> Self {
+    pub fn disk_full(self) -> Self {
         Self { errno: ENOSPC, ..self }
     }
 
@@ -123,7 +123,7 @@ impl Operation {
 
 /// A call site: a line of source code that called the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Site {
+pub struct CallSite {
     /// The path of the source file, as reported by the compiler.
     pub file: &'static str,
     /// The line number, starting at 1.
@@ -134,9 +134,9 @@ pub struct Site {
 
 /// Pending faults, and call counters.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(super) struct FaultInjector {
     pending: Vec<Fault>,
-    sites: Option<BTreeMap<Site, bool>>,
+    sites: Option<BTreeMap<CallSite, bool>>,
     pub(super) syncs: usize,
     pub(super) steps: usize,
     pub(super) power_lost_at_sync: Option<usize>,
@@ -144,12 +144,12 @@ pub(super) struct Faults {
     pub(super) dead: bool,
 }
 
-pub(super) struct Failure {
+pub(super) struct InjectedFailure {
     pub(super) error: io::Error,
     pub(super) bytes: usize,
 }
 
-impl Faults {
+impl FaultInjector {
     pub(super) fn add(&mut self, fault: Fault) {
         self.pending.push(fault);
     }
@@ -163,30 +163,30 @@ impl Faults {
     }
 
     /// The recorded call sites, and whether a call at each has failed.
-    pub(super) fn sites(&self) -> BTreeMap<Site, bool> {
+    pub(super) fn sites(&self) -> BTreeMap<CallSite, bool> {
         self.sites.clone().unwrap_or_default()
     }
 
     /// Checks whether a call may proceed. The outer error is a power failure or kill; the inner an injected fault.
     #[track_caller]
-    pub(super) fn enter(
+    pub(super) fn begin_call(
         &mut self,
         operation: Operation,
         path: &Path,
-    ) -> io::Result<Result<(), Failure>> {
+    ) -> io::Result<Result<(), InjectedFailure>> {
         if self.dead {
             return Err(power_failure());
         }
         let failure = self.take_failure(operation, path);
         if let Some(sites) = &mut self.sites {
             let caller = Location::caller();
-            let site = Site { file: caller.file(), line: caller.line(), operation };
+            let site = CallSite { file: caller.file(), line: caller.line(), operation };
             *sites.entry(site).or_default() |= failure.is_some();
         }
         Ok(failure.map_or(Ok(()), Err))
     }
 
-    fn take_failure(&mut self, operation: Operation, path: &Path) -> Option<Failure> {
+    fn take_failure(&mut self, operation: Operation, path: &Path) -> Option<InjectedFailure> {
         let mut failed = None;
         self.pending.retain_mut(|fault| {
             let matches = fault.operation.is_none_or(|expected| expected == operation)
@@ -196,7 +196,7 @@ impl Faults {
                 fault.calls_to_skip -= 1;
             } else if matches {
                 let error = || io::Error::from_raw_os_error(fault.errno);
-                let failure = || Failure { error: error(), bytes: fault.bytes };
+                let failure = || InjectedFailure { error: error(), bytes: fault.bytes };
                 failed.get_or_insert_with(failure);
                 return fault.forever;
             }
@@ -206,7 +206,7 @@ impl Faults {
     }
 
     /// Counts a call that changes the disk; returns an error if the power fails during it.
-    pub(super) fn step(&mut self, operation: Operation) -> io::Result<()> {
+    pub(super) fn count_crash_point(&mut self, operation: Operation) -> io::Result<()> {
         let is_sync = matches!(operation, Operation::Sync | Operation::SyncDir);
         self.steps += 1;
         self.syncs += usize::from(is_sync);

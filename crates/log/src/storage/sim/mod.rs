@@ -4,10 +4,10 @@
 //! failure: everything that was synced, plus the unsynced changes selected by [`CrashMode`]. [`SimStorage::inject`]
 //! makes calls fail, and [`SimStorage::corrupt_file`] corrupts files. All random choices are derived from a given seed.
 
+mod corruption;
 mod crash;
 mod disk;
 mod fault;
-mod rot;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,10 +18,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_types::WallTime;
 
 use super::{DirEntry, DiskSpace, Storage, StorageFile};
+pub use corruption::CorruptionKind;
 pub use crash::CrashMode;
 use disk::{Disk, FileChange, Node, NodeId};
-pub use fault::{Fault, Operation, Site};
-pub use rot::CorruptionKind;
+pub use fault::{CallSite, Fault, Operation};
 
 /// An in-memory disk, shared by its clones.
 ///
@@ -48,53 +48,53 @@ impl SimStorage {
 
     /// Number of syncs of files and directories so far.
     pub fn syncs(&self) -> usize {
-        self.guard().faults.syncs
+        self.lock_disk().faults.syncs
     }
 
     /// Number of calls so far that modify or sync the disk; each is a possible crash point.
-    pub fn steps(&self) -> usize {
-        self.guard().faults.steps
+    pub fn crash_point_count(&self) -> usize {
+        self.lock_disk().faults.steps
     }
 
     /// Simulates a power failure at the `number`-th sync from the start: that sync and every later call fail.
     pub fn lose_power_at_sync(&self, number: usize) {
-        self.guard().faults.power_lost_at_sync = Some(number);
+        self.lock_disk().faults.power_lost_at_sync = Some(number);
     }
 
-    /// Simulates a power failure at the `number`-th call counted by [`SimStorage::steps`]. That call's changes may
-    /// survive, like any unsynced change.
+    /// Simulates a power failure at the `number`-th call counted by [`SimStorage::crash_point_count`]. That call's
+    /// changes may survive, like any unsynced change.
     pub fn lose_power_at_step(&self, number: usize) {
-        self.guard().faults.power_lost_at_step = Some(number);
+        self.lock_disk().faults.power_lost_at_step = Some(number);
     }
 
     /// Limits the total size of all files, in bytes; `None` removes the limit. A write that does not fit is partly
     /// written.
     pub fn set_capacity(&self, capacity: Option<usize>) {
-        self.guard().capacity = capacity;
+        self.lock_disk().capacity = capacity;
     }
 
     /// Accounts for space like a real file system: files and directories occupy whole blocks, so a new or longer name
     /// may fail on a full disk, and a removed file occupies space while it is open.
     pub fn set_block_size(&self, bytes: usize) {
-        self.guard().block = Some(bytes.max(1));
+        self.lock_disk().block = Some(bytes.max(1));
     }
 
     /// Bytes that count against the capacity.
     pub fn used(&self) -> usize {
-        self.guard().used()
+        self.lock_disk().used_bytes()
     }
 
     /// Limits the number of open files; `None` removes the limit. Listing and syncing a directory need
     /// a descriptor too.
-    pub fn set_descriptors(&self, max: Option<usize>) {
-        self.guard().descriptors_max = max;
+    pub fn set_descriptor_limit(&self, max: Option<usize>) {
+        self.lock_disk().descriptors_max = max;
     }
 
     /// Simulates killing the process that uses this storage: all its later calls fail. Returns the disk as the next
     /// process sees it, with the same unsynced changes, and without limits or injected faults.
     #[must_use]
     pub fn kill(&self) -> Self {
-        let mut disk = self.guard();
+        let mut disk = self.lock_disk();
         disk.faults.dead = true;
         let after = Disk { nodes: disk.nodes.clone(), ..Disk::default() };
         Self { disk: Arc::new(Mutex::new(after)) }
@@ -102,40 +102,40 @@ impl SimStorage {
 
     /// Makes a call fail.
     pub fn inject(&self, fault: Fault) {
-        self.guard().faults.add(fault);
+        self.lock_disk().faults.add(fault);
     }
 
     /// Removes all injected faults; does not undo a power failure.
     pub fn clear_faults(&self) {
-        self.guard().faults.clear();
+        self.lock_disk().faults.clear();
     }
 
     /// Starts recording call sites, for [`SimStorage::sites`].
     pub fn record_sites(&self) {
-        self.guard().faults.record_sites();
+        self.lock_disk().faults.record_sites();
     }
 
     /// The recorded call sites, and whether a call at each has failed.
-    pub fn sites(&self) -> BTreeMap<Site, bool> {
-        self.guard().faults.sites()
+    pub fn sites(&self) -> BTreeMap<CallSite, bool> {
+        self.lock_disk().faults.sites()
     }
 
     /// A possible state of the disk if power failed now.
     #[must_use]
     pub fn crash(&self, mode: CrashMode) -> Self {
-        let after = crash::crash(&self.guard(), mode);
+        let after = crash::crash(&self.lock_disk(), mode);
         Self { disk: Arc::new(Mutex::new(after)) }
     }
 
-    fn guard(&self) -> MutexGuard<'_, Disk> {
-        guard(&self.disk)
+    fn lock_disk(&self) -> MutexGuard<'_, Disk> {
+        lock_disk(&self.disk)
     }
 
     // Starts a call, or returns its injected failure. After a failed directory sync, later ones make nothing durable.
     #[track_caller]
-    fn enter(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, Disk>> {
-        let mut disk = self.guard();
-        match disk.faults.enter(operation, path)? {
+    fn begin_call(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, Disk>> {
+        let mut disk = self.lock_disk();
+        match disk.faults.begin_call(operation, path)? {
             Ok(()) if operation.needs_descriptor() && disk.is_out_of_descriptors() => {
                 Err(io::Error::from_raw_os_error(fault::EMFILE))
             }
@@ -150,13 +150,13 @@ impl SimStorage {
         }
     }
 
-    fn file(&self, disk: &mut Disk, node: NodeId, path: &Path) -> SimFile {
+    fn open_node(&self, disk: &mut Disk, node: NodeId, path: &Path) -> SimFile {
         *disk.open.entry(node).or_default() += 1;
         SimFile { disk: Arc::clone(&self.disk), node, path: path.to_path_buf() }
     }
 }
 
-fn guard(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
+fn lock_disk(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
     disk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -166,29 +166,29 @@ impl Storage for SimStorage {
 
     #[track_caller]
     fn open(&self, path: &Path) -> io::Result<SimFile> {
-        let mut disk = self.enter(Operation::Open, path)?;
+        let mut disk = self.begin_call(Operation::Open, path)?;
         let node = disk.find_file(path)?;
-        Ok(self.file(&mut disk, node, path))
+        Ok(self.open_node(&mut disk, node, path))
     }
 
     #[track_caller]
     fn create(&self, path: &Path) -> io::Result<SimFile> {
-        let mut disk = self.enter(Operation::Create, path)?;
+        let mut disk = self.begin_call(Operation::Create, path)?;
         let node = disk.create(path)?;
-        disk.faults.step(Operation::Create)?;
-        Ok(self.file(&mut disk, node, path))
+        disk.faults.count_crash_point(Operation::Create)?;
+        Ok(self.open_node(&mut disk, node, path))
     }
 
     #[track_caller]
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.enter(Operation::CreateDir, path)?;
+        let mut disk = self.begin_call(Operation::CreateDir, path)?;
         disk.create_dir(path)?;
-        disk.faults.step(Operation::CreateDir)
+        disk.faults.count_crash_point(Operation::CreateDir)
     }
 
     #[track_caller]
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let mut disk = self.enter(Operation::List, path)?;
+        let mut disk = self.begin_call(Operation::List, path)?;
         let names = disk.dir(path)?.names.clone();
         let entry = |(name, node): (std::ffi::OsString, NodeId)| DirEntry {
             path: path.join(&name),
@@ -205,42 +205,42 @@ impl Storage for SimStorage {
 
     #[track_caller]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut disk = self.enter(Operation::Rename, from)?;
+        let mut disk = self.begin_call(Operation::Rename, from)?;
         disk.rename(from, to)?;
-        disk.faults.step(Operation::Rename)
+        disk.faults.count_crash_point(Operation::Rename)
     }
 
     #[track_caller]
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.enter(Operation::RemoveFile, path)?;
+        let mut disk = self.begin_call(Operation::RemoveFile, path)?;
         disk.remove_file(path)?;
-        disk.faults.step(Operation::RemoveFile)
+        disk.faults.count_crash_point(Operation::RemoveFile)
     }
 
     #[track_caller]
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.enter(Operation::RemoveDir, path)?;
+        let mut disk = self.begin_call(Operation::RemoveDir, path)?;
         disk.remove_dir_all(path)?;
-        disk.faults.step(Operation::RemoveDir)
+        disk.faults.count_crash_point(Operation::RemoveDir)
     }
 
     #[track_caller]
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.enter(Operation::SyncDir, path)?;
-        disk.faults.step(Operation::SyncDir)?;
+        let mut disk = self.begin_call(Operation::SyncDir, path)?;
+        disk.faults.count_crash_point(Operation::SyncDir)?;
         disk.dir(path)?.sync();
         Ok(())
     }
 
     fn space(&self, _: &Path) -> io::Result<Option<DiskSpace>> {
-        let disk = self.guard();
+        let disk = self.lock_disk();
         let space = |(total, usable)| DiskSpace { total: total as u64, usable: usable as u64 };
         Ok(disk.capacity.zip(disk.free_space()).map(space))
     }
 
     #[track_caller]
     fn lock(&self, path: &Path) -> io::Result<Option<()>> {
-        let mut disk = self.enter(Operation::Lock, path)?;
+        let mut disk = self.begin_call(Operation::Lock, path)?;
         if disk.find_file(path).is_err() {
             disk.create(path)?;
         }
@@ -250,19 +250,19 @@ impl Storage for SimStorage {
 
 impl SimFile {
     #[track_caller]
-    fn enter(
+    fn begin_call(
         &self,
         operation: Operation,
-    ) -> io::Result<(MutexGuard<'_, Disk>, Result<(), fault::Failure>)> {
-        let mut disk = guard(&self.disk);
-        let entered = disk.faults.enter(operation, &self.path)?;
+    ) -> io::Result<(MutexGuard<'_, Disk>, Result<(), fault::InjectedFailure>)> {
+        let mut disk = lock_disk(&self.disk);
+        let entered = disk.faults.begin_call(operation, &self.path)?;
         Ok((disk, entered))
     }
 }
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut open) = guard(&self.disk).open.entry(self.node) {
+        if let Entry::Occupied(mut open) = lock_disk(&self.disk).open.entry(self.node) {
             *open.get_mut() -= 1;
             if *open.get() == 0 {
                 open.remove();
@@ -274,7 +274,7 @@ impl Drop for SimFile {
 impl StorageFile for SimFile {
     #[track_caller]
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let (mut disk, entered) = self.enter(Operation::Read)?;
+        let (mut disk, entered) = self.begin_call(Operation::Read)?;
         entered.map_err(|failure| failure.error)?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let rest = disk.file(self.node).content.get(at..).unwrap_or_default();
@@ -285,13 +285,13 @@ impl StorageFile for SimFile {
 
     #[track_caller]
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        let (mut disk, entered) = self.enter(Operation::Write)?;
+        let (mut disk, entered) = self.begin_call(Operation::Write)?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let mut bytes = parts.concat();
         let old = disk.file(self.node).content.len();
         let mut outcome = Ok(());
         if old < at + bytes.len()
-            && let Some(limit) = disk.growth_limit(old)
+            && let Some(limit) = disk.max_file_len(old)
             && limit < at + bytes.len()
         {
             bytes.truncate(limit.saturating_sub(at));
@@ -302,19 +302,19 @@ impl StorageFile for SimFile {
             outcome = Err(failure.error);
         }
         if !bytes.is_empty() {
-            disk.file(self.node).change(FileChange::Write(at, bytes));
+            disk.file(self.node).apply_change(FileChange::Write(at, bytes));
         }
-        disk.faults.step(Operation::Write)?;
+        disk.faults.count_crash_point(Operation::Write)?;
         outcome
     }
 
     #[track_caller]
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let (mut disk, entered) = self.enter(Operation::SetLen)?;
+        let (mut disk, entered) = self.begin_call(Operation::SetLen)?;
         entered.map_err(|failure| failure.error)?;
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        disk.file(self.node).change(FileChange::SetLen(len));
-        disk.faults.step(Operation::SetLen)
+        disk.file(self.node).apply_change(FileChange::SetLen(len));
+        disk.faults.count_crash_point(Operation::SetLen)
     }
 
     #[track_caller]
@@ -326,19 +326,19 @@ impl StorageFile for SimFile {
 
     #[track_caller]
     fn len(&self) -> io::Result<u64> {
-        let (mut disk, entered) = self.enter(Operation::Len)?;
+        let (mut disk, entered) = self.begin_call(Operation::Len)?;
         entered.map_err(|failure| failure.error)?;
         Ok(disk.file(self.node).content.len() as u64)
     }
 
     #[track_caller]
     fn sync(&self) -> io::Result<()> {
-        let (mut disk, entered) = self.enter(Operation::Sync)?;
+        let (mut disk, entered) = self.begin_call(Operation::Sync)?;
         if let Err(failure) = entered {
             disk.file(self.node).sync_failed = true;
             return Err(failure.error);
         }
-        disk.faults.step(Operation::Sync)?;
+        disk.faults.count_crash_point(Operation::Sync)?;
         disk.file(self.node).sync();
         Ok(())
     }

@@ -61,7 +61,7 @@ fn replace_small_is_atomic_at_every_crash_point() {
     assert_eq!(first.syncs() - before, 2, "one sync for the file and one for the directory");
     let steps = first.crash(CrashMode::Nothing);
     steps.replace_small(path, b"new").unwrap();
-    for at in 1..=steps.steps() {
+    for at in 1..=steps.crash_point_count() {
         let disk = first.crash(CrashMode::Nothing);
         disk.lose_power_at_step(at);
         assert!(disk.replace_small(path, b"new").is_err());
@@ -127,7 +127,7 @@ fn injected_faults_fail_the_selected_calls() {
     assert_eq!(file.write_at(&[b"cd"], 2).unwrap_err().raw_os_error(), Some(5));
     file.write_at(&[b"e"], 3).unwrap();
     assert_eq!(content(&disk, "d/f").unwrap(), b"abce");
-    disk.inject(Fault::on(Operation::Open).path_ending("f").full().from_then_on());
+    disk.inject(Fault::on(Operation::Open).path_ending("f").disk_full().persistent());
     for _ in 0..2 {
         let error = disk.open(Path::new("d/f")).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
@@ -154,7 +154,7 @@ fn nothing_is_durable_after_a_failed_sync() {
 }
 
 #[test]
-fn rot_corrupts_files_and_reports_changes() {
+fn corrupt_file_reports_whether_contents_changed() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, &[7; 100]);
     file.sync().unwrap();

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
-pub(crate) mod compacted;
+pub(crate) mod scripted_log;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,11 +27,11 @@ pub(crate) fn apply_retention(
     now: i64,
     high_watermark: Offset,
 ) -> Option<DeletedFiles<SimStorage>> {
-    let expiry = log.expire(at(now), high_watermark).expect("decides")?;
+    let expiry = log.expire(wall_time(now), high_watermark).expect("decides")?;
     log.delete_expired(expiry).expect("deletes")
 }
 
-pub(crate) fn at(millis: i64) -> WallTime {
+pub(crate) fn wall_time(millis: i64) -> WallTime {
     WallTime::from_millis(millis)
 }
 
@@ -54,7 +54,15 @@ pub(crate) fn try_create(
     config: &Arc<LogConfig>,
 ) -> Result<Log, OpenError> {
     let (storage, config) = (Arc::clone(storage), Arc::clone(config));
-    PartitionLog::create(storage, Path::new(PARENT), partition(), None, Offset(0), config, at(0))
+    PartitionLog::create(
+        storage,
+        Path::new(PARENT),
+        partition(),
+        None,
+        Offset(0),
+        config,
+        wall_time(0),
+    )
 }
 
 pub(crate) fn open_with_topic_id(
@@ -70,7 +78,7 @@ pub(crate) fn open_with_topic_id(
         log_start: Offset(0),
         config: Arc::clone(config),
         accept_damage: false,
-        now: at(0),
+        now: wall_time(0),
     };
     UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)
 }
@@ -90,7 +98,7 @@ pub(crate) fn try_open(
         log_start: Offset(0),
         config: Arc::clone(config),
         accept_damage: accept_corruption,
-        now: at(0),
+        now: wall_time(0),
     };
     UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)?.recover()
 }
@@ -114,18 +122,18 @@ pub(crate) fn batch(values: &[&str]) -> Bytes {
 }
 
 pub(crate) fn client_batch(log: &Log, values: &[&str]) -> PreparedAppend {
-    log.config().prepare(batch(values), AppendOrigin::Client, at(5)).expect("acceptable")
+    log.config().prepare(batch(values), AppendOrigin::Client, wall_time(5)).expect("acceptable")
 }
 
 pub(crate) fn timestamped_batch(log: &Log, millis: i64) -> PreparedAppend {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(millis), None, Some(b"x"));
     let bytes = builder.build().expect("builds");
-    log.config().prepare(bytes, AppendOrigin::Client, at(millis)).expect("acceptable")
+    log.config().prepare(bytes, AppendOrigin::Client, wall_time(millis)).expect("acceptable")
 }
 
 /// All records of the log, read a few batches at a time.
-pub(crate) fn records(log: &mut Log) -> Vec<Record> {
+pub(crate) fn read_records(log: &mut Log) -> Vec<Record> {
     let mut records = Vec::new();
     let mut from = log.log_start_offset();
     while from < log.end_offset() {
@@ -148,15 +156,15 @@ pub(crate) fn records(log: &mut Log) -> Vec<Record> {
     records
 }
 
-pub(crate) fn values(log: &mut Log) -> Vec<String> {
+pub(crate) fn read_values(log: &mut Log) -> Vec<String> {
     let text = |record: Record| {
         String::from_utf8_lossy(&record.value.expect("record has a value")).into_owned()
     };
-    records(log).into_iter().map(text).collect()
+    read_records(log).into_iter().map(text).collect()
 }
 
-pub(crate) fn offsets(log: &mut Log) -> Vec<u64> {
-    records(log).into_iter().map(|record| record.offset.0).collect()
+pub(crate) fn read_offsets(log: &mut Log) -> Vec<u64> {
+    read_records(log).into_iter().map(|record| record.offset.0).collect()
 }
 
 /// Names of the files in the partition's directory.

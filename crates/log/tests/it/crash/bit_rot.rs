@@ -10,7 +10,7 @@ use ottla_log::{LogDirectory, Storage as _};
 use ottla_record::Batches;
 use ottla_types::Offset;
 
-use super::workload::{Step, WorkloadRunner, open_from_checkpoints, script};
+use super::workload::{Step, WorkloadRunner, open_from_checkpoints, scripted_workload};
 use crate::common::{DIR, Log, PARENT};
 
 /// Number of positions to corrupt per file and kind of corruption.
@@ -27,7 +27,8 @@ struct Outcomes {
 #[test]
 fn corruption_never_yields_a_wrong_batch_with_a_valid_crc() {
     // Stop before the script step that deletes all records.
-    let prefix = script().into_iter().take_while(|step| !matches!(step, Step::TruncateFully));
+    let prefix =
+        scripted_workload().into_iter().take_while(|step| !matches!(step, Step::TruncateFully));
     let steps: Vec<Step> = prefix.chain([Step::Reopen]).collect();
     let disk = SimStorage::new();
     let mut run = WorkloadRunner::new(disk.clone());
@@ -44,7 +45,7 @@ fn corruption_never_yields_a_wrong_batch_with_a_valid_crc() {
                 let disk = disk.crash(CrashMode::Everything);
                 if disk.corrupt_file(file, *rot, seed).expect("file exists") {
                     eprintln!("{} {rot:?} {seed} clean {clean}", file.display());
-                    open(Arc::new(disk), clean, &appended, &mut outcomes);
+                    open_and_check_log(Arc::new(disk), clean, &appended, &mut outcomes);
                 }
             }
         }
@@ -62,7 +63,12 @@ fn files(disk: &SimStorage) -> Vec<PathBuf> {
     files.map(|entry| entry.path).collect()
 }
 
-fn open(disk: Arc<SimStorage>, clean: bool, appended: &BTreeSet<u32>, outcomes: &mut Outcomes) {
+fn open_and_check_log(
+    disk: Arc<SimStorage>,
+    clean: bool,
+    appended: &BTreeSet<u32>,
+    outcomes: &mut Outcomes,
+) {
     let Ok(directory) = LogDirectory::open(Arc::clone(&disk), Path::new(PARENT)) else {
         outcomes.rejected += 1;
         return;
@@ -70,7 +76,7 @@ fn open(disk: Arc<SimStorage>, clean: bool, appended: &BTreeSet<u32>, outcomes: 
     match open_from_checkpoints(&disk, &directory, clean, false) {
         Some(Ok((mut log, _))) => {
             outcomes.opened += 1;
-            read(&mut log, appended, outcomes);
+            check_readable_batches(&mut log, appended, outcomes);
             // Other operations on a corrupt log must not panic either.
             log.describe_producers();
             let _ = log.aborted_between(log.log_start_offset(), log.end_offset());
@@ -81,7 +87,7 @@ fn open(disk: Arc<SimStorage>, clean: bool, appended: &BTreeSet<u32>, outcomes: 
     }
 }
 
-fn read(log: &mut Log, appended: &BTreeSet<u32>, outcomes: &mut Outcomes) {
+fn check_readable_batches(log: &mut Log, appended: &BTreeSet<u32>, outcomes: &mut Outcomes) {
     let end = log.end_offset();
     let mut from = log.log_start_offset();
     while from < end {

@@ -105,7 +105,7 @@ impl Model {
     }
 
     /// The possible contents of the log: the current batches, and the batches before a truncation in progress.
-    pub(crate) fn histories(&self) -> impl Iterator<Item = &[Batch]> {
+    pub(crate) fn possible_contents(&self) -> impl Iterator<Item = &[Batch]> {
         [Some(&self.batches), self.before_truncation.as_ref()]
             .into_iter()
             .flatten()

@@ -15,7 +15,7 @@ use ottla_types::{LeaderEpoch, Timestamp};
 
 use super::model::{AbortedTxn, Batch, Model, replay};
 use super::workload::open_from_checkpoints;
-use crate::common::{Log, PARENT, at};
+use crate::common::{Log, PARENT, wall_time};
 
 /// Counts the outcomes, to show what a run has covered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,12 @@ struct RecoveredState {
 }
 
 /// Checks one disk image, then crashes again during its recovery and checks that. `seed` selects the crash point.
-pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u64) -> CrashStats {
+pub(crate) fn check_crash_image(
+    image: &SimStorage,
+    model: &Model,
+    mode: CrashMode,
+    seed: u64,
+) -> CrashStats {
     let mut stats = CrashStats { images: 1, ..CrashStats::default() };
     let disk = Arc::new(image.crash(CrashMode::Everything));
     let Some((mut log, report, accepted)) = open_partition(&disk, model, mode) else {
@@ -65,14 +70,14 @@ pub(crate) fn check(image: &SimStorage, model: &Model, mode: CrashMode, seed: u6
     stats.torn = u64::from(report.truncated_bytes > 0);
     stats.rejected = u64::from(accepted);
     let recovered = read_state(&mut log, model);
-    compare(&recovered, &mut log, model);
+    assert_matches_model(&recovered, &mut log, model);
     let quarantined_bytes: u64 = report.quarantined.iter().map(|path| file_len(&disk, path)).sum();
     assert_eq!(quarantined_bytes, report.truncated_bytes, "truncated bytes are quarantined");
     drop(log);
     // The power fails again before any write of the recovery was synced, ...
     check_second_recovery(&disk.crash(CrashMode::Nothing), model, mode, &recovered);
     // ... or during the recovery.
-    let steps = disk.steps();
+    let steps = disk.crash_point_count();
     if steps > 0 {
         let disk = Arc::new(image.crash(CrashMode::Everything));
         disk.lose_power_at_step(1 + usize::try_from(seed).expect("usize has 64 bits") % steps);
@@ -161,8 +166,9 @@ fn check_still_writable(
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(1), None, Some(b"after"));
     let bytes = builder.build().expect("builds");
-    let prepared = log.config().prepare(bytes, AppendOrigin::Client, at(1)).expect("fine");
-    log.append(&prepared, LeaderEpoch(model.epoch + 1), at(1)).expect("appends after recovery");
+    let prepared = log.config().prepare(bytes, AppendOrigin::Client, wall_time(1)).expect("fine");
+    log.append(&prepared, LeaderEpoch(model.epoch + 1), wall_time(1))
+        .expect("appends after recovery");
     assert_eq!(log.flush().expect("flushes").0, recovered.end + 1);
     drop(log);
     let after = Arc::new(disk.crash(CrashMode::Nothing));
@@ -209,7 +215,7 @@ fn read_state(log: &mut Log, model: &Model) -> RecoveredState {
     RecoveredState { start: start.0, end: end.0, batches, producers, aborted }
 }
 
-fn compare(recovered: &RecoveredState, log: &mut Log, model: &Model) {
+fn assert_matches_model(recovered: &RecoveredState, log: &mut Log, model: &Model) {
     assert!(model.durable <= recovered.end, "durable records are missing: {recovered:?} {model:?}");
     // Only retention and record deletion may advance the log start offset.
     assert!(
@@ -217,7 +223,8 @@ fn compare(recovered: &RecoveredState, log: &mut Log, model: &Model) {
             || recovered.start == recovered.end,
         "records at the start of the log are missing: {recovered:?} {model:?}"
     );
-    let history = model.histories().find(|batches| matches_history(recovered, batches, model));
+    let history =
+        model.possible_contents().find(|batches| matches_history(recovered, batches, model));
     let Some(history) = history else {
         panic!("the log differs from the appended batches: {recovered:?} {model:?}");
     };

@@ -17,7 +17,7 @@ use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::model::{Batch, BatchKind, Model};
-use crate::common::{DIR, Log, PARENT, at, config, partition, try_create};
+use crate::common::{DIR, Log, PARENT, config, partition, try_create, wall_time};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
@@ -102,7 +102,7 @@ fn random_step(random: &mut Random) -> Step {
 }
 
 /// The fixed workload: every kind of step, plus combinations that have exposed bugs.
-pub(crate) fn script() -> Vec<Step> {
+pub(crate) fn scripted_workload() -> Vec<Step> {
     use Step::{
         Append, Checkpoint, DeleteRecords, Flush, GroupCommit, Marker, NextEpoch, Preallocate,
         Release, Reopen, Retention, Roll, Transact, Truncate, TruncateFully,
@@ -189,7 +189,7 @@ impl WorkloadRunner {
             Step::GroupCommit { concurrent_appends, release_journal } => {
                 self.group_commit(log, concurrent_appends, release_journal)
             }
-            Step::Roll => log.roll(at(1)).ok(),
+            Step::Roll => log.roll(wall_time(1)).ok(),
             Step::NextEpoch => {
                 self.model.epoch += 1;
                 log.start_epoch(LeaderEpoch(self.model.epoch));
@@ -208,7 +208,7 @@ impl WorkloadRunner {
             }
             Step::Retention { remove } => self.run_retention(log, directory, remove),
             Step::Checkpoint => self.checkpoint(log, directory),
-            Step::Release => log.release().ok(),
+            Step::Release => log.release_files().ok(),
             Step::Preallocate(preallocate) => {
                 log.set_config(Arc::new(LogConfig { preallocate, ..*log.config().clone() }));
                 Some(())
@@ -217,7 +217,7 @@ impl WorkloadRunner {
         }
     }
 
-    fn builder(&mut self, count: u64) -> BatchBuilder {
+    fn next_batch_builder(&mut self, count: u64) -> BatchBuilder {
         let mut builder = BatchBuilder::new(Compression::None);
         for index in 0..count {
             self.model.serial += 1;
@@ -247,7 +247,7 @@ impl WorkloadRunner {
 
     fn append(&mut self, log: &mut Log, producer: Option<u64>, count: u64) -> Option<()> {
         let first_sequence = producer.map_or(0, |id| self.next_sequence(id));
-        let mut builder = self.builder(count);
+        let mut builder = self.next_batch_builder(count);
         if let Some(id) = producer {
             builder = builder.producer(ProducerId(id), ProducerEpoch(0), Sequence(first_sequence));
         }
@@ -257,15 +257,16 @@ impl WorkloadRunner {
             producer,
             BatchKind::Data { first_sequence, transactional: false },
         );
-        let prepared = log.config().prepare(bytes, AppendOrigin::Client, at(1)).expect("fine");
-        log.append(&prepared, LeaderEpoch(self.model.epoch), at(1)).ok()?;
+        let prepared =
+            log.config().prepare(bytes, AppendOrigin::Client, wall_time(1)).expect("fine");
+        log.append(&prepared, LeaderEpoch(self.model.epoch), wall_time(1)).ok()?;
         Some(())
     }
 
     fn append_transactional(&mut self, log: &mut Log, producer: u64, count: u64) -> Option<()> {
         let first_sequence = self.next_sequence(producer);
         let builder = self
-            .builder(count)
+            .next_batch_builder(count)
             .producer(ProducerId(producer), ProducerEpoch(0), Sequence(first_sequence))
             .transactional();
         self.append_as_replica(
@@ -282,7 +283,7 @@ impl WorkloadRunner {
             return Some(());
         }
         let mut builder = BatchBuilder::new(Compression::None)
-            .marker_of(ProducerId(producer), ProducerEpoch(0))
+            .marker_producer(ProducerId(producer), ProducerEpoch(0))
             .transactional()
             .control();
         let control = if aborts { ControlType::Abort } else { ControlType::Commit };
@@ -310,7 +311,7 @@ impl WorkloadRunner {
             .leader_epoch(LeaderEpoch(self.model.epoch));
         let bytes = builder.build().expect("builds");
         self.add_to_model(&bytes, Some(producer), kind);
-        log.append_with_offsets(bytes, at(1)).ok()?.map(drop)
+        log.append_with_offsets(bytes, wall_time(1)).ok()?.map(drop)
     }
 
     fn flush(&mut self, log: &mut Log, concurrent_appends: u64) -> Option<()> {
@@ -379,7 +380,7 @@ impl WorkloadRunner {
         self.model.deleted_to = self.model.deleted_to.max(start);
         assert_eq!(got.0, self.model.end(), "log end offset after truncation");
         self.model.log_start = log.log_start_offset().0;
-        self.next_leader(log);
+        self.advance_leader_epoch(log);
         Some(())
     }
 
@@ -393,16 +394,16 @@ impl WorkloadRunner {
         self.model.before_truncation = Some(std::mem::take(&mut self.model.batches));
         // From now on no record needs to survive.
         (self.model.durable, self.model.deleted_to) = (0, start);
-        log.truncate_fully(Offset(start), at(1)).ok()?;
+        log.truncate_fully(Offset(start), wall_time(1)).ok()?;
         self.model.before_truncation = None;
         // The new log start offset is durable after the next flush.
         (self.model.log_start, self.model.base_offset) = (start, start);
-        self.next_leader(log);
+        self.advance_leader_epoch(log);
         Some(())
     }
 
     // After a truncation the replica follows another leader.
-    fn next_leader(&mut self, log: &mut Log) {
+    fn advance_leader_epoch(&mut self, log: &mut Log) {
         self.model.epoch += 1;
         log.start_epoch(LeaderEpoch(self.model.epoch));
     }
@@ -416,7 +417,7 @@ impl WorkloadRunner {
         let high_watermark = Offset(self.model.durable);
         let deleted_before = self.model.deleted_to;
         self.model.deleted_to = deleted_before.max(self.model.durable);
-        let expiry = log.expire(at(1), high_watermark).ok()?;
+        let expiry = log.expire(wall_time(1), high_watermark).ok()?;
         let start = log.log_start_offset();
         (self.model.deleted_to, self.model.log_start) = (deleted_before.max(start.0), start.0);
         let Some(expiry) = expiry else { return Some(()) };
@@ -512,7 +513,7 @@ pub(crate) fn open_from_checkpoints(
         log_start,
         config: log_config(),
         accept_damage: accept_corruption,
-        now: at(0),
+        now: wall_time(0),
     };
     let opened = UnrecoveredLog::open(Arc::clone(storage), found.path, info);
     Some(opened.and_then(UnrecoveredLog::recover))

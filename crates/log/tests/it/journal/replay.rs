@@ -6,24 +6,24 @@ use std::sync::Arc;
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{Commit, Storage, StorageFile, SyncPlan};
 use ottla_record::crc32c;
-use ottla_testkit::{Random, cases, seed};
+use ottla_testkit::{Random, case_count, seed};
 use ottla_types::Offset;
 
 use super::{TOPIC, TestDisk, append, open, overwrite, recovered_values};
-use crate::common::{PARENT, at};
+use crate::common::{PARENT, wall_time};
 
 const SEGMENT: &str = "data/t-0/00000000000000000000.log";
 
-fn segment(storage: &SimStorage) -> Vec<u8> {
+fn read_segment(storage: &SimStorage) -> Vec<u8> {
     storage.read_small(Path::new(SEGMENT)).unwrap().unwrap()
 }
 
 /// The segment of a log that contains the record "first" followed by `values`.
-fn segment_with(values: &[&str]) -> Vec<u8> {
+fn segment_bytes_with_values(values: &[&str]) -> Vec<u8> {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     values.iter().for_each(|value| append(&mut log, value));
-    segment(&disk.storage)
+    read_segment(&disk.storage)
 }
 
 /// A version-1 entry, which has no incarnation, for the first segment of `t-0`.
@@ -36,7 +36,7 @@ fn entry_v1(position: usize, bytes: &[u8]) -> Vec<u8> {
 const VOID_V1: &[u8] = b"\x02\x00\x03t-0";
 
 /// A disk whose partition has this segment content and whose version-1 journal has these entries.
-fn crashed_v1(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
+fn crashed_disk_with_v1_journal(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
     let disk = TestDisk::new();
     drop(disk.create("t-0"));
     let storage = disk.storage;
@@ -53,50 +53,57 @@ fn crashed_v1(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
 
 #[test]
 fn version_1_journal_is_replayed_except_for_voided_entries() {
-    let (first, old) = (segment_with(&[]), segment_with(&["truncated"]));
-    let new = segment_with(&["second", "third"]);
+    let (first, old) = (segment_bytes_with_values(&[]), segment_bytes_with_values(&["truncated"]));
+    let new = segment_bytes_with_values(&["second", "third"]);
     let at = first.len();
     let entries = [entry_v1(at, &old[at..]), VOID_V1.to_vec(), entry_v1(at, &new[at..])];
-    let storage = crashed_v1(&first, &entries);
+    let storage = crashed_disk_with_v1_journal(&first, &entries);
     assert!(open(&storage).unwrap().quarantined().is_empty());
     assert_eq!(recovered_values(&storage, "t-0"), ["first", "second", "third"]);
 }
 
 #[test]
 fn a_stale_entry_is_quarantined_and_changes_no_batch() {
-    let (at, stale) = (segment_with(&[]).len(), segment_with(&["stale"]));
-    let current = segment_with(&["newer", "newest"]);
-    let storage = crashed_v1(&current, &[entry_v1(at, &stale[at..])]);
+    let (at, stale) = (segment_bytes_with_values(&[]).len(), segment_bytes_with_values(&["stale"]));
+    let current = segment_bytes_with_values(&["newer", "newest"]);
+    let storage = crashed_disk_with_v1_journal(&current, &[entry_v1(at, &stale[at..])]);
     let directory = open(&storage).unwrap();
-    assert_eq!(segment(&storage), current);
+    assert_eq!(read_segment(&storage), current);
     let [quarantined] = directory.quarantined() else { panic!("{:?}", directory.quarantined()) };
     assert_eq!(storage.read_small(quarantined).unwrap().unwrap(), stale[at..]);
 }
 
 #[test]
 fn entry_overlapping_the_next_segment_is_quarantined() {
-    let (first, complete) = (segment_with(&[]), segment_with(&["second"]));
-    let storage = crashed_v1(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
+    let (first, complete) =
+        (segment_bytes_with_values(&[]), segment_bytes_with_values(&["second"]));
+    let storage =
+        crashed_disk_with_v1_journal(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
     storage.create(Path::new("data/t-0/00000000000000000001.log")).unwrap();
     assert_eq!(open(&storage).unwrap().quarantined().len(), 1);
-    assert_eq!(segment(&storage), first);
+    assert_eq!(read_segment(&storage), first);
 }
 
 #[test]
 fn version_1_entry_does_not_extend_a_segment_that_was_synced_and_compacted() {
-    let (first, complete) = (segment_with(&[]), segment_with(&["superseded"]));
-    let storage = crashed_v1(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
+    let (first, complete) =
+        (segment_bytes_with_values(&[]), segment_bytes_with_values(&["superseded"]));
+    let storage =
+        crashed_disk_with_v1_journal(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
     storage.create(Path::new("data/t-0/00000000000000000005.log")).unwrap();
     let points = Path::new("data/recovery-point-offset-checkpoint");
     storage.replace_small(points, b"1\n1\nt 0 6\n").unwrap();
     assert_eq!(open(&storage).unwrap().quarantined().len(), 1);
-    assert_eq!(segment(&storage), first);
+    assert_eq!(read_segment(&storage), first);
 }
 
 #[test]
 fn replay_on_full_disk_removes_deleted_partitions_and_partial_copies() {
-    let (at, stale) = (segment_with(&[]).len(), segment_with(&["stale"]));
-    let storage = crashed_v1(&segment_with(&["newer"]), &[entry_v1(at, &stale[at..])]);
+    let (at, stale) = (segment_bytes_with_values(&[]).len(), segment_bytes_with_values(&["stale"]));
+    let storage = crashed_disk_with_v1_journal(
+        &segment_bytes_with_values(&["newer"]),
+        &[entry_v1(at, &stale[at..])],
+    );
     let files = || storage.list(Path::new("data/t-0")).unwrap().len();
     let (before, used) = (files(), storage.used());
     storage.set_capacity(Some(used));
@@ -120,20 +127,20 @@ fn replay_relies_on_the_journal_marker_if_the_topic_id_is_missing() {
     let after = disk.crash();
     after.remove_file(Path::new("data/t-0/partition.metadata")).unwrap();
     open(&after).unwrap();
-    assert_eq!(segment(&after), segment_with(&["second"]));
+    assert_eq!(read_segment(&after), segment_bytes_with_values(&["second"]));
 }
 
 /// Replays entries from a divergent log, at arbitrary batch boundaries, onto a segment with a gap of lost pages.
 #[test]
 fn replay_never_changes_an_intact_batch() {
-    for case in 0..cases(2000) {
+    for case in 0..case_count(2000) {
         let mut random = Random::new(seed(1) + case);
         let mut random_segment = |letter: &str| {
             let values: Vec<_> =
                 (0..5).map(|_| letter.repeat(usize::try_from(random.below(3)).unwrap())).collect();
             let values: Vec<&str> = values.iter().map(String::as_str).collect();
-            let ends = (0..=5).map(|count| segment_with(&values[..count]).len());
-            (segment_with(&values), ends.collect::<Vec<_>>())
+            let ends = (0..=5).map(|count| segment_bytes_with_values(&values[..count]).len());
+            (segment_bytes_with_values(&values), ends.collect::<Vec<_>>())
         };
         let ((mut current, ends), (other, bounds)) = (random_segment("a"), random_segment("b"));
         let mut index = |below| usize::try_from(random.below(below)).unwrap();
@@ -143,9 +150,9 @@ fn replay_never_changes_an_intact_batch() {
             let from = index(5);
             entry_v1(bounds[from], &other[bounds[from]..bounds[(from + 1 + index(2)).min(5)]])
         });
-        let storage = crashed_v1(&current, &entries);
+        let storage = crashed_disk_with_v1_journal(&current, &entries);
         open(&storage).unwrap();
-        let after = segment(&storage);
+        let after = read_segment(&storage);
         assert_eq!(after[..ends[lost]], current[..ends[lost]], "case {case}");
         assert_eq!(after[ends[lost + 1]..ends[5]], current[ends[lost + 1]..], "case {case}");
     }
@@ -160,7 +167,7 @@ fn replay_fills_a_gap_of_lost_pages() {
         disk.commit(&mut [&mut log]);
     }
     let after = Arc::new(disk.storage.crash(CrashMode::Everything));
-    overwrite(&after, Path::new(SEGMENT), segment_with(&[]).len() as u64, &[0; 30]);
+    overwrite(&after, Path::new(SEGMENT), segment_bytes_with_values(&[]).len() as u64, &[0; 30]);
     assert!(open(&after).unwrap().quarantined().is_empty());
     assert_eq!(recovered_values(&after, "t-0"), ["first", "second", "third"]);
 }
@@ -173,7 +180,7 @@ fn truncated_records_are_not_replayed_even_if_writes_fail() {
         append(&mut log, value);
         disk.commit(&mut [&mut log]);
     }
-    disk.storage.inject(Fault::on(Operation::Write).from_then_on().full());
+    disk.storage.inject(Fault::on(Operation::Write).persistent().disk_full());
     log.truncate_to(Offset(2)).unwrap();
     let after = disk.crash();
     open(&after).unwrap();
@@ -189,10 +196,11 @@ fn frame_of_a_failed_commit_does_not_corrupt_the_log() {
         panic!()
     };
     // The frame is written, and the zeros after it are not.
-    disk.storage.inject(Fault::on(Operation::Write).path_ending("01").full().after_bytes(5000));
+    disk.storage
+        .inject(Fault::on(Operation::Write).path_ending("01").disk_full().after_bytes(5000));
     assert_eq!(disk.journal.commit([&pending]).unwrap(), Commit::Full);
     assert_eq!(log.complete_journal_append(&pending).unwrap(), Offset(1));
-    log.truncate_fully(Offset(0), at(1)).unwrap();
+    log.truncate_fully(Offset(0), wall_time(1)).unwrap();
     append(&mut log, "a longer first record");
     log.flush().unwrap();
     let after = Arc::new(disk.storage.crash(CrashMode::Everything));
@@ -262,7 +270,7 @@ fn roll_and_close_remove_journal_markers() {
     append(&mut log, "second");
     disk.commit(&mut [&mut log]);
     assert_eq!(markers(), ["00000000000000000000-0.journal"]);
-    log.roll(at(1)).unwrap();
+    log.roll(wall_time(1)).unwrap();
     log.flush().unwrap();
     append(&mut log, "third");
     disk.commit(&mut [&mut log]);

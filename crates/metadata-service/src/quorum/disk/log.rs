@@ -50,7 +50,7 @@ impl MetadataLog {
             now: options.now,
         };
         let directory = root.join(info.partition.to_string());
-        let entries = super::snapshot::entries(storage, &directory)?;
+        let entries = super::snapshot::list_directory(storage, &directory)?;
         let created = (!entries.iter().any(|entry| entry.name.ends_with(".log"))).then(|| {
             let OpenInfo { partition, topic_id, log_start, config, now, .. } = info.clone();
             PartitionLog::create(storage.clone(), root, partition, topic_id, log_start, config, now)
@@ -72,7 +72,7 @@ impl MetadataLog {
     }
 
     /// Applies a modification. The call can be retried if it fails because of a resource shortage.
-    pub(super) fn change<T>(
+    pub(super) fn modify<T>(
         &self,
         now: WallTime,
         change: impl FnOnce(&mut FsLog) -> Result<T, MetadataDiskError>,

@@ -52,7 +52,7 @@ impl MetadataDisk {
 
     fn exceeds_age_limit(&self, id: SnapshotId, now: WallTime) -> Result<bool, MetadataDiskError> {
         let Some(age) = self.retention.age else { return Ok(false) };
-        let Timestamp(newest) = snapshot::last_timestamp(&self.storage, &self.directory, id)?;
+        let Timestamp(newest) = snapshot::read_last_timestamp(&self.storage, &self.directory, id)?;
         Ok(newest < now.minus(age).as_millis())
     }
 
@@ -70,7 +70,7 @@ impl MetadataDisk {
             // snapshot.
             Ok(log.delete_expired(expiry)?)
         };
-        let Some(files) = self.space.attempt(|| self.log.change(now, delete))? else {
+        let Some(files) = self.space.write_using_reserve(|| self.log.modify(now, delete))? else {
             return Ok(());
         };
         // The files can be removed at once, because any reader that still needs them has them open.
@@ -86,7 +86,7 @@ mod tests {
     use ottla_log::{FsStorage, LogConfig, LogDirectory};
     use ottla_metadata::controller::SnapshotTrigger;
     use ottla_metadata::{MetadataRecord, Record};
-    use ottla_quorum::{Committed, ControlState, Now};
+    use ottla_quorum::{CommittedBatch, ControlState, Now};
     use ottla_record::{BatchBuilder, Compression};
     use ottla_testkit::TempDir;
     use ottla_types::{LeaderEpoch, MonoTime, Offset};
@@ -113,7 +113,7 @@ mod tests {
             let batch: Bytes = batch.build().unwrap();
             let end = base.next();
             disk.append(
-                &Committed { base, end, epoch: LeaderEpoch(1), control: false, batch },
+                &CommittedBatch { base, end, epoch: LeaderEpoch(1), control: false, batch },
                 wall,
             )
             .unwrap();

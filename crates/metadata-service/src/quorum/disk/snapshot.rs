@@ -32,7 +32,7 @@ pub(super) struct LoadedSnapshot {
 }
 
 /// Lists a directory; a missing directory is treated as empty.
-pub(super) fn entries(
+pub(super) fn list_directory(
     storage: &FsStorage,
     directory: &Path,
 ) -> Result<Vec<DirEntry>, MetadataDiskError> {
@@ -45,7 +45,7 @@ pub(super) fn list(
     storage: &FsStorage,
     directory: &Path,
 ) -> Result<Vec<(SnapshotId, u64)>, MetadataDiskError> {
-    let entries = entries(storage, directory)?;
+    let entries = list_directory(storage, directory)?;
     let parse_entry =
         |entry: &DirEntry| Some((SnapshotId::from_file_name(&entry.name)?, entry.len));
     let mut entries: Vec<_> = entries.iter().filter_map(parse_entry).collect();
@@ -72,7 +72,7 @@ fn load_in_chunks(
     let mut loader = SnapshotLoader::new(id.end, id.epoch);
     let has_trailing_bytes = for_each_batch(storage, path, chunk_size, |batch| {
         let batch = batch.map_err(|error| corrupt(reader.batch_error(error.into())))?;
-        if let Some(batch) = reader.batch(batch).map_err(corrupt)? {
+        if let Some(batch) = reader.read_batch(batch).map_err(corrupt)? {
             for record in batch_records(&batch)? {
                 loader.add(&record)?;
             }
@@ -87,7 +87,7 @@ fn load_in_chunks(
 }
 
 /// Reads the append time of a snapshot's newest record from its header only.
-pub(super) fn last_timestamp(
+pub(super) fn read_last_timestamp(
     storage: &FsStorage,
     directory: &Path,
     id: SnapshotId,
@@ -96,7 +96,7 @@ pub(super) fn last_timestamp(
     let mut reader = SnapshotReader::new(id);
     for_each_batch(storage, &directory.join(id.file_name()), HEADER_CHUNK_SIZE, |batch| {
         let batch = batch.map_err(|error| corrupt(reader.batch_error(error.into())))?;
-        reader.batch(batch).map_err(corrupt)?;
+        reader.read_batch(batch).map_err(corrupt)?;
         Ok(false)
     })?;
     reader.last_timestamp().ok_or_else(|| corrupt(SnapshotError::NoHeader))
@@ -178,7 +178,7 @@ pub(super) fn write(
     result?;
     let file = writer.finish()?;
     file.sync()?;
-    file.complete(storage, directory)
+    file.rename_to_final_name(storage, directory)
 }
 
 /// A snapshot being written, or received from another controller, under a temporary name. The temporary file is removed
@@ -215,21 +215,25 @@ impl PartialSnapshot {
     }
 
     /// Validates a received snapshot and renames it if it is complete; returns its control state.
-    pub(crate) fn accept(
+    pub(crate) fn validate_and_complete(
         self,
         storage: &FsStorage,
         directory: &Path,
     ) -> Result<ControlState, MetadataDiskError> {
         self.sync()?;
         let loaded = load_in_chunks(storage, &self.temp_path, self.id, CHUNK_SIZE)?;
-        self.complete(storage, directory).map(|()| loaded.control)
+        self.rename_to_final_name(storage, directory).map(|()| loaded.control)
     }
 
     fn sync(&self) -> Result<(), MetadataDiskError> {
         self.file.sync().map_err(|source| io_error(&self.temp_path, source))
     }
 
-    fn complete(self, storage: &FsStorage, directory: &Path) -> Result<(), MetadataDiskError> {
+    fn rename_to_final_name(
+        self,
+        storage: &FsStorage,
+        directory: &Path,
+    ) -> Result<(), MetadataDiskError> {
         let renamed = storage.rename(&self.temp_path, &directory.join(self.id.file_name()));
         renamed
             .and_then(|()| storage.sync_dir(directory))
@@ -253,7 +257,7 @@ pub(super) fn delete_partial(
     storage: &FsStorage,
     directory: &Path,
 ) -> Result<(), MetadataDiskError> {
-    let entries = entries(storage, directory)?;
+    let entries = list_directory(storage, directory)?;
     let is_partial = |entry: &&DirEntry| {
         let name = entry.name.strip_suffix(PARTIAL_SUFFIX);
         name.is_some_and(|name| SnapshotId::from_file_name(name).is_some())
@@ -355,7 +359,10 @@ mod tests {
             assert_eq!((loaded.image.end(), loaded.image.epoch()), (ID.end, ID.epoch));
             assert_eq!(loaded.last_timestamp, Timestamp(77));
         }
-        assert_eq!(last_timestamp(&FsStorage::default(), dir.path(), ID).unwrap(), Timestamp(77));
+        assert_eq!(
+            read_last_timestamp(&FsStorage::default(), dir.path(), ID).unwrap(),
+            Timestamp(77)
+        );
     }
 
     #[test]

@@ -58,21 +58,22 @@ impl MetadataSpace {
     }
 
     /// Runs an idempotent write, retrying with reserved space if the disk is full.
-    pub(super) fn attempt<T>(
+    pub(super) fn write_using_reserve<T>(
         &self,
         write: impl FnMut() -> Result<T, MetadataDiskError>,
     ) -> Result<T, MetadataDiskError> {
         self.reserve.retry(Priority::Metadata, write)
     }
 
-    /// Like [`MetadataSpace::attempt`], but also waits and retries until the shortage ends or the node stops.
-    pub(super) fn retry<T>(
+    /// Like [`MetadataSpace::write_using_reserve`], but also waits and retries until the shortage ends or the node
+    /// stops.
+    pub(super) fn retry_until_shortage_ends<T>(
         &self,
         mut write: impl FnMut() -> Result<T, MetadataDiskError>,
     ) -> Result<T, MetadataDiskError> {
         let dir = self.dir.display();
         loop {
-            let result = self.attempt(&mut write);
+            let result = self.write_using_reserve(&mut write);
             let shortage = result.as_ref().err().and_then(|error| Shortage::of(error));
             let mut state = self.state.lock();
             match (std::mem::replace(&mut state.stalled_by, shortage), shortage) {

@@ -84,16 +84,20 @@ impl SecurityImage {
     }
 
     /// Passes the snapshot records that `version` supports to `write`.
-    pub(super) fn write(&self, version: MetadataVersion, write: &mut impl FnMut(Record)) {
+    pub(super) fn write_snapshot_records(
+        &self,
+        version: MetadataVersion,
+        write: &mut impl FnMut(Record),
+    ) {
         for (id, acl) in &self.acls {
             write(Record::new(acl.to_record(*id)));
         }
-        if version.scram() {
+        if version.supports_scram() {
             for ((mechanism, user), credential) in &self.scram {
                 write(Record::new(credential.to_record(*mechanism, user)));
             }
         }
-        if version.delegation_tokens() {
+        if version.supports_delegation_tokens() {
             for (id, token) in &self.tokens {
                 write(Record::new(token.to_record(id)));
             }
@@ -176,7 +180,7 @@ mod tests {
         .into()
     }
 
-    fn version(feature_level: i16) -> MetadataRecord {
+    fn metadata_version_record(feature_level: i16) -> MetadataRecord {
         FeatureLevelRecord { name: "metadata.version".into(), feature_level }.into()
     }
 
@@ -193,7 +197,7 @@ mod tests {
     #[test]
     fn snapshot_records_are_sorted() {
         let sorted = [
-            version(30),
+            metadata_version_record(30),
             acl(1, 3),
             acl(2, 4),
             scram("ada", 1, 4096),
@@ -215,7 +219,8 @@ mod tests {
     #[test]
     fn older_versions_have_no_tokens_and_no_credentials() {
         for (level, count) in [(10, 2), (13, 3), (14, 4)] {
-            let all = [version(level), acl(1, 3), scram("ada", 1, 4096), token("a", 5)];
+            let all =
+                [metadata_version_record(level), acl(1, 3), scram("ada", 1, 4096), token("a", 5)];
             assert_eq!(image(&all).snapshot().len(), count, "level {level}");
         }
     }

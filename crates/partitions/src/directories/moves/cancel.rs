@@ -10,7 +10,7 @@ use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
     /// Cancels the move of a deleted replica.
-    pub(in crate::directories) fn delete_move(&self, partition: &Partition<S>) {
+    pub(in crate::directories) fn cancel_move_of_deleted(&self, partition: &Partition<S>) {
         let _changing = self.moves.change_lock.lock();
         if let Some(entry) = self.move_of(partition) {
             self.cancel_move(&entry, &mut entry.state.lock());
@@ -27,23 +27,23 @@ impl<S: Storage> LogDirectories<S> {
         let path = relocation.into_future().dir().to_owned();
         self.delete_log(entry.target, partition, path);
         self.unregister_move(entry);
-        self.withdraw_announcement(entry);
+        self.report_source_to_controller(entry);
     }
 
     /// Makes the current log's directory name durable. Returns false if that fails, because a power loss could then
     /// leave the future log as the only log.
     pub(super) fn make_log_name_durable(&self, partition: &Partition<S>) -> bool {
         let secured = partition.with_log(PartitionLog::restore_dir_name).unwrap_or(Ok(()));
-        let dir = self.dirs.get(partition.directory());
+        let dir = self.dirs.get(partition.dir_index());
         secured
             .inspect_err(|error| dir.iter().for_each(|dir| dir.handle.report_error(error)))
             .is_ok()
     }
 
-    fn withdraw_announcement(&self, entry: &Move<S>) {
-        let current_dir = self.dirs.get(entry.partition.directory()).and_then(|dir| dir.id);
+    fn report_source_to_controller(&self, entry: &Move<S>) {
+        let current_dir = self.dirs.get(entry.partition.dir_index()).and_then(|dir| dir.id);
         if let Some(id) = current_dir.filter(|_| entry.announced.load(Ordering::Acquire)) {
-            self.assign(assignment(&entry.partition, id));
+            self.queue_assignment(assignment(&entry.partition, id));
         }
     }
 
@@ -51,10 +51,10 @@ impl<S: Storage> LogDirectories<S> {
     pub(in crate::directories) fn abandon_moves(&self, dir_index: usize) {
         for entry in self.active_moves() {
             let mut state = entry.state.lock();
-            let affected = entry.target == dir_index || entry.partition.directory() == dir_index;
+            let affected = entry.target == dir_index || entry.partition.dir_index() == dir_index;
             if affected && state.relocation.is_some() {
                 self.abandon_move(&entry, &mut state);
-                self.withdraw_announcement(&entry);
+                self.report_source_to_controller(&entry);
             }
         }
     }

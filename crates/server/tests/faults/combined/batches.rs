@@ -37,13 +37,13 @@ pub(super) fn append_response(
     let mut aborting = BTreeSet::new();
     let from = read.range.end;
     for batch in Batches::new(bytes) {
-        let batch = batch.map_err(|error| corrupt(read, &error))?;
+        let batch = batch.map_err(|error| corruption_violation(read, &error))?;
         let header = batch.header();
         let has_begun = |first_offset| first_offset <= header.last_offset().to_wire();
         while let Some(aborted) = upcoming.pop_if(|it| has_begun(it.first_offset)) {
             aborting.insert(ProducerId::from_wire(aborted.producer_id));
         }
-        let decoded = decode(&batch).map_err(|error| corrupt(read, &error))?;
+        let decoded = decode(&batch).map_err(|error| corruption_violation(read, &error))?;
         let is_aborted =
             header.attributes.is_transactional() && aborting.contains(&header.producer_id);
         if decoded.is_abort_marker {
@@ -64,15 +64,18 @@ pub(super) fn append_segment(
     let mut batches = Batches::new(segment);
     let mut all = Vec::new();
     for batch in &mut batches {
-        let batch = batch.map_err(|error| corrupt(read, &error))?;
-        let decoded = decode(&batch).map_err(|error| corrupt(read, &error))?;
+        let batch = batch.map_err(|error| corruption_violation(read, &error))?;
+        let decoded = decode(&batch).map_err(|error| corruption_violation(read, &error))?;
         read.records.extend(decoded.records);
         read.range.end = batch.header().next_offset();
         all.push(batch);
     }
     match batches.rest().len() {
         0 => Ok(all),
-        rest => Err(corrupt(read, &format!("a segment ends with {rest} bytes of a partial batch"))),
+        rest => Err(corruption_violation(
+            read,
+            &format!("a segment ends with {rest} bytes of a partial batch"),
+        )),
     }
 }
 
@@ -103,7 +106,7 @@ fn decode(batch: &Batch) -> Result<DecodedBatch, BatchError> {
     Ok(decoded)
 }
 
-fn corrupt(read: &PartitionRead, error: &dyn std::fmt::Display) -> Violation {
+fn corruption_violation(read: &PartitionRead, error: &dyn std::fmt::Display) -> Violation {
     let PartitionRead { partition, source, range, .. } = read;
     ViolationKind::CorruptBatch
         .with_detail(format!("{partition} ({source}) after offset {}: {error}", range.end))

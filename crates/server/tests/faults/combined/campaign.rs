@@ -74,7 +74,7 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
     let mut run = Run::launch(plan, &crate::binary_under_test())
         .with_context(|| format!("launching: {}", options.repeat_command(seed)))?;
     let outcome = run.execute();
-    interrupt::check()?;
+    interrupt::ensure_not_interrupted()?;
     let checker = run.context.checker();
     let mut result = json!({
         "seed": seed,

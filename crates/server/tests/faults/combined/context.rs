@@ -14,7 +14,7 @@ use super::broker_client::Assignment;
 use super::checker::Checker;
 use super::nodes::Nodes;
 use super::plan::Plan;
-use super::schedule::Load;
+use super::schedule::LoadPattern;
 use super::violation::Violation;
 
 /// Request timeout; a paused broker never responds.
@@ -34,7 +34,7 @@ pub(super) struct Context {
     payload_pool: Bytes,
     initial_topic_ids: OnceLock<BTreeMap<&'static str, TopicId>>,
     checker: Mutex<Checker>,
-    load: Mutex<Load>,
+    load: Mutex<LoadPattern>,
     first_violation: OnceLock<Violation>,
     counters: Mutex<BTreeMap<&'static str, u64>>,
     timeline: Mutex<String>,
@@ -55,7 +55,7 @@ impl Context {
             payload_pool: Random::new(plan.seed).bytes(PAYLOAD_POOL_BYTES).into(),
             initial_topic_ids: OnceLock::new(),
             checker: Mutex::new(checker),
-            load: Mutex::new(Load::Wide),
+            load: Mutex::new(LoadPattern::Wide),
             first_violation: OnceLock::new(),
             counters: Mutex::default(),
             timeline: Mutex::default(),
@@ -67,7 +67,7 @@ impl Context {
     }
 
     /// Returns the value of a successful check. Otherwise stores the violation, if it is the first, which ends the run.
-    pub(super) fn report<T>(&self, checked: Result<T, Violation>) -> Option<T> {
+    pub(super) fn ok_or_record_violation<T>(&self, checked: Result<T, Violation>) -> Option<T> {
         checked.map_err(|violation| self.first_violation.set(violation)).ok()
     }
 
@@ -86,16 +86,16 @@ impl Context {
         self.initial_topic_ids.get().expect("topics are created before clients start")[topic]
     }
 
-    pub(super) fn load(&self) -> Load {
+    pub(super) fn current_load(&self) -> LoadPattern {
         *lock(&self.load)
     }
 
-    pub(super) fn set_load(&self, load: Load) {
+    pub(super) fn set_load(&self, load: LoadPattern) {
         *lock(&self.load) = load;
     }
 
     /// Increments a counter; the counters show what the run has exercised.
-    pub(super) fn count(&self, name: &'static str, amount: usize) {
+    pub(super) fn add_to_counter(&self, name: &'static str, amount: usize) {
         *lock(&self.counters).entry(name).or_default() += amount as u64;
     }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Ballast, PowerCutDisk, PowerCutFileSystem, SmallDisk, TempDir};
+use ottla_testkit::{DiskFiller, PowerCutDisk, PowerCutFileSystem, SmallDisk, TempDir};
 
 use super::feature::{Feature, Features};
 
@@ -72,7 +72,7 @@ impl MountSupport {
 #[derive(Debug)]
 pub(super) struct Disk {
     // Fields are dropped in this order: the ballast must be removed while the file system is still mounted.
-    ballast: Option<Ballast>,
+    ballast: Option<DiskFiller>,
     image: Option<PowerCutDisk>,
     _tmpfs: Option<SmallDisk>,
     root: PathBuf,
@@ -109,8 +109,8 @@ impl Disk {
 
     /// Fills the disk until only `free_bytes` remain.
     pub(super) fn fill(&mut self, free_bytes: u64) -> Result<()> {
-        let ballast = self.ballast.take().map_or_else(|| Ballast::create(&self.root), Ok)?;
-        self.ballast.insert(ballast).fill(free_bytes)
+        let ballast = self.ballast.take().map_or_else(|| DiskFiller::create(&self.root), Ok)?;
+        self.ballast.insert(ballast).fill_until_free(free_bytes)
     }
 
     pub(super) fn is_filled(&self) -> bool {
@@ -125,7 +125,7 @@ impl Disk {
     pub(super) fn cut_power(&self) -> Result<()> {
         let image = self.image.as_ref().context("only an image-backed disk supports power cuts")?;
         image.cut_power()?;
-        image.restore()
+        image.restore_power()
     }
 
     /// Makes the test's own changes to the disk durable, so that a later power cut does not undo them.

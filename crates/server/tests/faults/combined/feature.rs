@@ -87,7 +87,7 @@ impl Feature {
     }
 
     /// Whether this feature fills a disk with a topic, and then frees space through Kafka's APIs.
-    pub(super) fn is_reclaim(self) -> bool {
+    pub(super) fn reclaims_disk_space(self) -> bool {
         matches!(
             self,
             Self::FreeByRetention | Self::FreeByDeleteRecords | Self::FreeByTopicDeletion
@@ -95,7 +95,7 @@ impl Feature {
     }
 
     pub(super) fn fills_a_disk(self) -> bool {
-        self.is_reclaim() || matches!(self, Self::FullDisk | Self::NearlyFullDisk)
+        self.reclaims_disk_space() || matches!(self, Self::FullDisk | Self::NearlyFullDisk)
     }
 
     pub(super) fn destroys_replicas(self) -> bool {
@@ -103,7 +103,7 @@ impl Feature {
     }
 
     /// Whether this feature is possible, and loses no data, in a cluster of this size.
-    pub(super) fn fits(self, brokers: u32, controllers: u32) -> bool {
+    pub(super) fn fits_cluster_size(self, brokers: u32, controllers: u32) -> bool {
         match self {
             Self::NetworkPartition => 1 < brokers + controllers,
             Self::Reassignments | Self::LostPartition | Self::LostLogDirectory => 1 < brokers,

@@ -13,7 +13,7 @@ use ottla_types::NodeId;
 use super::context::Context;
 use super::disk::Disk;
 use super::nodes::Nodes;
-use super::schedule::{Condition, Fault, Shutdown};
+use super::schedule::{Fault, FaultEffect, Shutdown};
 use super::tampering;
 
 /// A node that is still shutting down after this time is killed; without a quorum, a controlled shutdown is slow.
@@ -83,22 +83,22 @@ impl Injector {
         Ok(())
     }
 
-    pub(super) fn heal(&mut self, condition: Condition, nodes: &mut Nodes) -> Result<()> {
+    pub(super) fn heal(&mut self, condition: FaultEffect, nodes: &mut Nodes) -> Result<()> {
         match condition {
-            Condition::Down(node) => nodes.processes.start(node)?,
-            Condition::Paused(node) => {
+            FaultEffect::Down(node) => nodes.processes.start(node)?,
+            FaultEffect::Paused(node) => {
                 drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
             }
-            Condition::Partitioned(node) => {
+            FaultEffect::Partitioned(node) => {
                 self.partitioned.remove(&node);
                 self.update_links(nodes);
             }
-            Condition::SlowDisk(node) => set_sync_delay(nodes, node, Duration::ZERO),
-            Condition::FullDisk(node, disk) => {
+            FaultEffect::SlowDisk(node) => set_sync_delay(nodes, node, Duration::ZERO),
+            FaultEffect::FullDisk(node, disk) => {
                 self.refilled.retain(|it| *it != (node, disk));
                 nodes.disk_mut(node, disk).remove_ballast();
             }
-            Condition::OutOfDescriptors(node) => {
+            FaultEffect::OutOfDescriptors(node) => {
                 self.limited.remove(&node).map_or(Ok(()), |(limit, _flood)| limit.restore())?;
             }
         }

@@ -22,7 +22,7 @@ pub(super) fn install() -> Result<Runtime> {
     Ok(runtime)
 }
 
-pub(super) fn check() -> Result<()> {
+pub(super) fn ensure_not_interrupted() -> Result<()> {
     ensure!(!INTERRUPTED.load(Ordering::Relaxed), "interrupted");
     Ok(())
 }

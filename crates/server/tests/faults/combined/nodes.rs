@@ -139,7 +139,9 @@ impl Nodes {
 
     pub(super) fn check_no_panic(&self) -> Result<(), Violation> {
         for node in self.ids() {
-            if let Some(line) = self.log(node).lines().find(|line| line.contains("panicked")) {
+            if let Some(line) =
+                self.read_node_log(node).lines().find(|line| line.contains("panicked"))
+            {
                 return Err(ViolationKind::NodeExit.with_detail(format!("node {node}: {line}")));
             }
         }
@@ -147,12 +149,12 @@ impl Nodes {
     }
 
     pub(super) fn first_errors(&self, node: NodeId, count: usize) -> Vec<String> {
-        let log = self.log(node);
+        let log = self.read_node_log(node);
         log.lines().filter(|line| line.contains("ERROR")).take(count).map(str::to_owned).collect()
     }
 
     pub(super) fn exit_violation(&self, node: NodeId, problem: &str) -> Violation {
-        let log = self.log(node);
+        let log = self.read_node_log(node);
         let error = log.lines().rfind(|line| line.contains("ERROR") || line.starts_with("error"));
         let error = error.unwrap_or("none");
         ViolationKind::NodeExit.with_detail(format!("node {node} {problem}; last error: {error}"))
@@ -194,7 +196,7 @@ impl Nodes {
         running.map(|node| Ok(self.processes.signal(node, signal).map(|()| node)?)).collect()
     }
 
-    fn log(&self, node: NodeId) -> String {
+    fn read_node_log(&self, node: NodeId) -> String {
         let bytes = std::fs::read(self.processes.log_file(node)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }

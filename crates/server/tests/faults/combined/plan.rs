@@ -71,7 +71,7 @@ impl Plan {
     pub(super) fn draw(seed: u64, options: &Options, support: MountSupport) -> Result<Self> {
         let random = &mut Random::new(seed);
         let fits = |shape: &(u32, u32)| {
-            options.only.iter().flatten().all(|feature| feature.fits(shape.0, shape.1))
+            options.only.iter().flatten().all(|feature| feature.fits_cluster_size(shape.0, shape.1))
         };
         let shapes = Vec::from_iter(SHAPES.into_iter().filter(fits));
         let shape = options.shape.unwrap_or(*random.choose(&shapes));
@@ -81,7 +81,7 @@ impl Plan {
             .partition(|feature| support.allows(*feature));
         let mut plan = Self {
             seed,
-            file_system: support.choose(&features, random.bits()),
+            file_system: support.choose(&features, random.next_u64()),
             features,
             skipped,
             brokers: shape.0,
@@ -171,14 +171,15 @@ impl Plan {
 /// Draws half of the operations and a quarter of the faults on average: a fault that is always present would mask
 /// others.
 fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> Features {
-    let is_allowed = |it: &Feature| !options.without.contains(it) && it.fits(shape.0, shape.1);
+    let is_allowed =
+        |it: &Feature| !options.without.contains(it) && it.fits_cluster_size(shape.0, shape.1);
     if let Some(only) = &options.only {
         return only.iter().copied().filter(is_allowed).collect();
     }
     let one_in = |feature: Feature| match feature {
         Feature::Kill => 2,
         Feature::LargeRecords => 4,
-        _ if feature.is_reclaim() => 8,
+        _ if feature.reclaims_disk_space() => 8,
         _ if feature.is_fault() => 4,
         _ => 2,
     };
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn only_and_without_restrict_the_draw() {
+    fn only_and_without_options_restrict_the_drawn_features() {
         let only = feature::parse("compaction,lost-partition").unwrap();
         let options = Options { only: Some(only.clone()), ..Options::default() };
         assert!(plans(&options, MountSupport::ALL).iter().all(|plan| plan.features == only));

@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, PartitionIndex};
 use super::broker_client::{BrokerClient, assignments};
 use super::checker::PartitionId;
 use super::context::{Context, now};
-use super::schedule::{Reclaim, Remedy};
+use super::schedule::{FullDiskRemedy, FullDiskScenario};
 use super::workload::admin::{create_unless_exists, set_configs};
 use super::workload::writer::ACKS_ALL;
 
@@ -31,7 +31,7 @@ const CONFIG_CHANGES: u32 = 32;
 /// The topic that fills a disk. `partitions` lists only its partitions on that disk.
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
-    reclaim: Reclaim,
+    reclaim: FullDiskScenario,
     /// The disk to fill: the metadata log's disk if it has any of the partitions, else the disk that has the most.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
@@ -39,7 +39,7 @@ pub(super) struct BulkTopic {
 
 impl BulkTopic {
     /// Creates the topic if needed. Fails, for the caller to retry, until the broker has all its partition directories.
-    pub(super) async fn create(context: &Context, reclaim: Reclaim) -> Result<Self> {
+    pub(super) async fn create(context: &Context, reclaim: FullDiskScenario) -> Result<Self> {
         let others = context.plan.broker_ids().into_iter().filter(|it| *it != reclaim.broker);
         let followers = others.take(usize::from(reclaim.is_replicated));
         let replicas = Vec::from_iter(std::iter::once(reclaim.broker).chain(followers));
@@ -95,10 +95,10 @@ impl BulkTopic {
     pub(super) async fn apply_remedy(&self, context: &Context) -> Result<()> {
         let set = async |config| set_configs(context, ResourceType::Topic, TOPIC, &[config]).await;
         match self.reclaim.remedy {
-            Remedy::RetentionTime => set(("retention.ms", "1")).await,
-            Remedy::RetentionSize => set(("retention.bytes", "0")).await,
-            Remedy::TopicDeletion => delete_topic(context).await,
-            Remedy::DeleteRecords => {
+            FullDiskRemedy::RetentionTime => set(("retention.ms", "1")).await,
+            FullDiskRemedy::RetentionSize => set(("retention.bytes", "0")).await,
+            FullDiskRemedy::TopicDeletion => delete_topic(context).await,
+            FullDiskRemedy::DeleteRecords => {
                 let everything = (0..self.reclaim.partitions).map(|it| (PartitionIndex(it), None));
                 let results = context.admin().delete_records(TOPIC, &everything.collect()).await?;
                 Ok(results.into_values().try_for_each(|result| result.map(drop))?)

@@ -77,7 +77,8 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
                 clients.iter_mut().find(|it| Some(it.node) == *leader).context("no leader")?;
             reads.push(consumer::read_to_end(context, client, *partition, isolation).await?);
         }
-        let compacted = context.report(context.checker().check_all_partitions(&reads));
+        let compacted =
+            context.ok_or_record_violation(context.checker().check_all_partitions(&reads));
         if isolation == Isolation::ReadUncommitted {
             context.set_counter("records_compacted", compacted.unwrap_or_default());
             let trimmed = reads.iter().map(|read| usize::try_from(read.log_start.0).unwrap());

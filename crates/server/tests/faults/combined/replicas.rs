@@ -26,7 +26,10 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
     for Assignment { partition, replicas, .. } in assignments {
         let mut loaded = Vec::new();
         for broker in replicas {
-            let replica = load(*partition, &locate(*partition, &context.log_dirs[broker])?)?;
+            let replica = load(
+                *partition,
+                &find_partition_directory(*partition, &context.log_dirs[broker])?,
+            )?;
             context.checker().check_replica(&replica.read)?;
             loaded.push(replica);
         }
@@ -34,12 +37,15 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
         if context.plan.topic(partition.topic).is_some_and(|topic| !topic.is_compacted) {
             loaded.windows(2).try_for_each(|pair| compare(&pair[0], &pair[1]))?;
         }
-        context.count("replicas_checked", loaded.len());
+        context.add_to_counter("replicas_checked", loaded.len());
     }
     Ok(())
 }
 
-fn locate(partition: PartitionId, log_dirs: &[PathBuf]) -> Result<PathBuf, Violation> {
+fn find_partition_directory(
+    partition: PartitionId,
+    log_dirs: &[PathBuf],
+) -> Result<PathBuf, Violation> {
     let name = format!("{}-{}", partition.topic, partition.index);
     let mut found =
         Vec::from_iter(log_dirs.iter().map(|it| it.join(&name)).filter(|it| it.is_dir()));
@@ -137,10 +143,10 @@ mod tests {
     fn detects_missing_and_duplicate_partition_directory() {
         let dir = TempDir::new("replica").unwrap();
         let log_dirs = ["one", "two"].map(|name| dir.path().join(name));
-        assert!(locate(PARTITION, &log_dirs).is_err());
+        assert!(find_partition_directory(PARTITION, &log_dirs).is_err());
         std::fs::create_dir_all(log_dirs[0].join("orders-0")).unwrap();
-        assert!(locate(PARTITION, &log_dirs).is_ok());
+        assert!(find_partition_directory(PARTITION, &log_dirs).is_ok());
         std::fs::create_dir_all(log_dirs[1].join("orders-0")).unwrap();
-        assert!(locate(PARTITION, &log_dirs).is_err());
+        assert!(find_partition_directory(PARTITION, &log_dirs).is_err());
     }
 }

@@ -19,7 +19,7 @@ use super::injector::Injector;
 use super::nodes::Nodes;
 use super::plan::Plan;
 use super::reclaim::{self, BulkTopic};
-use super::schedule::{Action, Fault, Load, Phase, Reclaim, Shutdown, Step};
+use super::schedule::{Action, Fault, FullDiskScenario, LoadPattern, Phase, Shutdown, Step};
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, share, writer};
 use super::{interrupt, recovery, replicas};
@@ -51,7 +51,7 @@ impl Run {
         let nodes = Nodes::launch(plan, binary)?;
         let context = Arc::new(Context::new(plan, &nodes));
         let mut random = Random::new(!plan.seed);
-        let injector = Injector::new(Random::new(random.bits()));
+        let injector = Injector::new(Random::new(random.next_u64()));
         Ok(Self { runtime, injector, nodes, context, random })
     }
 
@@ -86,7 +86,7 @@ impl Run {
         }
         phase.steps.iter().try_for_each(|step| self.run_step(step))?;
         self.stop_clients(clients)?;
-        self.context.set_load(Load::Idle);
+        self.context.set_load(LoadPattern::Idle);
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.reclaim_space(phase, reclaim, bulk)?;
         }
@@ -94,19 +94,19 @@ impl Run {
     }
 
     fn run_step(&mut self, step: &Step) -> Result<()> {
-        self.watch()?;
+        self.check_violations_and_refill_disks()?;
         self.context.log(step.to_string());
         self.context.set_load(step.load);
         match &step.action {
             Action::Inject(fault) => {
                 self.count_journals();
                 self.injector.inject(fault, &mut self.nodes, &self.context)?;
-                self.context.count("faults", 1);
+                self.context.add_to_counter("faults", 1);
             }
             Action::Heal(condition) => self.injector.heal(*condition, &mut self.nodes)?,
             Action::Wait => {}
         }
-        if step.awaits_progress && step.load != Load::Idle {
+        if step.awaits_progress && step.load != LoadPattern::Idle {
             self.await_progress()?;
         }
         self.watch_until(step.delay, |_| false).map(drop)
@@ -114,7 +114,7 @@ impl Run {
 
     /// Checks that the cluster becomes healthy and has all records, without restarting any node.
     fn recover(&mut self) -> Result<Vec<Assignment>> {
-        let (context, mut random) = (self.context.clone(), Random::new(self.random.bits()));
+        let (context, mut random) = (self.context.clone(), Random::new(self.random.next_u64()));
         let started = Instant::now();
         for node in self.nodes.ids() {
             if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
@@ -152,7 +152,7 @@ impl Run {
         self.stop_clients(members)
     }
 
-    fn write_bulk_topic(&mut self, reclaim: Reclaim) -> Result<BulkTopic> {
+    fn write_bulk_topic(&mut self, reclaim: FullDiskScenario) -> Result<BulkTopic> {
         let context = self.context.clone();
         let bulk = self.retry("creating the bulk topic", async || {
             BulkTopic::create(&context, reclaim).await
@@ -164,18 +164,23 @@ impl Run {
     }
 
     /// Fills the disk: a ballast file takes most of the free space, and writes to the bulk topic take the rest.
-    fn fill_disk(&mut self, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
+    fn fill_disk(&mut self, reclaim: FullDiskScenario, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
         context.log(format!("{reclaim:?}: filling disk {}", bulk.disk));
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(reclaim::HEADROOM_BYTES as u64)?;
         let rejected = self.block_on(bulk.write(&context, &mut 0, 16 * reclaim::HEADROOM_BYTES))?;
         context.log(format!("result of filling the bulk topic: {rejected:?}"));
-        context.count("faults", 1);
+        context.add_to_counter("faults", 1);
         Ok(())
     }
 
     /// Checks that the remedy frees space and that the cluster recovers, both before the ballast file is removed.
-    fn reclaim_space(&mut self, phase: &Phase, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
+    fn reclaim_space(
+        &mut self,
+        phase: &Phase,
+        reclaim: FullDiskScenario,
+        bulk: &BulkTopic,
+    ) -> Result<()> {
         let context = self.context.clone();
         // Take any space that became free during the steps, so that the remedy has to work on a completely full disk.
         self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
@@ -209,7 +214,7 @@ impl Run {
 
     /// Shuts down all nodes: brokers first, because their controlled shutdown needs the dedicated controllers.
     fn shut_down(&mut self) -> Result<()> {
-        self.watch()?;
+        self.check_violations_and_refill_disks()?;
         self.context.log("final shutdown");
         for group in [self.context.plan.broker_ids(), self.nodes.ids()] {
             let running = group.into_iter().filter(|it| self.nodes.processes.pid(*it).is_some());
@@ -240,7 +245,7 @@ impl Run {
     fn count_journals(&self) {
         let log_dirs = self.context.log_dirs.values().flatten();
         let journals = log_dirs.filter(|log_dir| log_dir.join("ottla-journal").is_dir());
-        self.context.count("journals_at_faults", journals.count());
+        self.context.add_to_counter("journals_at_faults", journals.count());
     }
 
     fn await_progress(&mut self) -> Result<()> {
@@ -273,7 +278,7 @@ impl Run {
         loop {
             let slice = async { tokio::time::timeout(WATCH_INTERVAL, &mut future).await };
             let output = self.runtime.block_on(slice);
-            self.watch()?;
+            self.check_violations_and_refill_disks()?;
             if let Ok(output) = output {
                 return Ok(output);
             }
@@ -286,15 +291,16 @@ impl Run {
         timeout: Duration,
         condition: impl Fn(&Self) -> bool,
     ) -> Result<bool> {
-        let outcome = wait_for("a condition", timeout, || match self.watch() {
-            Ok(()) => condition(self).then_some(Ok(true)),
-            Err(error) => Some(Err(error)),
-        });
+        let outcome =
+            wait_for("a condition", timeout, || match self.check_violations_and_refill_disks() {
+                Ok(()) => condition(self).then_some(Ok(true)),
+                Err(error) => Some(Err(error)),
+            });
         outcome.unwrap_or(Ok(false))
     }
 
-    fn watch(&mut self) -> Result<()> {
-        interrupt::check()?;
+    fn check_violations_and_refill_disks(&mut self) -> Result<()> {
+        interrupt::ensure_not_interrupted()?;
         self.context.violation().map_or(Ok(()), Err)?;
         self.nodes.check_running()?;
         self.injector.refill_disks(&mut self.nodes).context("refilling a disk")

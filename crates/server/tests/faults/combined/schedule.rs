@@ -18,30 +18,30 @@ const MAX_ACTIVE: usize = 3;
 
 /// Each phase picks one of these lists, starts with its first load, and switches at random. The load varies because
 /// constant concurrent writes would mask bugs that show only after such writes stop.
-const LOAD_MIXES: [&[Load]; 3] = [
-    &[Load::Burst, Load::Burst, Load::Wide],
-    &[Load::Wide, Load::Burst, Load::Serial, Load::Idle],
-    &[Load::Serial, Load::Serial, Load::Wide],
+const LOAD_MIXES: [&[LoadPattern]; 3] = [
+    &[LoadPattern::Burst, LoadPattern::Burst, LoadPattern::Wide],
+    &[LoadPattern::Wide, LoadPattern::Burst, LoadPattern::Serial, LoadPattern::Idle],
+    &[LoadPattern::Serial, LoadPattern::Serial, LoadPattern::Wide],
 ];
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Phase {
     /// If set, a disk is full during all steps, and its space is reclaimed afterwards.
-    pub(super) reclaim: Option<Reclaim>,
+    pub(super) reclaim: Option<FullDiskScenario>,
     pub(super) steps: Vec<Step>,
 }
 
 /// A full-disk scenario: a topic fills one of `broker`'s disks, and after the steps `remedy` must free the space.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Reclaim {
+pub(super) struct FullDiskScenario {
     pub(super) broker: NodeId,
     pub(super) partitions: u32,
     pub(super) is_replicated: bool,
-    pub(super) remedy: Remedy,
+    pub(super) remedy: FullDiskRemedy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Remedy {
+pub(super) enum FullDiskRemedy {
     RetentionTime,
     RetentionSize,
     DeleteRecords,
@@ -52,7 +52,7 @@ pub(super) enum Remedy {
 pub(super) struct Step {
     pub(super) action: Action,
     /// The load from just before the action until the next step.
-    pub(super) load: Load,
+    pub(super) load: LoadPattern,
     /// Whether to wait, for a bounded time, until a write is acknowledged after the action.
     pub(super) awaits_progress: bool,
     /// Time until the next step.
@@ -62,13 +62,13 @@ pub(super) struct Step {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Action {
     Inject(Fault),
-    Heal(Condition),
+    Heal(FaultEffect),
     Wait,
 }
 
 /// The producers' write pattern. Group commit, segment rolls and the cleaner behave differently under each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Load {
+pub(super) enum LoadPattern {
     /// Concurrent requests with many partitions each.
     Wide,
     /// As `Wide`, at ten times the rate.
@@ -130,7 +130,7 @@ pub(super) enum Tampering {
 
 /// The effect of a fault on one node, until it is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum FaultEffect {
     Down(NodeId),
     Paused(NodeId),
     Partitioned(NodeId),
@@ -139,7 +139,7 @@ pub(super) enum Condition {
     OutOfDescriptors(NodeId),
 }
 
-impl Load {
+impl LoadPattern {
     pub(super) fn is_concurrent(self) -> bool {
         !matches!(self, Self::Serial | Self::Idle)
     }
@@ -152,17 +152,17 @@ impl Tampering {
 }
 
 impl Fault {
-    fn conditions(&self) -> Vec<Condition> {
+    fn conditions(&self) -> Vec<FaultEffect> {
         vec![match *self {
             Self::Outage { ref nodes, .. } => {
-                return nodes.iter().copied().map(Condition::Down).collect();
+                return nodes.iter().copied().map(FaultEffect::Down).collect();
             }
-            Self::Pause(node) => Condition::Paused(node),
-            Self::NetworkPartition { node, .. } => Condition::Partitioned(node),
-            Self::SlowDisk { node, .. } => Condition::SlowDisk(node),
-            Self::FullDisk { node, disk, .. } => Condition::FullDisk(node, disk),
+            Self::Pause(node) => FaultEffect::Paused(node),
+            Self::NetworkPartition { node, .. } => FaultEffect::Partitioned(node),
+            Self::SlowDisk { node, .. } => FaultEffect::SlowDisk(node),
+            Self::FullDisk { node, disk, .. } => FaultEffect::FullDisk(node, disk),
             Self::DescriptorLimit { node, .. } | Self::ConnectionFlood(node) => {
-                Condition::OutOfDescriptors(node)
+                FaultEffect::OutOfDescriptors(node)
             }
         }]
     }
@@ -190,7 +190,7 @@ impl fmt::Display for Step {
 
 pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
     let (reclaims, mut faults): (Vec<Feature>, Vec<Feature>) =
-        plan.features.iter().filter(|it| it.is_fault()).partition(|it| it.is_reclaim());
+        plan.features.iter().filter(|it| it.is_fault()).partition(|it| it.reclaims_disk_space());
     let reclaim = (!reclaims.is_empty() && (faults.is_empty() || random.once_in(2)))
         .then(|| draw_reclaim(plan, &reclaims, random));
     let mut loads = random.choose(&LOAD_MIXES).to_vec();
@@ -198,7 +198,7 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
         // Exclude faults that free disk space when healed, or whose re-replication needs more than the remedy frees.
         faults.retain(|feature| !feature.fills_a_disk() && !feature.destroys_replicas());
     } else if plan.has(Feature::LargeRecords) && !random.once_in(3) {
-        loads = vec![Load::Heavy, Load::Heavy, Load::Heavy, Load::Wide];
+        loads = vec![LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Wide];
     }
     let victim = *random.choose(&plan.broker_ids());
     let focus = reclaim.map_or(victim, |reclaim| reclaim.broker);
@@ -214,13 +214,15 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
     Phase { reclaim, steps: generator.steps }
 }
 
-fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> Reclaim {
+fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> FullDiskScenario {
     let remedy = match random.choose(features) {
-        Feature::FreeByRetention => *random.choose(&[Remedy::RetentionTime, Remedy::RetentionSize]),
-        Feature::FreeByDeleteRecords => Remedy::DeleteRecords,
-        _ => Remedy::TopicDeletion,
+        Feature::FreeByRetention => {
+            *random.choose(&[FullDiskRemedy::RetentionTime, FullDiskRemedy::RetentionSize])
+        }
+        Feature::FreeByDeleteRecords => FullDiskRemedy::DeleteRecords,
+        _ => FullDiskRemedy::TopicDeletion,
     };
-    Reclaim {
+    FullDiskScenario {
         broker: *random.choose(&plan.broker_ids()),
         partitions: *random.choose(&[4, 32, 160]),
         is_replicated: random.once_in(2) && 1 < plan.brokers,
@@ -235,15 +237,15 @@ struct PhaseGenerator<'a> {
     victim: NodeId,
     /// The node that the previous fault targeted; the next fault often targets it too.
     focus: NodeId,
-    loads: Vec<Load>,
-    load: Load,
-    active: Vec<Condition>,
+    loads: Vec<LoadPattern>,
+    load: LoadPattern,
+    active: Vec<FaultEffect>,
     steps: Vec<Step>,
 }
 
 impl PhaseGenerator<'_> {
     fn next_step(&mut self, faults: &[Feature]) {
-        let is_down = |condition: &Condition| matches!(condition, Condition::Down(_));
+        let is_down = |condition: &FaultEffect| matches!(condition, FaultEffect::Down(_));
         if self.active.iter().any(is_down) && !self.random.once_in(3) {
             // Most outages are short, because little happens while nodes are down.
             while self.active.iter().any(is_down) {
@@ -265,7 +267,7 @@ impl PhaseGenerator<'_> {
         }
     }
 
-    fn heal(&mut self, is_eligible: impl Fn(&Condition) -> bool) {
+    fn heal(&mut self, is_eligible: impl Fn(&FaultEffect) -> bool) {
         self.random.shuffle(&mut self.active);
         let index = self.active.iter().position(is_eligible).expect("an eligible condition");
         let condition = self.active.swap_remove(index);
@@ -273,12 +275,12 @@ impl PhaseGenerator<'_> {
     }
 
     fn push(&mut self, action: Action) {
-        let down = self.active.iter().filter(|it| matches!(it, Condition::Down(_))).count();
+        let down = self.active.iter().filter(|it| matches!(it, FaultEffect::Down(_))).count();
         let longest_ms = match action {
             _ if down == self.plan.node_ids().len() => 100,
             _ => *self.random.choose(&[300, 1500, 3500]),
         };
-        let is_restart = matches!(action, Action::Heal(Condition::Down(_)));
+        let is_restart = matches!(action, Action::Heal(FaultEffect::Down(_)));
         if !self.steps.is_empty() && self.random.once_in(2) {
             self.load = *self.random.choose(&self.loads);
         }

@@ -35,7 +35,7 @@ pub(super) fn apply(
             let disks = nodes.disks(broker).iter().filter(|disk| !disk.is_filled());
             let mut chosen = choose_partitions(disks, random)?;
             chosen.retain(|path| !path.is_symlink());
-            let target = nodes.directory(broker).join(format!("elsewhere-{:x}", random.bits()));
+            let target = nodes.directory(broker).join(format!("elsewhere-{:x}", random.next_u64()));
             chosen.iter().try_for_each(|path| replace_with_symlink(path, &target))?;
             chosen
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_group::{GroupId, Response};
-use ottla_share::{Ack, Mode};
+use ottla_share::{Ack, AcquireMode};
 use ottla_testkit::Random;
 use ottla_types::{MonoTime, Offset};
 
@@ -29,14 +29,14 @@ const POISON_INTERVAL: u64 = 41;
 
 /// How long a consumer's group is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lifetime {
+pub(crate) enum GroupLifetime {
     /// For the whole run.
     Permanent,
     /// For `TEMPORARY_GROUP_SECONDS`, so that new share-partitions keep being initialized during faults.
     Temporary,
 }
 
-impl Lifetime {
+impl GroupLifetime {
     pub(crate) fn group_at(self, now: MonoTime) -> GroupId {
         let generation = now.since(MonoTime::ZERO).as_secs() / TEMPORARY_GROUP_SECONDS;
         match self {
@@ -50,7 +50,7 @@ impl Lifetime {
 #[derive(Debug)]
 pub(crate) struct ShareConsumer {
     address: usize,
-    lifetime: Lifetime,
+    lifetime: GroupLifetime,
     pub(in crate::cluster) coordinator: CoordinatorConnection,
     membership: Membership,
     /// The share sessions, keyed by broker index.
@@ -71,7 +71,7 @@ struct ClientSession {
 }
 
 impl ShareConsumer {
-    pub(crate) fn new(address: usize, lifetime: Lifetime) -> Self {
+    pub(crate) fn new(address: usize, lifetime: GroupLifetime) -> Self {
         let group = lifetime.group_at(MonoTime::ZERO);
         Self {
             address,
@@ -86,8 +86,8 @@ impl ShareConsumer {
     /// Runs one step; returns the delay until the next one, in milliseconds.
     pub(crate) fn step(&mut self, cx: &mut ClientContext<'_>) -> u64 {
         let has_group_changed = self.lifetime.group_at(cx.now) != self.membership.group;
-        if has_group_changed || cx.fault_once_in(100) {
-            if cx.fault_once_in(2) {
+        if has_group_changed || cx.should_inject_fault(100) {
+            if cx.should_inject_fault(2) {
                 self.crash(cx);
             } else {
                 self.shut_down(cx);
@@ -109,7 +109,7 @@ impl ShareConsumer {
         for (broker, partitions) in by_leader {
             self.poll_session(broker, partitions, cx);
         }
-        if cx.fault_once_in(60) {
+        if cx.should_inject_fault(60) {
             3_000 + cx.random.below(17_000)
         } else {
             200 + cx.random.below(900)
@@ -179,8 +179,8 @@ impl ShareConsumer {
             session_epoch,
             acks,
             partitions,
-            mode: *cx.random.choose(&[Mode::BatchOptimized, Mode::RecordLimit]),
-            max_records: if cx.fault_once_in(3) { 5 } else { 100 },
+            mode: *cx.random.choose(&[AcquireMode::BatchOptimized, AcquireMode::RecordLimit]),
+            max_records: if cx.should_inject_fault(3) { 5 } else { 100 },
         };
         cx.out.send(self.address, broker, Message::Share(ShareMessage::Fetch(Box::new(request))));
     }
@@ -217,7 +217,7 @@ impl ClientSession {
 
     /// Chooses the acknowledgements to send now. Records that are renewed or still being processed are kept.
     fn process_records(&mut self, cx: &mut ClientContext<'_>) -> BTreeMap<Partition, Acks> {
-        let (mut all, is_slow) = (BTreeMap::<_, Acks>::new(), cx.fault_once_in(5));
+        let (mut all, is_slow) = (BTreeMap::<_, Acks>::new(), cx.should_inject_fault(5));
         self.records.retain(|(partition, offset)| {
             let ack = match cx.has_faults {
                 true => choose_ack(*offset, is_slow, cx.random),

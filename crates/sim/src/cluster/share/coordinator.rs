@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_share::{
-    PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored,
+    PersistedState, PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest,
 };
 use ottla_types::MonoTime;
 
@@ -37,7 +37,7 @@ impl SimCoordinator for ShareShard {
 
     fn observe_response(
         caller: &Caller<Self>,
-        result: &Result<Stored, ShareError>,
+        result: &Result<PersistedState, ShareError>,
         (_, time): (usize, MonoTime),
         out: &mut StepOutput,
     ) {

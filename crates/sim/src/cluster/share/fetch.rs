@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use ottla_share::{Group, Member, Mode, ShareKey};
+use ottla_share::{AcquireMode, Group, Member, ShareKey};
 use ottla_types::{ErrorCode, MonoTime, Offset};
 
 use super::leader::{Acks, Leader};
@@ -31,7 +31,7 @@ pub(crate) struct FetchRequest {
     pub(super) session_epoch: i32,
     pub(super) acks: BTreeMap<Partition, Acks>,
     pub(super) partitions: Vec<Partition>,
-    pub(super) mode: Mode,
+    pub(super) mode: AcquireMode,
     pub(super) max_records: u32,
 }
 
@@ -152,7 +152,7 @@ impl ShareBroker {
     pub(super) fn complete_delayed_responses(&mut self, cx: &mut Context<'_>) {
         let is_complete = |response: &mut DelayedResponse| {
             response.deadline <= cx.now.mono
-                || !self.leaders.values().any(|leader| leader.delays(response.id))
+                || !self.leaders.values().any(|leader| leader.is_delaying_response(response.id))
         };
         for response in self.delayed.extract_if(.., is_complete) {
             cx.out.send(cx.node_index, response.client, response.message);

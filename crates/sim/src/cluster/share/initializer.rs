@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_group::{
     GroupId, PartitionSet, Request, ShareRequest, ShareResponse, ShareStatePartitions,
 };
-use ottla_share::{ShareError, ShareKey, StateEpoch, StateRequest, Stored};
+use ottla_share::{PersistedState, ShareError, ShareKey, StateEpoch, StateRequest};
 use ottla_types::MonoTime;
 
 use super::Context;
@@ -66,7 +66,7 @@ impl Initializer {
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
-        result: &Result<Stored, ShareError>,
+        result: &Result<PersistedState, ShareError>,
         now: MonoTime,
     ) {
         self.calls.retain_mut(|call| {

@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use ottla_share::{
-    Ack, Acquired, Member, Mode, Revision, ShareError, ShareKey, SharePartition, StateEpoch,
-    StateRequest, Stored, Update,
+    Ack, AcquireMode, AcquiredRange, Member, PersistedState, Revision, ShareError, ShareKey,
+    SharePartition, StateEpoch, StateRequest, Update,
 };
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
@@ -27,24 +27,24 @@ pub(super) struct Leader {
     key: ShareKey,
     /// The leader epoch in which this leader was created.
     epoch: LeaderEpoch,
-    phase: Phase,
+    phase: LeaderPhase,
 }
 
-enum Phase {
+enum LeaderPhase {
     Reading(StateCall),
     /// The state has no start offset, and the partition's leader does not know its high watermark yet.
     ChoosingStart {
-        stored: Stored,
+        stored: PersistedState,
         retry_at: MonoTime,
     },
     WritingStart {
-        stored: Stored,
+        stored: PersistedState,
         call: StateCall,
     },
-    Active(Box<Active>),
+    Active(Box<ActiveLeaderState>),
 }
 
-struct Active {
+struct ActiveLeaderState {
     core: SharePartition,
     state_epoch: StateEpoch,
     write: Option<(Revision, StateCall)>,
@@ -58,7 +58,7 @@ struct Active {
 impl Leader {
     pub(super) fn new(key: ShareKey, epoch: LeaderEpoch, now: MonoTime) -> Self {
         let call = StateCall::new(key.clone(), StateRequest::Read(Some(epoch)), now);
-        Self { key, epoch, phase: Phase::Reading(call) }
+        Self { key, epoch, phase: LeaderPhase::Reading(call) }
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
@@ -68,24 +68,28 @@ impl Leader {
     /// Whether this leader may be dropped once its group has no session on this broker.
     pub(super) fn is_idle(&self) -> bool {
         match &self.phase {
-            Phase::Reading(call) | Phase::WritingStart { call, .. } => !call.is_in_flight(),
-            Phase::ChoosingStart { .. } => true,
-            Phase::Active(active) => active.core.is_idle(),
+            LeaderPhase::Reading(call) | LeaderPhase::WritingStart { call, .. } => {
+                !call.is_in_flight()
+            }
+            LeaderPhase::ChoosingStart { .. } => true,
+            LeaderPhase::Active(active) => active.core.is_idle(),
         }
     }
 
     /// Whether the delayed response with this id waits for a write.
-    pub(super) fn delays(&self, response: u64) -> bool {
-        let Phase::Active(active) = &self.phase else { return false };
+    pub(super) fn is_delaying_response(&self, response: u64) -> bool {
+        let LeaderPhase::Active(active) = &self.phase else { return false };
         active.unconfirmed.iter().any(|(_, id, _)| *id == response)
     }
 
     /// When [`Self::poll`] must be called next.
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         match &self.phase {
-            Phase::Reading(call) | Phase::WritingStart { call, .. } => Some(call.deadline()),
-            Phase::ChoosingStart { retry_at, .. } => Some(*retry_at),
-            Phase::Active(active) => {
+            LeaderPhase::Reading(call) | LeaderPhase::WritingStart { call, .. } => {
+                Some(call.deadline())
+            }
+            LeaderPhase::ChoosingStart { retry_at, .. } => Some(*retry_at),
+            LeaderPhase::Active(active) => {
                 let write = active.write.as_ref().map(|(_, call)| call.deadline());
                 let dead_letters = active.dead_letters.as_ref().map(|write| write.deadline);
                 write.or_else(|| active.core.poll_timeout()).into_iter().chain(dead_letters).min()
@@ -95,16 +99,18 @@ impl Leader {
 
     /// Expires locks, and sends the requests that are due.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) {
-        self.choose_start(cx);
+        self.choose_start_offset(cx);
         let (now, rules) = (cx.now.mono, cx.settings.share);
         let active = match &mut self.phase {
-            Phase::Reading(call) | Phase::WritingStart { call, .. } => return call.poll(cx),
-            Phase::ChoosingStart { .. } => return,
-            Phase::Active(active) => active,
+            LeaderPhase::Reading(call) | LeaderPhase::WritingStart { call, .. } => {
+                return call.poll(cx);
+            }
+            LeaderPhase::ChoosingStart { .. } => return,
+            LeaderPhase::Active(active) => active,
         };
         if active.write.is_none() {
             active.core.handle_timeout(now, &rules);
-            active.write = active.core.unsaved().map(|(revision, update)| {
+            active.write = active.core.unsaved_update().map(|(revision, update)| {
                 let request =
                     StateRequest::Write(Some(active.state_epoch), Some(self.epoch), update);
                 (revision, StateCall::new(self.key.clone(), request, now))
@@ -119,9 +125,9 @@ impl Leader {
     }
 
     /// Chooses the start offset according to `share.auto.offset.reset`, and stores it before the first delivery.
-    fn choose_start(&mut self, cx: &mut Context<'_>) {
+    fn choose_start_offset(&mut self, cx: &mut Context<'_>) {
         let (now, earliest) = (cx.now.mono, cx.settings.starts_at_earliest);
-        let Phase::ChoosingStart { stored, retry_at } = &mut self.phase else { return };
+        let LeaderPhase::ChoosingStart { stored, retry_at } = &mut self.phase else { return };
         if now < *retry_at {
             return;
         }
@@ -135,35 +141,37 @@ impl Leader {
         let update = Update { start, complete: Some(0), batches: Vec::new() };
         let request = StateRequest::Write(Some(stored.state_epoch), Some(self.epoch), update);
         let call = StateCall::new(self.key.clone(), request, now);
-        self.phase = Phase::WritingStart { stored: std::mem::take(stored), call };
+        self.phase = LeaderPhase::WritingStart { stored: std::mem::take(stored), call };
     }
 
     /// Handles a share coordinator response, unless it is for another leader. On error, the caller drops this leader.
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
-        result: &Result<Stored, ShareError>,
+        result: &Result<PersistedState, ShareError>,
         cx: &mut Context<'_>,
     ) -> Result<(), ShareError> {
         let now = cx.now.mono;
         let complete =
             |call: &mut StateCall| call.handle_response(request_id, result, now).transpose();
         let loaded = match &mut self.phase {
-            Phase::Reading(call) => complete(call)?,
-            Phase::ChoosingStart { .. } => None,
-            Phase::WritingStart { stored, call } => complete(call)?.map(|_| std::mem::take(stored)),
-            Phase::Active(active) => {
+            LeaderPhase::Reading(call) => complete(call)?,
+            LeaderPhase::ChoosingStart { .. } => None,
+            LeaderPhase::WritingStart { stored, call } => {
+                complete(call)?.map(|_| std::mem::take(stored))
+            }
+            LeaderPhase::Active(active) => {
                 if let Some((revision, call)) = &mut active.write
                     && complete(call)?.is_some()
                 {
-                    active.core.saved(*revision);
+                    active.core.mark_saved(*revision);
                     (active.saved, active.write) = (*revision, None);
                 }
                 None
             }
         };
         if let Some(stored) = loaded {
-            self.phase = Phase::after_load(stored, now);
+            self.phase = LeaderPhase::after_load(stored, now);
         }
         self.report_progress(cx);
         Ok(())
@@ -171,7 +179,7 @@ impl Leader {
 
     /// Archives the records of a successful dead-letter write, if this leader sent it.
     pub(super) fn complete_dead_letters(&mut self, request_id: u64, cx: &mut Context<'_>) {
-        let Phase::Active(active) = &mut self.phase else { return };
+        let LeaderPhase::Active(active) = &mut self.phase else { return };
         let Some(write) = active.dead_letters.take_if(|it| it.request_id == request_id) else {
             return;
         };
@@ -186,12 +194,13 @@ impl Leader {
     pub(super) fn acquire(
         &mut self,
         member: &Member,
-        mode: Mode,
+        mode: AcquireMode,
         max_records: u32,
         cx: &mut Context<'_>,
-    ) -> Vec<Acquired> {
+    ) -> Vec<AcquiredRange> {
         let (now, rules) = (cx.now.mono, cx.settings.share);
-        let (Phase::Active(active), Some(replica)) = (&mut self.phase, cx.led_replica(&self.key))
+        let (LeaderPhase::Active(active), Some(replica)) =
+            (&mut self.phase, cx.led_replica(&self.key))
         else {
             return Vec::new();
         };
@@ -205,7 +214,7 @@ impl Leader {
         });
         let acquired = read.unwrap_or_default();
         self.report_progress(cx);
-        for Acquired { offsets, deliveries: delivery_count } in acquired.iter().cloned() {
+        for AcquiredRange { offsets, deliveries: delivery_count } in acquired.iter().cloned() {
             self.emit(
                 LeaderEvent::Acquired { member: member.clone(), offsets, delivery_count },
                 cx,
@@ -222,7 +231,7 @@ impl Leader {
         response: u64,
         cx: &mut Context<'_>,
     ) {
-        let Phase::Active(active) = &mut self.phase else { return };
+        let LeaderPhase::Active(active) = &mut self.phase else { return };
         let applied = active.core.acknowledge(cx.now.mono, &cx.settings.share, member, acks);
         let Ok(revision) = applied else { return };
         active.unconfirmed.push((revision, response, acks.clone()));
@@ -234,7 +243,7 @@ impl Leader {
 
     /// Releases the records of a member whose session is closed.
     pub(super) fn release_all(&mut self, member: &Member, cx: &mut Context<'_>) {
-        let Phase::Active(active) = &mut self.phase else { return };
+        let LeaderPhase::Active(active) = &mut self.phase else { return };
         active.core.release_all(&cx.settings.share, member);
         self.emit(LeaderEvent::SessionClosed(member.clone()), cx);
         self.report_progress(cx);
@@ -242,7 +251,7 @@ impl Leader {
 
     /// Emits events for a changed start offset and for the acknowledgements that have now been stored.
     fn report_progress(&mut self, cx: &mut Context<'_>) {
-        let Phase::Active(active) = &mut self.phase else { return };
+        let LeaderPhase::Active(active) = &mut self.phase else { return };
         let mut emit = |event| cx.emit(&self.key, ShareEvent::Leader(self.epoch, event));
         let (start, saved) = (active.core.in_flight().start, active.saved);
         if active.reported_start.replace(start) != Some(start) {
@@ -259,12 +268,12 @@ impl Leader {
     }
 }
 
-impl Phase {
-    fn after_load(stored: Stored, now: MonoTime) -> Self {
+impl LeaderPhase {
+    fn after_load(stored: PersistedState, now: MonoTime) -> Self {
         let Some(start) = stored.records.start else {
             return Self::ChoosingStart { stored, retry_at: now };
         };
-        Self::Active(Box::new(Active {
+        Self::Active(Box::new(ActiveLeaderState {
             core: SharePartition::new(start, &stored.records.batches),
             state_epoch: stored.state_epoch,
             write: None,

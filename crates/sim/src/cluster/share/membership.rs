@@ -41,17 +41,17 @@ impl Membership {
         connection: &mut CoordinatorConnection,
         cx: &mut ClientContext<'_>,
     ) {
-        self.sends_subscription |= connection.expire(cx.now);
+        self.sends_subscription |= connection.cancel_if_timed_out(cx.now);
         if connection.is_idle() && self.next_heartbeat <= cx.now {
-            connection.send(self.heartbeat(self.epoch), cx.image, cx.now, cx.out);
+            connection.send(self.heartbeat_request(self.epoch), cx.image, cx.now, cx.out);
         }
     }
 
     pub(super) fn leave(&self, connection: &mut CoordinatorConnection, cx: &mut ClientContext<'_>) {
-        connection.send(self.heartbeat(Epoch::LEFT), cx.image, cx.now, cx.out);
+        connection.send(self.heartbeat_request(Epoch::LEFT), cx.image, cx.now, cx.out);
     }
 
-    fn heartbeat(&self, epoch: Epoch) -> Request {
+    fn heartbeat_request(&self, epoch: Epoch) -> Request {
         let heartbeat = ShareHeartbeat {
             member: self.member.clone(),
             epoch,

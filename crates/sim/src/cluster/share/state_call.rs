@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_share::{ShareError, ShareKey, StateRequest, Stored};
+use ottla_share::{PersistedState, ShareError, ShareKey, StateRequest};
 use ottla_types::MonoTime;
 
 use super::{Context, SHARE_STATE_TOPIC, ShareMessage};
@@ -58,9 +58,9 @@ impl StateCall {
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
-        result: &Result<Stored, ShareError>,
+        result: &Result<PersistedState, ShareError>,
         now: MonoTime,
-    ) -> Option<Result<Stored, ShareError>> {
+    ) -> Option<Result<PersistedState, ShareError>> {
         self.attempt.take_if(|attempt| *attempt == request_id)?;
         if let Err(ShareError::Loading | ShareError::NotCoordinator | ShareError::Unavailable) =
             result

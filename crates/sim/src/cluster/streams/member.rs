@@ -68,24 +68,24 @@ impl StreamsMember {
 
     /// Runs one step; returns the delay until the next one, in milliseconds.
     pub(crate) fn step(&mut self, cx: &mut ClientContext<'_>) -> u64 {
-        if cx.fault_once_in(150) {
+        if cx.should_inject_fault(150) {
             self.restart(cx);
             return 100 + cx.random.below(20_000);
         }
         self.state.run_tasks(cx);
-        if self.coordinator.expire(cx.now) {
+        if self.coordinator.cancel_if_timed_out(cx.now) {
             self.state.last_reported = None;
         }
         if self.coordinator.is_idle() {
             // After a stall, a fenced thread may send a commit before a heartbeat reveals that it is fenced.
-            let commit = cx.random.once_in(4).then(|| self.offset_commit()).flatten();
+            let commit = cx.random.once_in(4).then(|| self.offset_commit_request()).flatten();
             if let Some(commit) = commit {
                 self.coordinator.send(commit, cx.image, cx.now, cx.out);
             } else if self.state.is_heartbeat_due(cx.now) {
                 self.send_heartbeat(cx);
             }
         }
-        if cx.fault_once_in(150) {
+        if cx.should_inject_fault(150) {
             5_000 + cx.random.below(20_000)
         } else {
             300 + cx.random.below(900)
@@ -129,7 +129,7 @@ impl StreamsMember {
     }
 
     /// A commit for the input partitions of the active tasks, if there are any.
-    fn offset_commit(&self) -> Option<Request> {
+    fn offset_commit_request(&self) -> Option<Request> {
         let mut by_topic = BTreeMap::<_, Vec<_>>::new();
         for (_, task) in self.state.owned.iter().filter(|(role, _)| *role == TaskRole::Active) {
             by_topic.entry(input_topic(task)).or_default().push(OffsetCommitPartition {
@@ -185,7 +185,7 @@ impl MemberState {
     /// Revokes tasks when their delay is over, and restores state.
     fn run_tasks(&mut self, cx: &mut ClientContext<'_>) {
         if self.owned != self.assigned && self.revoke_at.is_none() {
-            let millis = if cx.fault_once_in(15) { 12_000 } else { cx.random.below(2_500) };
+            let millis = if cx.should_inject_fault(15) { 12_000 } else { cx.random.below(2_500) };
             self.revoke_at = Some(cx.now.after(Duration::from_millis(millis)));
         }
         if self.revoke_at.take_if(|at| *at <= cx.now).is_some() {

@@ -4,9 +4,9 @@ use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
 use ottla_types::Timestamp;
 
-use super::super::health::{abbreviate_list, min_isr};
+use super::super::health::{abbreviate_list, fetch_min_isr};
 use super::super::nodes::ClusterNode;
-use crate::commands::partition::{is_healthy, reassignments};
+use crate::commands::partition::{fetch_reassignments, is_healthy};
 
 /// Describes what becomes unavailable during a restart even when all replicas are in sync.
 pub(super) async fn expected_downtime(
@@ -15,7 +15,7 @@ pub(super) async fn expected_downtime(
 ) -> Result<Option<String>, ClientError> {
     let mut at_risk_topics = Vec::new();
     for topic in admin.client().metadata(None, false).await?.topics {
-        let required_replicas = min_isr(admin, &topic.name).await?;
+        let required_replicas = fetch_min_isr(admin, &topic.name).await?;
         if topic.partitions.iter().any(|item| item.replicas.len() <= required_replicas) {
             at_risk_topics.push(topic.name);
         }
@@ -50,7 +50,7 @@ pub(super) async fn check_safe_to_restart(
     if let Some(broker) = brokers.iter().find(|broker| broker.fenced) {
         return Err(format!("broker {} is fenced", broker.id));
     }
-    let in_progress = reassignments(admin).await.unwrap_or_default();
+    let in_progress = fetch_reassignments(admin).await.unwrap_or_default();
     let mut out_of_sync = Vec::new();
     for topic in admin.client().metadata(None, false).await.map_err(to_message)?.topics {
         let partitions = topic

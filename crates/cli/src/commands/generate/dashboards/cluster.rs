@@ -165,7 +165,7 @@ static REPLICAS: &[Panel] = &[
             query("{{instance}} fetchers", "sum by (instance) (%)", &[&FETCHER_DEAD]),
         ],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
 ];
 
 static NODES: &[Panel] = &[
@@ -188,7 +188,7 @@ static NODES: &[Panel] = &[
          LimitNOFILE) before the node starts refusing connections.",
         &[query("{{instance}}", "% / %", &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS])],
     )
-    .healthy_range(HealthyRange::Below(0.8)),
+    .with_healthy_range(HealthyRange::Below(0.8)),
     Panel::time_series(
         "Free disk space",
         "percentunit",
@@ -196,14 +196,14 @@ static NODES: &[Panel] = &[
          add disks; writes fail when a disk is full.",
         &[query("{{instance}}", "min by (instance) (% / %)", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL])],
     )
-    .healthy_range(HealthyRange::AtLeast(0.15)),
+    .with_healthy_range(HealthyRange::AtLeast(0.15)),
     Panel::time_series(
         "Request handler idle ratio",
         "percentunit",
         "Fraction of time that the worker threads are idle. Below 30%, requests start to queue.",
         &[query("{{instance}}", "%", &[&HANDLER_IDLE])],
     )
-    .healthy_range(HealthyRange::AtLeast(0.3)),
+    .with_healthy_range(HealthyRange::AtLeast(0.3)),
     Panel::time_series(
         "Uptime",
         "s",

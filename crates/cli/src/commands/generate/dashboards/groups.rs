@@ -127,7 +127,7 @@ static SHARE_GROUPS: &[Panel] = &[
          missing or rejects them.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&DEAD_LETTERS_LOST])],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
 ];
 
 static COORDINATORS: &[Panel] = &[
@@ -168,7 +168,7 @@ static TRANSACTIONS: &[Panel] = &[
          open` and abort it with `ottla txn abort`.",
         &[query("{{instance}}", "%", &[&LATE_TRANSACTIONS])],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Transactions pending completion",
         "short",

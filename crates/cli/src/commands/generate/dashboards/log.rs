@@ -25,7 +25,7 @@ static SPACE: &[Panel] = &[
          writes fail when a disk is full.",
         &[query("{{instance}} {{logDirectory}}", "% / %", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL])],
     )
-    .healthy_range(HealthyRange::AtLeast(0.15)),
+    .with_healthy_range(HealthyRange::AtLeast(0.15)),
     Panel::time_series(
         "Free space forecast (24 h)",
         "bytes",
@@ -37,7 +37,7 @@ static SPACE: &[Panel] = &[
             &[&DIRECTORY_FREE],
         )],
     )
-    .healthy_range(HealthyRange::AtLeast(0.0)),
+    .with_healthy_range(HealthyRange::AtLeast(0.0)),
     Panel::time_series(
         "Rejected appends",
         "ops",
@@ -116,7 +116,7 @@ static COMPACTION: &[Panel] = &[
             query("{{instance}} partitions", "sum by (instance) (%)", &[&UNCLEANABLE_PARTITIONS]),
         ],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
 ];
 
 static CORRUPTION: &[Panel] = &[
@@ -127,7 +127,7 @@ static CORRUPTION: &[Panel] = &[
          node repairs these partitions from other replicas, if there are any; `ottla log verify` shows the corruption.",
         &[query("{{instance}}", "%", &[&SCRUB_DAMAGED])],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Scrub throughput",
         "Bps",
@@ -141,5 +141,5 @@ static CORRUPTION: &[Panel] = &[
          unavailable until you fix the disk and restart the broker.",
         &[query("{{instance}} {{logDirectory}}", "%", &[&LOG_DIRECTORY_OFFLINE])],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
 ];

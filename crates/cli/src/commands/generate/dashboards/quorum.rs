@@ -80,7 +80,7 @@ static RAFT: &[Panel] = &[
             query("{{instance}} max", "% >= 0", &[&RAFT_COMMIT_LATENCY_MAX]),
         ],
     )
-    .healthy_range(HealthyRange::Below(100.0)),
+    .with_healthy_range(HealthyRange::Below(100.0)),
     Panel::time_series(
         "Metadata records",
         "cps",
@@ -95,7 +95,7 @@ static RAFT: &[Panel] = &[
          controller: use dedicated controller machines.",
         &[query("{{instance}}", "%", &[&RAFT_IDLE])],
     )
-    .healthy_range(HealthyRange::AtLeast(0.3)),
+    .with_healthy_range(HealthyRange::AtLeast(0.3)),
 ];
 
 static CONTROLLER: &[Panel] = &[

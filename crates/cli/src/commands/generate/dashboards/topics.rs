@@ -103,7 +103,7 @@ static REPLICATION: &[Panel] = &[
             &[&PARTITION_UNDER_REPLICATED],
         )],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Partitions below min.insync.replicas",
         "short",
@@ -111,7 +111,7 @@ static REPLICATION: &[Panel] = &[
          reject writes with acks=all. Start the brokers that host the missing replicas.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&PARTITION_UNDER_MIN_ISR])],
     )
-    .healthy_range(HealthyRange::Below(1.0)),
+    .with_healthy_range(HealthyRange::Below(1.0)),
     Panel::time_series(
         "Max follower lag",
         "short",

@@ -35,7 +35,7 @@ impl CleanupPolicy {
 
 /// How much of a partition a read covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Coverage {
+enum ReadCoverage {
     /// Part of the log. An unacknowledged record that is not in the read may be elsewhere in the log.
     Partial,
     /// The whole log. An unacknowledged record that is not in the read is assumed never to have been written.
@@ -75,20 +75,20 @@ impl Checker {
     pub(super) fn check_partial_read(&mut self, read: &PartitionRead) -> CheckResult {
         self.check_log_start(read)?;
         let start = read.range.start.max(read.log_start);
-        self.check_gaps(read, start..read.range.end.max(start), Coverage::Partial).map(drop)
+        self.check_gaps(read, start..read.range.end.max(start), ReadCoverage::Partial).map(drop)
     }
 
     /// Checks a read of the whole log, and returns the number of records that compaction has removed.
     pub(super) fn check_complete_read(&mut self, read: &PartitionRead) -> CheckResult<usize> {
         self.check_log_start(read)?;
-        self.check_gaps(read, read.log_start.., Coverage::Complete)
+        self.check_gaps(read, read.log_start.., ReadCoverage::Complete)
     }
 
     /// Checks that no deleted key has reappeared because its tombstone was removed before an older value. `read` must
     /// be a snapshot of the log: a live consumer may read the value, and then miss a tombstone that was removed later.
     pub(super) fn check_removed_tombstones(&self, read: &PartitionRead) -> CheckResult {
         let newest: HashMap<_, _> = read.records.iter().map(|it| (&it.1.key, it)).collect();
-        for (offset, record) in self.committed_in(read.partition, read.log_start..) {
+        for (offset, record) in self.committed_records_in(read.partition, read.log_start..) {
             let is_tombstone = record.content.value.is_none()
                 && self.transaction_state(record) == TransactionState::Committed;
             if let Some((older, content)) = newest.get(&record.content.key).filter(|_| is_tombstone)
@@ -104,7 +104,7 @@ impl Checker {
         Ok(())
     }
 
-    pub(super) fn committed_in(
+    pub(super) fn committed_records_in(
         &self,
         partition: PartitionId,
         offsets: impl RangeBounds<Offset>,
@@ -125,15 +125,18 @@ impl Checker {
             return Ok(());
         }
         let policy = self.policy(read.partition);
-        let removed = self.committed_in(read.partition, ..read.log_start);
+        let removed = self.committed_records_in(read.partition, ..read.log_start);
         let removed_bytes: u64 = removed.map(|(_, record)| record.content.max_log_bytes()).sum();
         // Retention by size leaves at least `retention.bytes` in the log.
         let is_oversized =
             policy.retention_bytes.is_some_and(|it| it <= sent_bytes - removed_bytes);
-        for (offset, record) in self.committed_in(read.partition, from..read.log_start) {
+        for (offset, record) in self.committed_records_in(read.partition, from..read.log_start) {
             let age_ms = read.time.0 - record.content.timestamp.0;
             let is_expired = policy.retention_ms.is_some_and(|limit| limit <= age_ms);
-            if !is_oversized && !is_expired && !self.is_cleanable(record, read, Coverage::Partial) {
+            if !is_oversized
+                && !is_expired
+                && !self.is_cleanable(record, read, ReadCoverage::Partial)
+            {
                 return Err(ViolationKind::PrematureDeletion.with_detail(format!(
                     "{} ({}) starts at offset {}, but the removed record at offset {offset} is only \
                      {age_ms} ms old; the topic has {policy:?}",
@@ -149,14 +152,14 @@ impl Checker {
         &self,
         read: &PartitionRead,
         offsets: impl RangeBounds<Offset>,
-        coverage: Coverage,
+        coverage: ReadCoverage,
     ) -> CheckResult<usize> {
         let is_visible = |record: &SentRecord| {
             read.isolation == Isolation::ReadUncommitted
                 || self.transaction_state(record) == TransactionState::Committed
         };
         let missing = self
-            .committed_in(read.partition, offsets)
+            .committed_records_in(read.partition, offsets)
             .filter(|(offset, record)| is_visible(record) && !read.contains(*offset));
         let (cleaned, lost): (Vec<_>, Vec<_>) =
             missing.partition(|(_, record)| self.is_cleanable(record, read, coverage));
@@ -173,7 +176,12 @@ impl Checker {
     }
 
     /// Whether the log cleaner may have removed a committed record.
-    fn is_cleanable(&self, record: &SentRecord, read: &PartitionRead, coverage: Coverage) -> bool {
+    fn is_cleanable(
+        &self,
+        record: &SentRecord,
+        read: &PartitionRead,
+        coverage: ReadCoverage,
+    ) -> bool {
         let policy = self.policy(record.partition);
         let Some(key) = record.content.key.as_ref().filter(|_| policy.is_compacted) else {
             return false;
@@ -187,7 +195,7 @@ impl Checker {
             let is_later = other.offset.is_none_or(|offset| record.offset < Some(offset));
             let is_certain = other.offset.is_some() && state == TransactionState::Committed;
             // An expired tombstone may have been written and removed without any client seeing it.
-            let may_be_unseen = coverage == Coverage::Partial || is_expired_tombstone(other);
+            let may_be_unseen = coverage == ReadCoverage::Partial || is_expired_tombstone(other);
             is_later && state != TransactionState::Uncommitted && (is_certain || may_be_unseen)
         };
         let same_key = &self.partitions[&record.partition].by_key[key];

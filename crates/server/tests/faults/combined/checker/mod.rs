@@ -84,7 +84,7 @@ struct PartitionModel {
 
 impl Checker {
     /// Registers a record before it is sent, and adds its id header.
-    pub(super) fn register(
+    pub(super) fn register_record(
         &mut self,
         partition: PartitionId,
         content: &mut RecordContent,
@@ -185,7 +185,7 @@ impl Checker {
 
     /// Checks a read during which producers may have been active.
     pub(super) fn check_read(&mut self, read: &PartitionRead) -> CheckResult {
-        self.observe_all(read)?;
+        self.check_read_records(read)?;
         self.check_duplicates(read)?;
         self.check_partial_read(read)
     }
@@ -194,7 +194,7 @@ impl Checker {
     /// records that compaction has removed from them.
     pub(super) fn check_all_partitions(&mut self, reads: &[PartitionRead]) -> CheckResult<usize> {
         // Observe all reads first: a record seen with `read_committed` proves that its whole transaction is committed.
-        reads.iter().try_for_each(|read| self.observe_all(read))?;
+        reads.iter().try_for_each(|read| self.check_read_records(read))?;
         reads.iter().try_for_each(|read| self.check_duplicates(read))?;
         for (partition, model) in &self.partitions {
             let deletion = self.deletions.get(&partition.topic_id);
@@ -213,7 +213,7 @@ impl Checker {
 
     /// Checks the segments of a stopped replica that was in sync.
     pub(super) fn check_replica(&mut self, read: &PartitionRead) -> CheckResult {
-        self.observe_all(read)?;
+        self.check_read_records(read)?;
         self.check_complete_read(read)?;
         self.check_removed_tombstones(read)
     }
@@ -232,7 +232,7 @@ impl Checker {
         }
     }
 
-    fn observe_all(&mut self, read: &PartitionRead) -> CheckResult {
+    fn check_read_records(&mut self, read: &PartitionRead) -> CheckResult {
         if let Some(pair) = read.records.windows(2).find(|pair| pair[1].0 <= pair[0].0) {
             return Err(ViolationKind::Reordering.with_detail(format!(
                 "offset {} follows offset {} in {} ({})",
@@ -240,12 +240,13 @@ impl Checker {
             )));
         }
         read.records.iter().try_for_each(|(offset, content)| {
-            self.observe(read.partition, *offset, content, read.isolation, &read.source).map(drop)
+            self.check_read_record(read.partition, *offset, content, read.isolation, &read.source)
+                .map(drop)
         })
     }
 
     /// Identifies a record that was read, and compares it with what was sent.
-    fn observe(
+    fn check_read_record(
         &mut self,
         partition: PartitionId,
         offset: Offset,

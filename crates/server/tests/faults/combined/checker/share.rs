@@ -28,8 +28,13 @@ impl Checker {
         offset: Offset,
         content: &RecordContent,
     ) -> CheckResult<RecordId> {
-        let id =
-            self.observe(partition, offset, content, Isolation::ReadCommitted, "share fetch")?;
+        let id = self.check_read_record(
+            partition,
+            offset,
+            content,
+            Isolation::ReadCommitted,
+            "share fetch",
+        )?;
         let record = &mut self.records[id.0];
         record.is_delivered = true;
         if record.accepted_in.is_some_and(|accepted| accepted < consumer) {
@@ -49,7 +54,7 @@ impl Checker {
     pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> CheckResult {
         let deleted = self.deletable_before(partition);
         let undelivered =
-            self.committed_in(partition, log_start.max(deleted)..).find(|(_, record)| {
+            self.committed_records_in(partition, log_start.max(deleted)..).find(|(_, record)| {
                 !record.is_delivered
                     && self.transaction_state(record) == TransactionState::Committed
             });

@@ -51,7 +51,7 @@ impl Fixture {
             value: (!key.starts_with('-')).then(|| "value".into()),
             headers: vec![("trace".into(), Some("1".into()))],
         };
-        (self.checker.register(partition, &mut content, transaction), content)
+        (self.checker.register_record(partition, &mut content, transaction), content)
     }
 
     fn append(&mut self, key: &str, transaction: Option<TransactionId>) {
@@ -79,19 +79,19 @@ impl Fixture {
     }
 
     fn check(&mut self, read: &PartitionRead) -> Option<ViolationKind> {
-        kind(self.checker.check_read(read))
+        violation_kind(self.checker.check_read(read))
     }
 
     fn check_offsets(&mut self, offsets: &[usize]) -> Option<ViolationKind> {
         self.check(&self.read(offsets))
     }
 
-    fn check_final(&mut self, offsets: &[usize]) -> Option<ViolationKind> {
+    fn check_final_read(&mut self, offsets: &[usize]) -> Option<ViolationKind> {
         let read = self.read(offsets);
-        kind(self.checker.check_all_partitions(&[read]))
+        violation_kind(self.checker.check_all_partitions(&[read]))
     }
 
-    fn check_start(&mut self, start: usize) -> Option<ViolationKind> {
+    fn check_log_start(&mut self, start: usize) -> Option<ViolationKind> {
         let read = self.read(&Vec::from_iter(start..self.log.len()));
         self.check(&PartitionRead { log_start: Offset(start as u64), ..read })
     }
@@ -102,7 +102,7 @@ impl Fixture {
     }
 }
 
-fn kind<T>(result: CheckResult<T>) -> Option<ViolationKind> {
+fn violation_kind<T>(result: CheckResult<T>) -> Option<ViolationKind> {
     result.err().map(|violation| violation.kind)
 }
 
@@ -118,8 +118,8 @@ fn detects_lost_tail_only_in_a_complete_read() {
     let mut fixture = Fixture::with_records("a b c");
     let short = PartitionRead { range: Offset(0)..Offset(2), ..fixture.read(&[0, 1]) };
     assert_eq!(fixture.check(&short), None);
-    assert_eq!(kind(fixture.checker.check_replica(&short)), Some(LostRecord));
-    assert_eq!(kind(fixture.checker.check_all_partitions(&[short])), Some(LostRecord));
+    assert_eq!(violation_kind(fixture.checker.check_replica(&short)), Some(LostRecord));
+    assert_eq!(violation_kind(fixture.checker.check_all_partitions(&[short])), Some(LostRecord));
 }
 
 #[test]
@@ -127,9 +127,9 @@ fn unacknowledged_record_may_be_absent_until_it_was_read() {
     let mut fixture = Fixture::with_records("a");
     let (_, content) = fixture.send(FIRST, "b", None);
     fixture.log.push((Offset(1), content));
-    assert_eq!(fixture.check_final(&[0]), None);
+    assert_eq!(fixture.check_final_read(&[0]), None);
     assert_eq!(fixture.check_offsets(&[0, 1]), None);
-    assert_eq!(fixture.check_final(&[0]), Some(LostRecord));
+    assert_eq!(fixture.check_final_read(&[0]), Some(LostRecord));
 }
 
 #[test]
@@ -170,12 +170,12 @@ fn detects_record_of_a_deleted_topic_in_the_recreated_topic() {
 #[test]
 fn topic_may_be_absent_after_a_delete_request_and_must_be_absent_after_its_response() {
     let mut fixture = Fixture::with_records("a");
-    assert_eq!(kind(fixture.checker.check_all_partitions(&[])), Some(LostRecord));
+    assert_eq!(violation_kind(fixture.checker.check_all_partitions(&[])), Some(LostRecord));
     fixture.checker.request_topic_deletion(FIRST.topic_id);
-    assert_eq!(kind(fixture.checker.check_all_partitions(&[])), None);
-    assert_eq!(fixture.check_final(&[0]), None);
+    assert_eq!(violation_kind(fixture.checker.check_all_partitions(&[])), None);
+    assert_eq!(fixture.check_final_read(&[0]), None);
     fixture.checker.confirm_topic_deletion(FIRST.topic_id);
-    assert_eq!(fixture.check_final(&[0]), Some(DeletedTopicVisible));
+    assert_eq!(fixture.check_final_read(&[0]), Some(DeletedTopicVisible));
 }
 
 #[test]
@@ -189,7 +189,10 @@ fn detects_duplicate_record() {
 fn detects_reused_offset() {
     let mut fixture = Fixture::with_records("a");
     let (id, _) = fixture.send(FIRST, "b", None);
-    assert_eq!(kind(fixture.checker.commit_record(id, Offset(0), "test")), Some(OffsetConflict));
+    assert_eq!(
+        violation_kind(fixture.checker.commit_record(id, Offset(0), "test")),
+        Some(OffsetConflict)
+    );
 }
 
 #[test]
@@ -197,19 +200,19 @@ fn detects_reordering_in_a_read_and_of_the_idempotent_producer() {
     assert_eq!(Fixture::with_records("a b").check_offsets(&[1, 0]), Some(Reordering));
     let mut fixture = Fixture::default();
     let [one, two, three] = ["a", "b", "c"].map(|key| fixture.send(FIRST, key, None).0);
-    assert_eq!(kind(fixture.checker.commit_in_order(two, Offset(5))), None);
-    assert_eq!(kind(fixture.checker.commit_in_order(one, Offset(4))), None);
-    assert_eq!(kind(fixture.checker.commit_in_order(three, Offset(3))), Some(Reordering));
+    assert_eq!(violation_kind(fixture.checker.commit_in_order(two, Offset(5))), None);
+    assert_eq!(violation_kind(fixture.checker.commit_in_order(one, Offset(4))), None);
+    assert_eq!(violation_kind(fixture.checker.commit_in_order(three, Offset(3))), Some(Reordering));
 }
 
 #[test]
 fn log_start_may_advance_only_to_the_delete_records_offset() {
     let mut fixture = Fixture::with_records("a b c");
-    assert_eq!(fixture.check_start(1), Some(PrematureDeletion));
+    assert_eq!(fixture.check_log_start(1), Some(PrematureDeletion));
     fixture.checker.request_delete_records(FIRST, Offset(1));
     fixture.checker.finish_delete_records(FIRST, Offset(1));
-    assert_eq!(fixture.check_start(1), None);
-    assert_eq!(fixture.check_start(2), Some(PrematureDeletion));
+    assert_eq!(fixture.check_log_start(1), None);
+    assert_eq!(fixture.check_log_start(2), Some(PrematureDeletion));
 }
 
 #[test]
@@ -222,7 +225,7 @@ fn delete_records_applies_to_a_later_incarnation_only_while_it_is_pending() {
             fixture.checker.finish_delete_records(older, Offset(1));
         }
         fixture.append("a", None);
-        assert_eq!(fixture.check_start(1), expected);
+        assert_eq!(fixture.check_log_start(1), expected);
     }
 }
 
@@ -230,10 +233,10 @@ fn delete_records_applies_to_a_later_incarnation_only_while_it_is_pending() {
 fn retention_by_time_removes_only_expired_records_from_the_start() {
     let mut fixture = Fixture::with_records("a b c");
     fixture.checker.policy_mut(TOPIC).allow_retention_ms(READ_TIME_MS + 1);
-    assert_eq!(fixture.check_start(1), Some(PrematureDeletion));
+    assert_eq!(fixture.check_log_start(1), Some(PrematureDeletion));
     fixture.checker.policy_mut(TOPIC).allow_retention_ms(READ_TIME_MS);
     assert_eq!(fixture.check_offsets(&[0, 2]), Some(LostRecord));
-    assert_eq!(fixture.check_start(3), None);
+    assert_eq!(fixture.check_log_start(3), None);
 }
 
 #[test]
@@ -241,14 +244,14 @@ fn retention_by_size_leaves_at_least_the_limit() {
     let mut fixture = Fixture::with_records("a b c");
     let two_records = 2 * fixture.log[0].1.max_log_bytes();
     fixture.checker.policy_mut(TOPIC).allow_retention_bytes(two_records);
-    assert_eq!(fixture.check_start(1), None);
-    assert_eq!(fixture.check_start(2), Some(PrematureDeletion));
+    assert_eq!(fixture.check_log_start(1), None);
+    assert_eq!(fixture.check_log_start(2), Some(PrematureDeletion));
 }
 
 #[test]
 fn compaction_removes_only_superseded_records() {
     let mut fixture = Fixture::compacted("a b a");
-    assert_eq!(fixture.check_final(&[1, 2]), None);
+    assert_eq!(fixture.check_final_read(&[1, 2]), None);
     assert_eq!(fixture.check_offsets(&[0, 2]), Some(LostRecord));
     assert_eq!(fixture.check_offsets(&[0, 1]), Some(LostRecord));
 }
@@ -258,7 +261,7 @@ fn unacknowledged_record_explains_compaction_only_in_a_partial_read() {
     let mut fixture = Fixture::compacted("a b");
     fixture.send(FIRST, "a", None);
     assert_eq!(fixture.check_offsets(&[1]), None);
-    assert_eq!(fixture.check_final(&[1]), Some(LostRecord));
+    assert_eq!(fixture.check_final_read(&[1]), Some(LostRecord));
 }
 
 #[test]
@@ -266,22 +269,22 @@ fn aborted_record_may_be_compacted_but_supersedes_nothing() {
     let mut fixture = Fixture::compacted("a");
     let aborted = fixture.checker.begin_transaction();
     fixture.append("a", Some(aborted));
-    assert_eq!(fixture.check_final(&[0]), None);
+    assert_eq!(fixture.check_final_read(&[0]), None);
     assert_eq!(fixture.check_offsets(&[1]), Some(LostRecord));
 }
 
 #[test]
 fn tombstone_may_be_removed_after_delete_retention_but_not_before_older_values() {
     let mut fixture = Fixture::compacted("a -a b");
-    assert_eq!(fixture.check_final(&[1, 2]), None);
-    assert_eq!(fixture.check_final(&[2]), Some(LostRecord));
+    assert_eq!(fixture.check_final_read(&[1, 2]), None);
+    assert_eq!(fixture.check_final_read(&[2]), Some(LostRecord));
     fixture.checker.policy_mut(TOPIC).delete_retention_ms = Some(READ_TIME_MS);
     let (clean, resurrected) = (fixture.read(&[2]), fixture.read(&[0, 2]));
-    assert_eq!(kind(fixture.checker.check_replica(&clean)), None);
-    assert_eq!(kind(fixture.checker.check_replica(&resurrected)), Some(ResurrectedKey));
+    assert_eq!(violation_kind(fixture.checker.check_replica(&clean)), None);
+    assert_eq!(violation_kind(fixture.checker.check_replica(&resurrected)), Some(ResurrectedKey));
     fixture.append("a", None);
     let overwritten = fixture.read(&[0, 2, 3]);
-    assert_eq!(kind(fixture.checker.check_replica(&overwritten)), None);
+    assert_eq!(violation_kind(fixture.checker.check_replica(&overwritten)), None);
 }
 
 #[test]
@@ -306,9 +309,9 @@ fn transaction_in_doubt_must_be_atomic_across_partitions() {
     fixture.checker.request_commit(transaction);
     let without = fixture.read_committed(&[]);
     let mut reads = [without.clone(), PartitionRead { partition: SECOND, ..without }];
-    assert_eq!(kind(fixture.checker.check_all_partitions(&reads)), None);
+    assert_eq!(violation_kind(fixture.checker.check_all_partitions(&reads)), None);
     reads[1].records.push((Offset(0), other));
-    assert_eq!(kind(fixture.checker.check_all_partitions(&reads)), Some(LostRecord));
+    assert_eq!(violation_kind(fixture.checker.check_all_partitions(&reads)), Some(LostRecord));
 }
 
 #[test]
@@ -318,10 +321,10 @@ fn detects_redelivery_only_after_a_confirmed_acceptance_in_an_earlier_epoch() {
     let accepted = fixture.deliver(earlier, 0).unwrap();
     fixture.deliver(earlier, 1).unwrap();
     fixture.checker.confirm_acceptance(accepted);
-    assert_eq!(kind(fixture.deliver(earlier, 0)), None);
+    assert_eq!(violation_kind(fixture.deliver(earlier, 0)), None);
     let later = fixture.checker.next_share_epoch();
-    assert_eq!(kind(fixture.deliver(later, 1)), None);
-    assert_eq!(kind(fixture.deliver(later, 0)), Some(Redelivery));
+    assert_eq!(violation_kind(fixture.deliver(later, 1)), None);
+    assert_eq!(violation_kind(fixture.deliver(later, 0)), Some(Redelivery));
 }
 
 #[test]
@@ -331,7 +334,10 @@ fn share_group_must_receive_exactly_the_committed_records() {
     fixture.append("c", Some(aborted));
     let epoch = fixture.checker.next_share_epoch();
     fixture.deliver(epoch, 1).unwrap();
-    assert_eq!(kind(fixture.checker.check_delivered(FIRST, Offset(0))), Some(UndeliveredRecord));
-    assert_eq!(kind(fixture.checker.check_delivered(FIRST, Offset(1))), None);
-    assert_eq!(kind(fixture.deliver(epoch, 2)), Some(UncommittedRead));
+    assert_eq!(
+        violation_kind(fixture.checker.check_delivered(FIRST, Offset(0))),
+        Some(UndeliveredRecord)
+    );
+    assert_eq!(violation_kind(fixture.checker.check_delivered(FIRST, Offset(1))), None);
+    assert_eq!(violation_kind(fixture.deliver(epoch, 2)), Some(UncommittedRead));
 }

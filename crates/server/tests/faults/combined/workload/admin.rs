@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, Offset};
 
-use super::pace;
+use super::pacing_interval;
 use crate::combined::broker_client::{Assignment, BROKER_TIMEOUT_MS, BrokerClient, error_code};
 use crate::combined::context::Context;
 use crate::combined::feature::Feature;
@@ -34,14 +34,14 @@ const MAX_ADDED_PARTITIONS: u32 = 6;
 
 pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Random) {
     let mut operator = Operator { context, random };
-    let mut pace = pace(*operator.random.choose(&[200, 600, 1800]));
+    let mut pace = pacing_interval(*operator.random.choose(&[200, 600, 1800]));
     loop {
         pace.tick().await;
         if operator.random.once_in(3) {
             continue;
         }
         match operator.perform(operation).await {
-            Ok(()) => operator.context.count(operation.name(), 1),
+            Ok(()) => operator.context.add_to_counter(operation.name(), 1),
             Err(error) => operator.context.log(format!("{} failed: {error}", operation.name())),
         }
     }
@@ -122,7 +122,7 @@ impl Operator {
         let mut moves = Vec::new();
         for assignment in self.choose_assignments(hosted) {
             let target = self.random.choose(&self.context.log_dirs[&broker]);
-            moves.push((by_name(&assignment), target.display().to_string()));
+            moves.push((to_topic_partition(&assignment), target.display().to_string()));
         }
         let names = Vec::from_iter(moves.iter().map(|(it, path)| format!("{it} to {path}")));
         self.context.log(format!("moving on broker {broker}: {}", names.join(", ")));
@@ -142,7 +142,7 @@ impl Operator {
             let mut brokers = self.context.plan.broker_ids();
             self.random.shuffle(&mut brokers);
             brokers.truncate(topic.replication_factor.into());
-            targets.push((by_name(&assignment), Some(brokers)));
+            targets.push((to_topic_partition(&assignment), Some(brokers)));
         }
         let names = targets.iter().map(|(it, to)| format!("{it} to {:?}", to.as_deref().unwrap()));
         self.context.log(format!("reassigning {}", Vec::from_iter(names).join(", ")));
@@ -251,6 +251,6 @@ impl Operator {
     }
 }
 
-fn by_name(assignment: &Assignment) -> TopicPartition {
+fn to_topic_partition(assignment: &Assignment) -> TopicPartition {
     TopicPartition::new(assignment.partition.topic, assignment.partition.index)
 }

@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, NodeId, Offset};
 
-use super::pace;
+use super::pacing_interval;
 use crate::combined::batches::{append_response, empty_read};
 use crate::combined::broker_client::{BrokerClient, error_code};
 use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
@@ -25,7 +25,7 @@ pub(super) async fn run(
 ) {
     let mut client = BrokerClient::new(&context, broker);
     let mut positions = HashMap::new();
-    let mut pace = pace(150);
+    let mut pace = pacing_interval(150);
     loop {
         pace.tick().await;
         positions.retain(|_, _| !random.once_in(60));
@@ -51,7 +51,9 @@ async fn fetch_once(
             let mut read =
                 empty_read(partition, format!("broker {}", client.node), isolation, from);
             let appended = append_response(&mut read, response);
-            context.report(appended.and_then(|()| context.checker().check_read(&read)));
+            context.ok_or_record_violation(
+                appended.and_then(|()| context.checker().check_read(&read)),
+            );
             positions.insert(partition, read.range.end);
         } else if error_code(response.error_code) == ErrorCode::OffsetOutOfRange {
             positions.insert(partition, client.log_start(partition).await.unwrap_or_default());
@@ -76,7 +78,7 @@ pub(crate) async fn read_to_end(
         let code = error_code(response.error_code);
         ensure!(code.is_none(), "fetching offset {from} of {partition}: {}", code.name());
         let (high_watermark, last_stable) = (response.high_watermark, response.last_stable_offset);
-        if context.report(append_response(&mut read, response)).is_none() {
+        if context.ok_or_record_violation(append_response(&mut read, response)).is_none() {
             bail!("{partition} is corrupt");
         }
         // Read at least to the last committed record, because a new leader's high watermark may briefly be lower.

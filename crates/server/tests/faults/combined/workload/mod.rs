@@ -23,7 +23,7 @@ use super::feature::Feature;
 /// Spawns the plan's clients on the current runtime.
 pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let mut fork = || Random::new(random.bits());
+    let mut fork = || Random::new(random.next_u64());
     for broker in context.plan.broker_ids() {
         for number in 0..writer::WRITERS {
             tasks.spawn(writer::run(context.clone(), broker, number, fork()));
@@ -54,7 +54,7 @@ pub(super) fn isolation_levels(context: &Context) -> Vec<Isolation> {
 }
 
 /// Limits a loop to one iteration per period.
-pub(super) fn pace(period_ms: u64) -> Interval {
+pub(super) fn pacing_interval(period_ms: u64) -> Interval {
     let mut interval = tokio::time::interval(Duration::from_millis(period_ms));
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval

@@ -9,8 +9,8 @@ use ottla_client::{Producer, ProducerOptions, Receipt};
 use ottla_testkit::Random;
 use ottla_types::PartitionIndex;
 
-use super::pace;
-use super::writer::{borrowed, borrowed_headers, new_record};
+use super::pacing_interval;
+use super::writer::{as_new_record, borrowed_headers, new_record};
 use crate::combined::checker::{PartitionId, RecordId, TransactionId};
 use crate::combined::context::{Context, RETRY_TIMEOUT};
 
@@ -19,10 +19,12 @@ const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
 pub(super) async fn run(context: Arc<Context>, mut random: Random) {
     let mut producer = new_producer(&context, ProducerOptions::default());
-    let mut pace = pace(50);
+    let mut pace = pacing_interval(50);
     loop {
         pace.tick().await;
-        if context.load().is_concurrent() && producer.stats().buffered_bytes < MAX_BUFFERED_BYTES {
+        if context.current_load().is_concurrent()
+            && producer.stats().buffered_bytes < MAX_BUFFERED_BYTES
+        {
             let _ = send_random_records(&context, &mut producer, None, &mut random).await;
         }
     }
@@ -39,7 +41,7 @@ pub(super) fn new_producer(context: &Arc<Context>, mut options: ProducerOptions)
         let mut checker = context.checker();
         for (delta, tag) in (0..).zip(&receipt.tags) {
             let (id, offset) = (RecordId(usize::try_from(*tag).unwrap()), base.plus(delta));
-            context.report(if is_transactional {
+            context.ok_or_record_violation(if is_transactional {
                 checker.commit_record(id, offset, "acknowledged in a transaction")
             } else {
                 checker.commit_in_order(id, offset)
@@ -63,7 +65,9 @@ pub(super) async fn send_random_records(
         let partition = PartitionId { topic: topic.name, topic_id, index };
         let (id, content) = new_record(context, partition, transaction, random);
         let headers = borrowed_headers(&content);
-        producer.push(topic.name, Some(index), &borrowed(&content, &headers), id.0 as u64).await?;
+        producer
+            .push(topic.name, Some(index), &as_new_record(&content, &headers), id.0 as u64)
+            .await?;
     }
     Ok(())
 }

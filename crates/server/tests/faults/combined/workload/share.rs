@@ -10,7 +10,7 @@ use ottla_testkit::Random;
 use tokio::task::JoinSet;
 
 use super::admin::set_configs;
-use super::pace;
+use super::pacing_interval;
 use crate::combined::checker::{PartitionId, RecordContent, ShareEpoch};
 use crate::combined::context::Context;
 use crate::combined::plan::TOPICS;
@@ -30,12 +30,12 @@ pub(crate) async fn configure_group(context: &Context) -> Result<()> {
 pub(crate) fn spawn(context: &Arc<Context>, tasks: &mut JoinSet<()>, random: &mut Random) {
     let epoch = context.checker().next_share_epoch();
     for _ in 0..MEMBERS {
-        tasks.spawn(run(context.clone(), epoch, Random::new(random.bits())));
+        tasks.spawn(run(context.clone(), epoch, Random::new(random.next_u64())));
     }
 }
 
 async fn run(context: Arc<Context>, mut epoch: ShareEpoch, mut random: Random) {
-    let mut pace = pace(200);
+    let mut pace = pacing_interval(200);
     loop {
         pace.tick().await;
         // With one broker there can be no deposed leader, so each new member may start a new share epoch.
@@ -68,7 +68,7 @@ async fn poll_and_acknowledge(
         let (timestamp, key, value) = (record.timestamp, record.key, record.value);
         let content = RecordContent { timestamp, key, value, headers: record.headers };
         let checked = context.checker().check_delivery(epoch, partition, record.offset, &content);
-        let id = context.report(checked);
+        let id = context.ok_or_record_violation(checked);
         if delivery.deliveries == 1 && random.once_in(20) {
             member.acknowledge(&delivery, Acknowledgement::Release);
         } else {

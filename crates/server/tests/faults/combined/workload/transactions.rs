@@ -7,7 +7,7 @@ use anyhow::Result;
 use ottla_client::{Producer, ProducerOptions};
 use ottla_testkit::Random;
 
-use super::pace;
+use super::pacing_interval;
 use super::producer::{new_producer, send_random_records};
 use crate::combined::context::Context;
 
@@ -17,7 +17,7 @@ pub(super) const PRODUCERS: usize = 2;
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum TransactionEnding {
     Commit,
     Abort,
     /// The transaction is left open; the next producer with the same transactional id aborts it.
@@ -26,19 +26,19 @@ enum Ending {
 
 pub(super) async fn run(context: Arc<Context>, number: usize, mut random: Random) {
     let mut producer = transactional_producer(&context, number);
-    let mut pace = pace(100);
+    let mut pace = pacing_interval(100);
     loop {
         pace.tick().await;
-        if !context.load().is_concurrent() {
+        if !context.current_load().is_concurrent() {
             continue;
         }
         let ending = match random.below(10) {
-            0 => Ending::Abandon,
-            1..=3 => Ending::Abort,
-            _ => Ending::Commit,
+            0 => TransactionEnding::Abandon,
+            1..=3 => TransactionEnding::Abort,
+            _ => TransactionEnding::Commit,
         };
-        let result = transact(&context, &mut producer, ending, &mut random).await;
-        if result.is_err() || ending == Ending::Abandon {
+        let result = run_transaction(&context, &mut producer, ending, &mut random).await;
+        if result.is_err() || ending == TransactionEnding::Abandon {
             producer = transactional_producer(&context, number);
         }
     }
@@ -48,7 +48,7 @@ pub(super) async fn run(context: Arc<Context>, number: usize, mut random: Random
 pub(crate) async fn commit_with_each_id(context: &Arc<Context>, random: &mut Random) -> Result<()> {
     for number in 0..PRODUCERS {
         let mut producer = transactional_producer(context, number);
-        transact(context, &mut producer, Ending::Commit, random).await?;
+        run_transaction(context, &mut producer, TransactionEnding::Commit, random).await?;
     }
     Ok(())
 }
@@ -60,10 +60,10 @@ fn transactional_producer(context: &Arc<Context>, number: usize) -> Producer {
     new_producer(context, options)
 }
 
-async fn transact(
+async fn run_transaction(
     context: &Context,
     producer: &mut Producer,
-    ending: Ending,
+    ending: TransactionEnding,
     random: &mut Random,
 ) -> Result<()> {
     let transaction = context.checker().begin_transaction();
@@ -72,17 +72,17 @@ async fn transact(
         producer.flush().await;
     }
     match ending {
-        Ending::Commit => {
+        TransactionEnding::Commit => {
             context.checker().request_commit(transaction);
             producer.commit().await?;
             context.checker().confirm_commit(transaction);
-            context.count("transactions_committed", 1);
+            context.add_to_counter("transactions_committed", 1);
         }
-        Ending::Abort => {
+        TransactionEnding::Abort => {
             producer.abort().await?;
-            context.count("transactions_aborted", 1);
+            context.add_to_counter("transactions_aborted", 1);
         }
-        Ending::Abandon => {}
+        TransactionEnding::Abandon => {}
     }
     Ok(())
 }

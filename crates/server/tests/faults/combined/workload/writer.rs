@@ -10,11 +10,11 @@ use ottla_record::{BatchBuilder, Compression, NewRecord};
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, NodeId};
 
-use super::pace;
+use super::pacing_interval;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::{PartitionId, RecordContent, RecordId, TransactionId};
 use crate::combined::context::{Context, now};
-use crate::combined::schedule::Load;
+use crate::combined::schedule::LoadPattern;
 use crate::combined::violation::ViolationKind;
 
 pub(crate) const ACKS_ALL: i16 = -1;
@@ -39,11 +39,12 @@ pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mu
     let mut client = BrokerClient::new(&context, broker);
     let acks = if number == WRITERS - 1 { ACKS_LEADER } else { ACKS_ALL };
     let brokers = u64::from(context.plan.brokers);
-    let (mut fast, mut normal) = (pace(5 * brokers), pace(50 * brokers));
+    let (mut fast, mut normal) = (pacing_interval(5 * brokers), pacing_interval(50 * brokers));
     loop {
-        let load = context.load();
-        let is_serial = load == Load::Serial && number == 0;
-        let is_burst = load == Load::Burst && context.checker().sent_count() < MAX_BURST_RECORDS;
+        let load = context.current_load();
+        let is_serial = load == LoadPattern::Serial && number == 0;
+        let is_burst =
+            load == LoadPattern::Burst && context.checker().sent_count() < MAX_BURST_RECORDS;
         if is_serial || is_burst { &mut fast } else { &mut normal }.tick().await;
         if !is_serial && !load.is_concurrent() {
             continue;
@@ -77,9 +78,13 @@ pub(crate) async fn write(
     for ((partition, ids), result) in partitions.iter().zip(ids).zip(results) {
         match result {
             Ok(base) if acks == ACKS_ALL => {
-                context.count(ACKNOWLEDGED_BATCHES, 1);
+                context.add_to_counter(ACKNOWLEDGED_BATCHES, 1);
                 for (delta, id) in (0..).zip(ids) {
-                    context.report(context.checker().commit_record(id, base.plus(delta), &source));
+                    context.ok_or_record_violation(context.checker().commit_record(
+                        id,
+                        base.plus(delta),
+                        &source,
+                    ));
                 }
             }
             Ok(_) => {}
@@ -87,7 +92,9 @@ pub(crate) async fn write(
             Err(code) => {
                 let detail =
                     format!("broker {} returned {} for {partition}", client.node, code.name());
-                context.report::<()>(Err(ViolationKind::FatalProduceError.with_detail(detail)));
+                context.ok_or_record_violation::<()>(Err(
+                    ViolationKind::FatalProduceError.with_detail(detail)
+                ));
             }
         }
     }
@@ -104,7 +111,7 @@ fn build_batch(
     let mut ids = Vec::new();
     for _ in 0..*random.choose(&[1, 1, 1, 3]) {
         let (id, content) = new_record(context, partition, None, random);
-        builder.push(&borrowed(&content, &borrowed_headers(&content)));
+        builder.push(&as_new_record(&content, &borrowed_headers(&content)));
         ids.push(id);
     }
     (ids, (partition, builder.build().expect("batch is small")))
@@ -121,17 +128,18 @@ pub(super) fn new_record(
     let key = match random.below(8) {
         0 if !topic.is_compacted => None,
         // Unique keys survive compaction, so their loss is always noticed.
-        0 | 1 => Some(format!("unique-{:x}", random.bits())),
+        0 | 1 => Some(format!("unique-{:x}", random.next_u64())),
         _ => Some(format!("key-{}", random.below(topic.keys))),
     };
     let budget = MAX_LARGE_BYTES / u64::from(context.plan.brokers);
-    let value_len = if context.load() == Load::Heavy && context.counter(LARGE_BYTES) < budget {
-        let len = 4096 + random.index(8192);
-        context.count(LARGE_BYTES, len);
-        len
-    } else {
-        random.index(200)
-    };
+    let value_len =
+        if context.current_load() == LoadPattern::Heavy && context.counter(LARGE_BYTES) < budget {
+            let len = 4096 + random.index(8192);
+            context.add_to_counter(LARGE_BYTES, len);
+            len
+        } else {
+            random.index(200)
+        };
     let value = (!random.once_in(16)).then(|| context.payload(value_len, random));
     let header = random.once_in(4).then(|| {
         (Bytes::from_static(b"trace"), random.once_in(2).then(|| context.payload(8, random)))
@@ -142,14 +150,14 @@ pub(super) fn new_record(
         value,
         headers: Vec::from_iter(header),
     };
-    (context.checker().register(partition, &mut content, transaction), content)
+    (context.checker().register_record(partition, &mut content, transaction), content)
 }
 
 pub(super) fn borrowed_headers(content: &RecordContent) -> Vec<(&[u8], Option<&[u8]>)> {
     content.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect()
 }
 
-pub(super) fn borrowed<'a>(
+pub(super) fn as_new_record<'a>(
     content: &'a RecordContent,
     headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 ) -> NewRecord<'a> {

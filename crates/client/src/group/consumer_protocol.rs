@@ -1,0 +1,105 @@
+//! The consumer group protocol (KIP-848): the coordinator computes the assignment, and a single request type handles
+//! membership.
+//!
+//! Every heartbeat sends all fields, not only the changed ones. The coordinator then responds with the assignment, so a
+//! lost response needs no special handling.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_protocol::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::consumer_group_heartbeat_request::TopicPartitions;
+use ottla_types::{PartitionIndex, Uuid};
+
+use super::assign::group_by_topic;
+use super::member::{Member, Offsets, Partitions};
+use crate::admin::duration_to_wire_ms;
+use crate::error::ClientError;
+
+/// Ids of the assigned topics.
+pub(super) type TopicIds = BTreeMap<String, Uuid>;
+
+#[derive(Debug)]
+pub(super) struct HeartbeatOutcome {
+    pub(super) interval: Duration,
+    pub(super) assigned: Option<(Partitions, TopicIds)>,
+}
+
+/// Sends a heartbeat that lists the `owned` partitions. Omitting a partition acknowledges its revocation.
+pub(super) async fn send_heartbeat(
+    member: &Member,
+    owned: Partitions,
+    mut ids: TopicIds,
+    revoked_offsets: Offsets,
+) -> Result<HeartbeatOutcome, ClientError> {
+    member.commit_revoked(&revoked_offsets).await?;
+    let owned = group_by_topic(&owned).into_iter().filter_map(|(topic, all)| {
+        let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
+        Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
+    });
+    let request = ConsumerGroupHeartbeatRequest {
+        rack_id: member.rack.clone(),
+        rebalance_timeout_ms: duration_to_wire_ms(member.options.rebalance_timeout),
+        subscribed_topic_names: Some(
+            member.topics.iter().map(|it| Str::from(it.as_str())).collect(),
+        ),
+        subscribed_topic_regex: member.options.pattern.as_deref().map(Str::from),
+        topic_partitions: Some(owned.collect()),
+        ..base_request(member)
+    };
+    let response = member.coordinator.send(&request, i16::MAX).await?;
+    member.coordinator.check_error_code(response.error_code, response.error_message.as_deref())?;
+    member.membership().generation = response.member_epoch;
+    let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+    let Some(assignment) = response.assignment else {
+        return Ok(HeartbeatOutcome { interval, assigned: None });
+    };
+    let target: BTreeMap<_, _> =
+        assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
+    ids.retain(|_, id| target.contains_key(id));
+    if ids.len() < target.len() {
+        let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
+        let names = member.options.pattern.is_none().then_some(&names[..]);
+        // Resolve the new topic ids to names. An id that stays unresolved is looked up again after the next heartbeat.
+        let metadata = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
+        ids.extend(
+            metadata
+                .topics
+                .into_iter()
+                .filter(|it| target.contains_key(&it.id))
+                .map(|it| (it.name, it.id)),
+        );
+    }
+    let assigned = ids.iter().flat_map(|(topic, id)| {
+        let all =
+            target.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);
+        all.map(|index| (topic.clone(), index))
+    });
+    Ok(HeartbeatOutcome { interval, assigned: Some((assigned.collect(), ids)) })
+}
+
+pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
+    let request = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..base_request(member) };
+    member.coordinator.send(&request, i16::MAX).await.map(drop)
+}
+
+fn base_request(member: &Member) -> ConsumerGroupHeartbeatRequest {
+    let mut membership = member.membership();
+    if membership.id.is_empty() {
+        membership.id = new_member_id();
+    }
+    let (member_id, member_epoch) = (membership.id.clone(), membership.generation);
+    ConsumerGroupHeartbeatRequest {
+        group_id: member.group_id(),
+        member_id,
+        member_epoch,
+        ..Default::default()
+    }
+}
+
+/// Generates a member id; members choose their own (KIP-1082).
+pub(crate) fn new_member_id() -> Str {
+    let random_u64 = || u64::from_be_bytes(ottla_sys::random_bytes());
+    Str::from(Uuid::from_parts(random_u64(), random_u64()).to_string().as_str())
+}

@@ -1,0 +1,369 @@
+//! Runs the commands from the introductory documents in a shell: `docs/five-minutes.md`, `docs/queues.md` and
+//! `docs/running-a-cluster.md`. The output shown there must match the actual output.
+//!
+//! The output of Kafka's tools is in `readme/kafka.txt`. `UPDATE_EXPECT=1` rewrites that file and the pages. Values
+//! that differ between runs (ids, times, free space) are replaced with placeholders. Only the ports differ from the
+//! documents.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::{ensure_java, tool_class};
+use ottla_testkit::{
+    Java, Node, NodeKind, NodeOptions, Shell, TempDir, free_port, ottla_binary, report_skip,
+    responds_to_api_versions, wait_until,
+};
+
+const PAGE: &str = include_str!("../../../../docs/five-minutes.md");
+const TOUR_HEADING: &str = "## With Kafka's tools";
+/// The page's earlier commands, which create the topics and groups that Kafka's tools show.
+const SETUP_COMMANDS: [&str; 3] = [
+    "ottla topic create orders --partitions 3",
+    "printf 'k1:one\\nk2:two\\n' | ottla produce orders --key-separator :",
+    "ottla consume orders --group readers --from-beginning --exit-at-end",
+];
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// Ottla's defaults, set explicitly so that the ports can be replaced with free ones.
+const ONE_NODE: &[(&str, &str)] = &[
+    ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
+    ("KAFKA_OTTLA_HTTP_LISTENER", "127.0.0.1:9404"),
+];
+const HEALTH: &str = "ottla cluster health";
+/// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
+const UNHEALTHY_CODES: [Option<i32>; 2] = [Some(10), Some(4)];
+/// The timeout for a cluster to reach the state that a page shows.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(40);
+
+#[test]
+fn kafka_tools_tour_matches_recorded_output() -> Result<()> {
+    ensure_java!();
+    let [running, stopped] = tour_commands()?;
+    let mut terminal = Terminal::with_node()?;
+    terminal.run_and_transcribe(SETUP_COMMANDS)?;
+    let mut actual = terminal.run_and_transcribe(running)?;
+    terminal.stop_node()?;
+    actual += &terminal.run_and_transcribe(stopped)?;
+    check_expected_file(&actual, "tests/it/tutorials/kafka.txt")
+}
+
+#[test]
+fn five_minutes_page_matches_actual_output() -> Result<()> {
+    if let Err(error) = Command::new("curl").arg("--version").output() {
+        report_skip("the five-minute guide", "curl", &error.to_string());
+        return Ok(());
+    }
+    check_page("../../docs/five-minutes.md", Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?)
+}
+
+#[test]
+fn queues_page_matches_actual_output() -> Result<()> {
+    check_page("../../docs/queues.md", Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?)
+}
+
+#[test]
+fn cluster_page_matches_actual_output() -> Result<()> {
+    let ports = [9092, 9093, 9192, 9193, 9292, 9293, 9392, 9404, 9504, 9604, 9704];
+    check_page("../../docs/running-a-cluster.md", Terminal::without_node(&ports, &[])?)
+}
+
+/// Runs the commands on a page and compares their output with the page.
+fn check_page(path: &str, mut terminal: Terminal) -> Result<()> {
+    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?;
+    let mut actual = String::new();
+    let mut block = None;
+    let mut properties = String::new();
+    let mut lines = page.lines().peekable();
+    while let Some(line) = lines.next() {
+        match (block, line.strip_prefix("```")) {
+            (None, Some(kind)) => block = Some(kind),
+            (Some(kind), Some(_)) => {
+                if let Some(file) = kind.strip_prefix("properties") {
+                    let file = Some(file.trim()).filter(|file| !file.is_empty());
+                    let path = terminal.work_dir.join(file.unwrap_or("server.properties"));
+                    std::fs::write(path, terminal.to_real_ports(&std::mem::take(&mut properties)))?;
+                }
+                block = None;
+            }
+            (Some("console"), None) => {
+                if let Some(command) = line.strip_prefix("$ ") {
+                    let mut expected = String::new();
+                    while let Some(line) = lines.next_if(|l| !l.starts_with(['$', '`'])) {
+                        expected += &format!("{line}\n");
+                    }
+                    actual +=
+                        &format!("{line}\n{}", terminal.run_until_expected(command, &expected)?);
+                }
+                continue;
+            }
+            (Some(kind), None) if kind.starts_with("properties") => {
+                properties += &format!("{line}\n");
+            }
+            (_, None) => {}
+        }
+        actual += &format!("{line}\n");
+    }
+    check_expected_file(&actual, path)
+}
+
+/// Compares the output with the committed file. `UPDATE_EXPECT=1` rewrites the file.
+fn check_expected_file(actual: &str, file: &str) -> Result<()> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        std::fs::write(&path, actual)?;
+    }
+    let expected = std::fs::read_to_string(&path).context(
+        "run UPDATE_EXPECT=1 cargo test -p ottla-conformance --test it tutorials to create the file",
+    )?;
+    assert_eq!(actual, expected, "run with UPDATE_EXPECT=1 to rewrite {file}");
+    Ok(())
+}
+
+/// Returns the commands that use Kafka's tools: those for a running node, and those for a stopped node.
+fn tour_commands() -> Result<[Vec<&'static str>; 2]> {
+    let (_, section) =
+        PAGE.split_once(TOUR_HEADING).context("the page has no section on Kafka's tools")?;
+    let section = section.split("\n## ").next().unwrap_or_default();
+    let blocks: Vec<Vec<&str>> = section
+        .split("```sh\n")
+        .skip(1)
+        .filter_map(|b| b.split("```").next())
+        .map(|b| b.lines().collect())
+        .collect();
+    ensure!(blocks.iter().flatten().all(|command| is_kafka_tool(command)));
+    <[Vec<&str>; 2]>::try_from(blocks)
+        .ok()
+        .context("expected two code blocks, for a running and a stopped node")
+}
+
+fn is_kafka_tool(command: &str) -> bool {
+    command.contains("kafka-")
+}
+
+/// A shell in a working directory, with `ottla` and Kafka's scripts on its `PATH`.
+struct Terminal {
+    shell: Shell,
+    work_dir: PathBuf,
+    /// The ports in the documents, each with the free port that replaces it.
+    ports: Vec<(u16, u16)>,
+    programs: TempDir,
+    node: Option<Node>,
+    _dir: Option<TempDir>,
+}
+
+impl Terminal {
+    /// Starts a shell in the directory of a running node.
+    fn with_node() -> Result<Self> {
+        let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
+        let port = node.bootstrap().rsplit(':').next().context("port")?.parse()?;
+        let mut terminal = Self::start(node.dir().to_owned(), vec![(9092, port)], ONE_NODE)?;
+        terminal.node = Some(node);
+        Ok(terminal)
+    }
+
+    /// Starts a shell in an empty directory, without a node.
+    fn without_node(ports: &[u16], exports: &[(&str, &str)]) -> Result<Self> {
+        let dir = TempDir::new("desk")?;
+        let ports = ports.iter().map(|port| free_port().map(|real| (*port, real)));
+        let ports = ports.collect::<Result<_>>()?;
+        let mut terminal = Self::start(dir.path().to_owned(), ports, exports)?;
+        terminal._dir = Some(dir);
+        Ok(terminal)
+    }
+
+    fn start(work_dir: PathBuf, ports: Vec<(u16, u16)>, exports: &[(&str, &str)]) -> Result<Self> {
+        let programs = TempDir::new("programs")?;
+        std::os::unix::fs::symlink(ottla_binary()?, programs.path().join("ottla"))?;
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut sh = Command::new("sh");
+        sh.current_dir(&work_dir).env("PATH", format!("{}:{path}", programs.path().display()));
+        let mut terminal =
+            Self { shell: Shell::start(sh)?, work_dir, ports, programs, node: None, _dir: None };
+        for (variable, value) in [("OTTLA_BROKERS", "localhost:9092")].iter().chain(exports) {
+            let export = format!("export {variable}={}", terminal.to_real_ports(value));
+            terminal.shell.run(&export, COMMAND_TIMEOUT)?;
+        }
+        Ok(terminal)
+    }
+
+    fn stop_node(&mut self) -> Result<()> {
+        self.node.as_mut().context("no node is running")?.stop()?;
+        Ok(())
+    }
+
+    /// Runs commands and returns a transcript of them and their output.
+    fn run_and_transcribe(
+        &mut self,
+        commands: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<String> {
+        let mut actual = String::new();
+        for command in commands {
+            let command = command.as_ref();
+            actual += &format!("$ {command}\n{}\n", self.run(command)?);
+        }
+        Ok(actual)
+    }
+
+    /// Like [`Self::run`], but repeats a cluster health check until it prints the expected output, as a user would.
+    fn run_until_expected(&mut self, command: &str, expected: &str) -> Result<String> {
+        let mut actual = self.run(command)?;
+        if command == HEALTH && actual != expected {
+            let retry = || {
+                actual = self.run(command).unwrap_or_else(|error| error.to_string());
+                actual == expected
+            };
+            // On a timeout, the comparison with the page fails later.
+            let _ = wait_until("the expected cluster health", HEALTH_TIMEOUT, retry);
+        }
+        Ok(actual)
+    }
+
+    /// Runs a command, which must succeed, and returns its normalized output.
+    fn run(&mut self, command: &str) -> Result<String> {
+        for word in command.split_whitespace().filter(|w| w.ends_with(".sh") && !w.contains('/')) {
+            self.install_script(word)?;
+        }
+        let mut line = self.to_real_ports(command);
+        if command.contains("--config") {
+            // A reader of the page has no `OTTLA_BROKERS` set, so the doctor must take the address from the config
+            // file.
+            line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
+        }
+        let result = self.shell.run(&line, COMMAND_TIMEOUT)?;
+        // A `kill -9` command line ends with `wait`, which returns 137, the status of the killed process.
+        let is_killed = command.starts_with("kill -9 ");
+        ensure!(
+            result.code == Some(if is_killed { 137 } else { 0 })
+                || command == HEALTH && UNHEALTHY_CODES.contains(&result.code),
+            "{command}\nexited with {:?}\n{}{}\n{}",
+            result.code,
+            result.stdout,
+            result.stderr,
+            self.node.as_ref().map(Node::output_tail).unwrap_or_default()
+        );
+        self.wait_for_node(command)?;
+        // Ignore stderr where it varies: Kafka's tools log to it, and each shell reports a killed job differently.
+        let stderr = if is_kafka_tool(command) || is_killed { "" } else { &result.stderr };
+        // Progress notes while waiting appear only on a slow machine.
+        let stderr = stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
+        let output =
+            self.to_documented_ports(&format!("{}{}", result.stdout, stderr.collect::<String>()));
+        let mut lines = mask_disk_warning(output.lines().map(mask_variable_values));
+        if command.contains("consume") && !command.contains("consumer-groups") {
+            // The order of partitions is undefined.
+            lines.sort();
+        }
+        Ok(lines.iter().map(|line| format!("{}\n", line.trim_end())).collect())
+    }
+
+    /// If the command started a node in the background, waits until it responds before the next command runs.
+    fn wait_for_node(&mut self, command: &str) -> Result<()> {
+        if command.ends_with('&') {
+            let port = self.ports.first().context("port")?.1;
+            let responds =
+                || responds_to_api_versions(&format!("127.0.0.1:{port}"), COMMAND_TIMEOUT);
+            wait_until("the node to respond", COMMAND_TIMEOUT, responds)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the documented ports with the free ones.
+    fn to_real_ports(&self, text: &str) -> String {
+        self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
+            text.replace(&format!(":{written}"), &format!(":{real}"))
+        })
+    }
+
+    /// Replaces the free ports with the documented ones.
+    fn to_documented_ports(&self, text: &str) -> String {
+        let text = self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
+            text.replace(&format!(":{real}"), &format!(":{written}"))
+        });
+        text.replace(&self.work_dir.display().to_string(), "FOLDER")
+    }
+
+    /// Writes a stand-in for one of Kafka's scripts, which runs its main class with the downloaded jars.
+    fn install_script(&self, script: &str) -> Result<()> {
+        let class = tool_class(script.trim_end_matches(".sh"))?;
+        let jars = Java::find()?.class_path(&[]);
+        let text =
+            format!("#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -cp '{jars}' {class} \"$@\"\n");
+        let path = self.programs.path().join(script);
+        std::fs::write(&path, text)?;
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
+        Ok(())
+    }
+}
+
+/// Replaces the doctor's low-disk-space warning with its OK line, so that the output does not depend on this machine.
+fn mask_disk_warning(lines: impl Iterator<Item = String>) -> Vec<String> {
+    const LOW_SPACE_WARNING: &str = "warning log directories ";
+    let mut masked = Vec::new();
+    let mut advice_follows = false;
+    for line in lines {
+        if !std::mem::replace(&mut advice_follows, line.starts_with(LOW_SPACE_WARNING)) {
+            masked.push(line.replacen(LOW_SPACE_WARNING, "ok      log directories ", 1));
+        } else {
+            assert!(line.trim_start().starts_with("Writes fail when the disk is full"), "{line}");
+        }
+    }
+    masked
+}
+
+#[test]
+fn low_disk_space_warning_is_masked() {
+    let lines = |text: &str| mask_disk_warning(text.lines().map(str::to_owned));
+    let enough_space = "ok      clock a\nok      log directories       d: NUMBER GiB free\nhealthy";
+    let low_space = "ok      clock a\nwarning log directories       d: NUMBER GiB free\n  \
+                  Writes fail when the disk is full: free space\nhealthy";
+    assert_eq!(lines(low_space), lines(enough_space));
+    assert_eq!(lines(enough_space).join("\n"), enough_space);
+}
+
+/// Replaces the parts of a line that differ between runs with placeholders.
+fn mask_variable_values(line: &str) -> String {
+    let words: Vec<&str> = line.split_inclusive([' ', '\t', ',']).collect();
+    let mut normalized = String::new();
+    for (at, word) in words.iter().enumerate() {
+        let bare = word.trim_end_matches([' ', '\t', ',']);
+        let number = !bare.is_empty() && bare.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+        let unit = words.get(at + 1).is_some_and(|next| next.starts_with("GiB"));
+        let before = ["crc: ", "offers ", "process ", "(ottla): ", "NUMBER of "];
+        let is_variable = unit || before.iter().any(|before| normalized.ends_with(before));
+        let name = match bare {
+            _ if number && bare.len() == 13 => "TIME",
+            _ if number && is_variable => "NUMBER",
+            _ if is_random_uuid(bare) => "ID",
+            _ => bare,
+        };
+        normalized.push_str(name);
+        normalized.push_str(&word[bare.len()..]);
+    }
+    normalized
+}
+
+/// Returns whether a word is a random UUID in Kafka's format.
+fn is_random_uuid(word: &str) -> bool {
+    word.len() == 22
+        && word.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
+        && word.bytes().any(|b| b.is_ascii_uppercase())
+        && word.bytes().any(|b| b.is_ascii_lowercase())
+        && word != "b3R0bGEtdGVzdC1jbHVzdA"
+}
+
+#[test]
+fn variable_values_become_placeholders() {
+    for (line, expected) in [
+        ("id  ninytPyqTAexef4quf1I_g", "id  ID"),
+        ("TopicId: ninytPyqTAexef4quf1I_g\tPartitionCount: 3", "TopicId: ID\tPartitionCount: 3"),
+        ("CreateTime: 1795413795474 size: 73", "CreateTime: TIME size: 73"),
+        ("broker 1 ./data: 56.7 GiB free", "broker 1 ./data: NUMBER GiB free"),
+        ("process 4711 (ottla): 19 of 20000", "process NUMBER (ottla): NUMBER of NUMBER"),
+        ("environment KAFKA_OTTLA_DURABILITY", "environment KAFKA_OTTLA_DURABILITY"),
+        ("count: 1 crc: 1294664420 isvalid: true", "count: 1 crc: NUMBER isvalid: true"),
+    ] {
+        assert_eq!(mask_variable_values(line), expected);
+    }
+}

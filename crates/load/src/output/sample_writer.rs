@@ -1,0 +1,184 @@
+//! k6's JSON and CSV outputs, which have one line per sample. A dedicated thread writes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use super::{OutputFormat, Sink, format_date};
+use crate::dispatch::ScenarioRunner;
+use crate::measurements::{Sample, SeriesKey, Tags};
+use crate::metric::Metric;
+use crate::plan::Plan;
+use crate::threshold::Threshold;
+
+/// k6's default system tags, each of which has its own CSV column.
+const COLUMNS: &str = "check,error,error_code,expected_response,group,method,name,proto,scenario,service,status,subproto,tls_version,url";
+const INTERVAL: Duration = Duration::from_millis(200);
+const FLUSH_BYTES: usize = 256 << 10;
+
+pub(super) struct LineOutput {
+    format: OutputFormat,
+    sink: Sink,
+    thresholds: Vec<Threshold>,
+    xk6_names: bool,
+    declared: BTreeSet<&'static str>,
+    /// The serialized tags of each series.
+    tags: BTreeMap<(SeriesKey, usize), String>,
+    /// The most recently written second and its formatted timestamp.
+    second: (u64, String),
+    buffer: String,
+}
+
+pub(super) struct SampleWriter {
+    stop_sender: Sender<()>,
+    thread: JoinHandle<Vec<String>>,
+}
+
+impl SampleWriter {
+    pub(super) fn start(
+        mut outputs: Vec<LineOutput>,
+        scenarios: Vec<Arc<ScenarioRunner>>,
+        started: Duration,
+    ) -> Self {
+        let (stop_sender, stop_receiver) = channel();
+        let thread = tokio::task::spawn_blocking(move || {
+            let (mut failures, mut is_last) = (Vec::new(), false);
+            let mut succeeded = |written: Result<(), String>| {
+                written.map_err(|reason| failures.push(reason)).is_ok()
+            };
+            while !is_last {
+                is_last = stop_receiver.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+                for scenario in &scenarios {
+                    let samples =
+                        scenario.meter.lock().samples.replace(Vec::new()).unwrap_or_default();
+                    outputs.retain_mut(|lines| {
+                        succeeded(
+                            samples
+                                .iter()
+                                .try_for_each(|it| lines.write_sample(scenario, it, started)),
+                        )
+                    });
+                }
+                outputs.retain_mut(|lines| succeeded(lines.flush(is_last)));
+            }
+            let dropped: u64 = scenarios.iter().map(|it| it.meter.lock().dropped_samples).sum();
+            failures.extend((0 < dropped).then(|| format!("dropped {dropped} samples because the outputs could not keep up; the summary still includes them")));
+            failures
+        });
+        Self { stop_sender, thread }
+    }
+
+    /// Writes the remaining samples. Returns an error message for each failed output, and one for dropped samples.
+    pub(super) async fn finish(self) -> Vec<String> {
+        drop(self.stop_sender);
+        self.thread.await.unwrap_or_else(|error| vec![error.to_string()])
+    }
+}
+
+impl LineOutput {
+    pub(super) fn new(format: OutputFormat, sink: Sink, plan: &Plan, xk6_names: bool) -> Self {
+        let header = (format == OutputFormat::Csv)
+            .then(|| format!("metric_name,timestamp,metric_value,{COLUMNS},extra_tags,metadata\n"));
+        let (thresholds, buffer) = (plan.thresholds.clone(), header.unwrap_or_default());
+        Self {
+            format,
+            sink,
+            thresholds,
+            xk6_names,
+            declared: BTreeSet::new(),
+            tags: BTreeMap::new(),
+            second: Default::default(),
+            buffer,
+        }
+    }
+
+    fn write_sample(
+        &mut self,
+        scenario: &ScenarioRunner,
+        &Sample { key, time, value, times }: &Sample,
+        started: Duration,
+    ) -> Result<(), String> {
+        let time = started + time;
+        if self.second.0 != time.as_secs() {
+            self.second = (time.as_secs(), format_date(time, "%Y-%m-%dT%H:%M:%S").to_string());
+        }
+        for name in key.0.names(self.xk6_names) {
+            if self.format == OutputFormat::Json && self.declared.insert(name) {
+                self.buffer += &format!("{}\n", self.metric_declaration(key.0, name));
+            }
+            let tags = self.tags.entry((key, scenario.index)).or_insert_with(|| {
+                let tags = super::series::series_tags(&scenario.scenario, key);
+                if self.format == OutputFormat::Json {
+                    json!(tags).to_string()
+                } else {
+                    csv_tag_columns(tags)
+                }
+            });
+            let ((second, timestamp), nanos, from) =
+                (&self.second, time.subsec_nanos(), self.buffer.len());
+            // Writing to a String cannot fail.
+            let _ = match self.format {
+                OutputFormat::Json => writeln!(
+                    self.buffer,
+                    r#"{{"metric":"{name}","type":"Point","data":{{"time":"{timestamp}.{nanos:09}Z","value":{value},"tags":{tags}}}}}"#
+                ),
+                _ => writeln!(self.buffer, "{name},{second},{value:.6},{tags},"),
+            };
+            let line = from..self.buffer.len();
+            (1..times).for_each(|_| self.buffer.extend_from_within(line.clone()));
+        }
+        if FLUSH_BYTES <= self.buffer.len() { self.flush(false) } else { Ok(()) }
+    }
+
+    fn flush(&mut self, is_last: bool) -> Result<(), String> {
+        let written = self.sink.write(&self.buffer, is_last);
+        self.buffer.clear();
+        written
+    }
+
+    fn metric_declaration(&self, metric: Metric, name: &str) -> Value {
+        let (untagged, tagged): (Vec<_>, Vec<_>) = self
+            .thresholds
+            .iter()
+            .filter(|it| it.metric.name() == name)
+            .partition(|it| it.tags.is_empty());
+        let thresholds = untagged.iter().flat_map(|it| &it.conditions).map(|it| match it.abort_after {
+            None => json!(it.text),
+            Some(from) => json!({"threshold": it.text, "abortOnFail": true, "delayAbortEval": format!("{}s", from.as_secs_f64())}),
+        });
+        let submetric = |it: &&Threshold| {
+            let suffix = it.name.split_once('{').map(|(_, rest)| rest.trim_end_matches('}'));
+            json!({"name": it.name, "suffix": suffix, "tags": it.tags})
+        };
+        let submetrics =
+            (!tagged.is_empty()).then(|| tagged.iter().map(submetric).collect::<Value>());
+        let ((kind, contains), thresholds) =
+            (metric.kind().k6_type(), thresholds.collect::<Value>());
+        let data = json!({"name": name, "type": kind, "contains": contains, "thresholds": thresholds, "submetrics": submetrics});
+        json!({"type": "Metric", "data": data, "metric": name})
+    }
+}
+
+fn csv_tag_columns(mut tags: Tags) -> String {
+    let mut cells: Vec<String> =
+        COLUMNS.split(',').map(|column| tags.remove(column).unwrap_or_default()).collect();
+    cells.push(
+        tags.iter().map(|(tag, value)| format!("{tag}={value}")).collect::<Vec<_>>().join("&"),
+    );
+    cells.iter().map(|text| escape_csv(text)).collect::<Vec<_>>().join(",")
+}
+
+/// Escapes a CSV field as in RFC 4180. A leading apostrophe stops spreadsheets from interpreting it as a formula.
+fn escape_csv(text: &str) -> String {
+    let guard = if text.starts_with(['=', '+', '-', '@', '\t', '\r']) { "'" } else { "" };
+    if text.contains([',', ';', '"', '\n', '\r']) {
+        format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    } else {
+        format!("{guard}{text}")
+    }
+}

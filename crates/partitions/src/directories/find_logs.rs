@@ -1,0 +1,240 @@
+//! Finds and recovers the logs of earlier runs. Partitions of a directory, and segments of a partition, are recovered
+//! in parallel.
+
+use std::collections::VecDeque;
+use std::path::Path;
+
+use ottla_log::{Checkpoint, LogSize, OpenError, OpenInfo, PartitionLog, Storage, UnrecoveredLog};
+use ottla_sys::threads::{self, Mutex};
+use ottla_types::{DirectoryId, Offset};
+
+use super::LogDirectories;
+use super::assignments::original_directory_id;
+use super::data_dir::{DataDir, FoundLog, to_open_error};
+use super::open::OpenRequest;
+use crate::partition::{Partition, PartitionConfig};
+
+pub(super) enum LogOnDisk<S: Storage> {
+    /// No partition directory exists.
+    Missing,
+    /// A directory that has not been recovered yet.
+    Unrecovered(Box<FoundLog>),
+    /// A recovered log, and the index of its log directory.
+    Log(usize, Box<PartitionLog<S>>),
+    /// The error that prevents opening the log, and its directory if known.
+    Failed(OpenError, Option<Box<FoundLog>>),
+}
+
+impl<S: Storage> LogDirectories<S> {
+    /// Finds and claims the directory that the previous run left for a partition.
+    pub(super) fn find_log(&self, request: &OpenRequest<'_>) -> LogOnDisk<S> {
+        // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
+        // records.
+        let assigned = request.state.directory(self.node.id());
+        let assigned_index = assigned.and_then(|id| {
+            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id)))
+        });
+        let others = (0..self.dirs.len()).filter(|dir_index| Some(*dir_index) != assigned_index);
+        let dirs = assigned_index
+            .into_iter()
+            .chain(others)
+            .filter_map(|index| Some((index, self.dirs.get(index)?)));
+        if let Some((_, dir)) =
+            dirs.clone().find(|(_, dir)| dir.unclaimed.lock().unreachable.contains(&request.name))
+        {
+            let path = Path::new(&dir.path).join(request.name.to_string());
+            return LogOnDisk::Failed(OpenError::Exists { path }, None);
+        }
+        let is_replicated = 1 < request.state.replicas.len();
+        let candidate = |future: bool, (dir_index, dir): (usize, &DataDir<S>)| {
+            let path = dir.unclaimed.lock().logs(future).get(&request.name)?.clone();
+            let info = dir.build_open_info(
+                request.name.clone(),
+                request.id.0,
+                &request.config,
+                self.node.clock.wall(),
+            );
+            Some(FoundLog {
+                dir_index,
+                path,
+                info,
+                future,
+                is_replicated,
+                has_shrunk: false,
+                has_changed: false,
+            })
+        };
+        let candidates =
+            [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
+        let mut candidates: Vec<_> =
+            candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
+        // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
+        if 1 < candidates.len()
+            && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
+        {
+            candidates.swap(0, best);
+        }
+        let Some(found) = candidates.into_iter().next() else { return LogOnDisk::Missing };
+        // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
+        let is_misplaced = request.log_expected && assigned_index != Some(found.dir_index);
+        if let Err(error) = self.ensure_all_dirs_online()
+            && (found.future || is_misplaced && !self.may_have_records(&found))
+        {
+            return LogOnDisk::Failed(error, None);
+        }
+        let Some(dir) = self.dirs.get(found.dir_index) else { return LogOnDisk::Missing };
+        if is_replicated && !found.future && dir.was_emptied(&found) {
+            return LogOnDisk::Missing;
+        }
+        // A future log is known to have caught up only if the controller has accepted its directory.
+        let has_assigned_dir = assigned
+            .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
+        if found.future && has_assigned_dir && assigned_index != Some(found.dir_index) {
+            tracing::error!(partition = %request.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
+            if is_replicated {
+                if let Err(error) = dir.rename_to_stray(&request.name, &found.path) {
+                    return LogOnDisk::Failed(error, None);
+                }
+                dir.unclaimed.lock().futures.remove(&request.name);
+                return LogOnDisk::Missing;
+            }
+        }
+        dir.unclaimed.lock().logs(found.future).remove(&request.name);
+        LogOnDisk::Unrecovered(Box::new(found))
+    }
+
+    /// Opens the future log of an open partition, so that its move can resume.
+    pub(super) fn recover_future_log(
+        &self,
+        partition: &Partition<S>,
+        config: &PartitionConfig,
+        dir_index: usize,
+        path: &Path,
+    ) -> Result<PartitionLog<S>, String> {
+        // Compaction is paused during a move, but not while the future log sits in an offline directory.
+        if partition.is_or_was_compacted() {
+            return Err(
+                "the topic is compacted, so the future log may contain keys that have since been deleted".into()
+            );
+        }
+        let dir = self
+            .dirs
+            .get(dir_index)
+            .and_then(|dir| Some((dir, dir.if_online()?.storage().clone())));
+        let (dir, storage) = dir.ok_or("its log directory is offline")?;
+        let name = partition.topic_partition();
+        let info =
+            dir.build_open_info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
+        // Lower its checkpoints first, because the future log may be truncated from now on.
+        let limit = |which| {
+            Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
+        };
+        self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
+        // Recover as after a power loss, even if the last shutdown was clean: one may have occurred several restarts
+        // ago, while the partition was offline.
+        let opened =
+            UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
+        let recover = |log: UnrecoveredLog<S>| {
+            log.topic_id().map(|_| log.after_power_loss().recover()).transpose()
+        };
+        let recovered = opened.and_then(recover).inspect_err(|error| dir.report_io_error(error));
+        Ok(recovered.map_err(|error| error.to_string())?.ok_or("the future log has no topic id")?.0)
+    }
+
+    /// Returns false if the directory definitely belongs to another topic or has never held a record.
+    fn may_have_records(&self, found: &FoundLog) -> bool {
+        let Some(dir) = self.dirs.get(found.dir_index).and_then(DataDir::if_online) else {
+            return true;
+        };
+        match UnrecoveredLog::open(dir.storage().clone(), found.path.clone(), found.info.clone()) {
+            Ok(log) => log.topic_id().is_some() && !log.is_blank().unwrap_or(false),
+            Err(error) => !matches!(error, OpenError::WrongTopic { .. }),
+        }
+    }
+
+    /// Fails if any log directory is offline, since it might contain the partition.
+    pub(super) fn ensure_all_dirs_online(&self) -> Result<(), OpenError> {
+        let offline = self.dirs.iter().find(|dir| dir.is_offline());
+        offline.map_or(Ok(()), |dir| Err(to_open_error(dir.offline_error())))
+    }
+
+    /// Recovers all logs that have not been recovered yet.
+    pub(super) fn recover_all(&self, logs: &mut [LogOnDisk<S>]) {
+        let mut queues: Vec<VecDeque<_>> = self.dirs.iter().map(|_| VecDeque::new()).collect();
+        for slot in logs {
+            if let LogOnDisk::Unrecovered(found) = slot
+                && let Some(queue) = queues.get_mut(found.dir_index)
+            {
+                queue.push_back(slot);
+            }
+        }
+        let count = usize::try_from(self.node.config.load().logs.recovery_threads).unwrap_or(1);
+        let helpers: Vec<_> =
+            queues.iter().map(|it| count.min(it.len().saturating_sub(1))).collect();
+        let queues: Vec<_> = queues.into_iter().map(Mutex::new).collect();
+        let work = |queue: &Mutex<VecDeque<&mut LogOnDisk<S>>>| {
+            loop {
+                // The lock is released before a log is opened.
+                let next = queue.lock().pop_front();
+                let Some(slot) = next else { return };
+                if let LogOnDisk::Unrecovered(found) = std::mem::replace(slot, LogOnDisk::Missing) {
+                    *slot = self.recover(found);
+                }
+            }
+        };
+        let helpers = queues.iter().zip(helpers).flat_map(|(it, n)| std::iter::repeat_n(it, n));
+        threads::with_helper_threads("recovery", helpers, work, || queues.iter().for_each(work));
+    }
+
+    fn recover(&self, mut found: Box<FoundLog>) -> LogOnDisk<S> {
+        let Some(dir) = self.dirs.get(found.dir_index) else { return LogOnDisk::Missing };
+        let threads = self.node.config.load().logs.recovery_threads;
+        let recovered = match found.info.accept_damage {
+            true => dir.recover_without_corruption(&found, threads),
+            false => dir.recover(&found, threads),
+        };
+        let stored = dir.unclaimed.lock().sizes.get(&found.info.partition).copied();
+        let size = recovered.as_ref().ok().and_then(Option::as_ref).map(LogSize::of);
+        if let Some((stored, size)) = stored.zip(size).filter(|(stored, size)| stored != size)
+            && !found.future
+            && !found.has_changed
+        {
+            drop(recovered);
+            tracing::error!(
+                partition = %found.info.partition, ?stored, ?size,
+                "the log has changed since the clean shutdown; recovering it as after an unclean shutdown. If \
+                 the change was intended and the partition stays offline, stop the broker and run `ottla log \
+                 repair --accept-damage` on its directory"
+            );
+            (found.has_changed, found.info.clean) = (true, false);
+            found.has_shrunk = found.is_replicated && size.has_shrunk_from(stored);
+            if found.has_shrunk {
+                found.info.recovery_point = Offset::ZERO;
+            }
+            return self.recover(found);
+        }
+        let partition = &found.info.partition;
+        let rename_to_stray =
+            || dir.rename_to_stray(partition, &found.path).map(|()| LogOnDisk::Missing);
+        let recovered = match recovered {
+            Ok(Some(mut log)) if found.future => match log.promote() {
+                Ok(()) => {
+                    tracing::info!(%partition, dir = dir.path, "completed an interrupted replica move");
+                    Ok(LogOnDisk::Log(found.dir_index, Box::new(log)))
+                }
+                Err(source) => {
+                    dir.handle.report_error(&source);
+                    Err(OpenError::Disk { path: found.path.clone(), source })
+                }
+            },
+            Ok(Some(log)) => Ok(LogOnDisk::Log(found.dir_index, Box::new(log))),
+            Ok(None) => rename_to_stray(),
+            // The topic was deleted and recreated with the same name while this broker was down.
+            Err(OpenError::WrongTopic { .. }) => {
+                rename_to_stray().inspect(|_| dir.checkpoints.lock().stop_preserving(partition))
+            }
+            Err(error) => Err(error),
+        };
+        recovered.unwrap_or_else(|error| LogOnDisk::Failed(error, Some(found)))
+    }
+}

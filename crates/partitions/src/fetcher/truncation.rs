@@ -1,0 +1,153 @@
+//! Truncates a follower's log when it does not match the leader's. After a leader change, records that were never
+//! committed are removed. After a long absence the leader may have deleted the records that the follower needs next, in
+//! which case the log is fully truncated and restarts at the leader's log start offset.
+
+use std::sync::Arc;
+
+use ottla_client::{BrokerError, ClientError};
+use ottla_log::Storage;
+use ottla_protocol::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use ottla_replica::{EpochEnd, Position};
+use ottla_types::{ErrorCode, Offset};
+
+use super::{FetchOutcome, FetcherTask, topic_name};
+use crate::directories::{Truncation, Truncations};
+use crate::partition::{LeaderFetchResponse, Partition};
+
+/// Special ListOffsets timestamps.
+const LATEST: i64 = -1;
+const EARLIEST_LOCAL: i64 = -4;
+
+impl<S: Storage> FetcherTask<S> {
+    /// Truncates logs to the point where they diverge from the leader's (KIP-101, KIP-279).
+    pub(super) async fn truncate_diverged(
+        &mut self,
+        diverged: Vec<(Arc<Partition<S>>, Position, Option<EpochEnd>)>,
+    ) {
+        let truncations = diverged.into_iter().filter_map(|(partition, sent, epoch_end)| {
+            let to = match epoch_end {
+                Some(epoch_end) => partition.truncation_point(epoch_end)?,
+                None => sent.log_start,
+            };
+            Some((partition, sent, Truncation::To(to)))
+        });
+        let truncations = truncations.collect();
+        self.truncate_logs(truncations).await;
+    }
+
+    /// Fully truncates logs, restarts them at the first fetched offset and appends the fetched records; see
+    /// [`FetchOutcome::RestartAt`].
+    pub(super) async fn restart_logs(
+        &mut self,
+        to_restart: Vec<(Arc<Partition<S>>, Position, Offset, LeaderFetchResponse)>,
+    ) -> Vec<Arc<Partition<S>>> {
+        let truncations = to_restart.iter().map(|(partition, sent, first, _)| {
+            (partition.clone(), *sent, Truncation::FullyAndStartAt(*first))
+        });
+        self.truncate_logs(truncations.collect()).await;
+        let mut appended = Vec::new();
+        for (partition, sent, first, fetched) in to_restart {
+            let at = Position { offset: first, ..sent };
+            if let FetchOutcome::Appended = self.append(&partition, &at, fetched) {
+                appended.push(partition);
+            }
+        }
+        appended
+    }
+
+    /// Requests the leader's log start and end offsets, and truncates the local logs to match.
+    pub(super) async fn handle_out_of_range(
+        &mut self,
+        out_of_range: Vec<(Arc<Partition<S>>, Position)>,
+    ) {
+        let mut truncations = Vec::new();
+        for (partition, sent) in out_of_range {
+            // Back off first, so that two logs that never converge do not keep both brokers busy.
+            let key = (partition.topic_id(), partition.topic_partition().partition);
+            let max_backoff = self.node.config.load().replication.fetch_backoff;
+            self.core.record_failure(key, self.node.clock.now(), max_backoff);
+            match self.truncation_for_out_of_range(&partition, &sent).await {
+                Ok(truncation) => truncations.push((partition, sent, truncation)),
+                Err(error) => {
+                    let partition = partition.topic_partition();
+                    tracing::warn!(%partition, leader = %self.leader, %error, "failed to list the leader's offsets");
+                }
+            }
+        }
+        self.truncate_logs(truncations).await;
+    }
+
+    async fn truncation_for_out_of_range(
+        &mut self,
+        partition: &Partition<S>,
+        sent: &Position,
+    ) -> Result<Truncation, ClientError> {
+        let end = self.fetch_leader_offset(partition, sent, LATEST).await?;
+        if end < sent.offset {
+            return Ok(Truncation::To(end));
+        }
+        let start = self.fetch_leader_offset(partition, sent, EARLIEST_LOCAL).await?;
+        Ok(if sent.offset < start {
+            Truncation::FullyAndStartAt(start)
+        } else {
+            Truncation::RebuildEpochs
+        })
+    }
+
+    async fn fetch_leader_offset(
+        &mut self,
+        partition: &Partition<S>,
+        sent: &Position,
+        timestamp: i64,
+    ) -> Result<Offset, ClientError> {
+        let index = partition.topic_partition().partition.to_wire();
+        let request_partition = ListOffsetsPartition {
+            partition_index: index,
+            current_leader_epoch: sent.leader_epoch.to_wire(),
+            timestamp,
+        };
+        let topic =
+            ListOffsetsTopic { name: topic_name(partition), partitions: vec![request_partition] };
+        let request = ListOffsetsRequest {
+            replica_id: self.node.id().to_wire(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let connection = self.connect().await?;
+        let response = connection.send(&request).await?;
+        let found = response.topics.first().and_then(|topic| topic.partitions.first());
+        let code = found.and_then(|found| ErrorCode::from_code(found.error_code));
+        let offset = found.and_then(|found| Offset::from_wire(found.offset));
+        match (code, offset) {
+            (Some(ErrorCode::None), Some(offset)) => Ok(offset),
+            (code, _) => {
+                let code = code.unwrap_or(ErrorCode::UnknownServerError);
+                let what = partition.topic_partition().to_string();
+                Err(BrokerError { what, code, message: None }.into())
+            }
+        }
+    }
+
+    async fn truncate_logs(&mut self, truncations: Truncations<S>) {
+        if truncations.is_empty() {
+            return;
+        }
+        let keys: Vec<_> = truncations.iter().map(|(partition, ..)| partition.id()).collect();
+        let directories = self.directories.clone();
+        let failed =
+            tokio::task::spawn_blocking(move || directories.truncate_logs(truncations)).await;
+        // Have the next Fetch reread these positions. A failed log has no position, so it is omitted.
+        keys.into_iter().for_each(|key| self.core.mark_position_changed(key));
+        let max_backoff = self.node.config.load().replication.fetch_backoff;
+        match failed {
+            Ok(failed) => {
+                failed.iter().for_each(|it| {
+                    self.core.record_failure(it.id(), self.node.clock.now(), max_backoff)
+                });
+            }
+            Err(error) => tracing::error!(%error, "failed to truncate logs"),
+        }
+    }
+}
