@@ -296,7 +296,7 @@ mod tests {
             explain("compression.type", Some(&loaded.settings)).unwrap(),
             "\
 compression.type (broker config, string)
-  The compression codec for stored batches; producer retains the codec that the producer used.
+  The compression codec for stored batches. The value `producer` retains the codec that the producer used.
   set to      zstd (s.properties:6)
   default     producer
   allowed     uncompressed, zstd, lz4, snappy, gzip, producer
@@ -305,7 +305,7 @@ compression.type (broker config, string)
   status      supported
 
 compression.type (topic config, string)
-  The compression codec for stored batches; producer retains the codec that the producer used.
+  The compression codec for stored batches. The value `producer` retains the codec that the producer used.
   default     producer
   allowed     uncompressed, zstd, lz4, snappy, gzip, producer
   inherits    compression.type

@@ -20,8 +20,8 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a fenced producer keeps its epoch",
         file: "txn/src/transaction.rs",
-        find: "..self.producer.with_bumped_epoch(bumps) };",
-        replace: "..self.producer.with_same_epoch() };",
+        find: "..self.producer.with_bumped_epoch(bumps)\n",
+        replace: "..self.producer.with_same_epoch()\n",
         test: "it",
     },
     Mutant {
