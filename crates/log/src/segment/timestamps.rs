@@ -132,7 +132,7 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Verifies the time index: reads all batch headers, and the records of batches with an implausible header
-    /// timestamp. Rebuilds the index if any header was wrong.
+    /// timestamp. Rebuilds the index if any header was wrong, or if the index lacks the largest timestamp.
     fn verify_time_index<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -159,8 +159,11 @@ impl<F: StorageFile> Segment<F> {
             }
             since_index += header.total_len() as u64;
         }
+        // A zeroed index must not make recent records look old: retention would delete them.
+        let indexed = self.max_timestamp(location)?.map_or(-1, |entry| entry.timestamp.0);
+        let is_outdated = max.is_some_and(|max| indexed < max.timestamp.0);
         self.times_verified = true;
-        if has_wrong_header {
+        if has_wrong_header || is_outdated {
             self.time_index.reset();
             entries.into_iter().chain(max).for_each(|entry| self.time_index.push(entry));
             self.max_timestamp = Some(max);

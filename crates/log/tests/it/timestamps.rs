@@ -154,6 +154,26 @@ fn write(storage: &SimStorage, name: &str, content: &[u8]) {
 }
 
 #[test]
+fn corrupt_time_index_does_not_expire_recent_records() {
+    for timestamp in [0, 1, NOW - 2 * HOUR] {
+        let retention = Some(Duration::from_secs(3600));
+        let (storage, mut log) = create(LogConfig { segment_bytes: 150, retention, ..config() });
+        for offset in 0..3 {
+            append(&mut log, batch(Compression::None, &[NOW], NOW, offset)).expect("appends");
+        }
+        log.close().expect("closes");
+        write(
+            &storage,
+            &format!("{:020}.timeindex", 0),
+            &[&timestamp.to_be_bytes()[..], &[0; 4]].concat(),
+        );
+        let (mut log, _) = reopen(&storage, log.config(), true, 3);
+        let (kept, _, first_offset) = query_retention_and_timestamps(&mut log);
+        assert_eq!((kept, first_offset), (true, Some(0)), "{timestamp}");
+    }
+}
+
+#[test]
 fn log_with_wrong_header_timestamps_is_repaired_on_open() {
     for (codec, clean) in CODECS.into_iter().flat_map(|codec| [(codec, true), (codec, false)]) {
         let (storage, config) = log_with_wrong_headers(codec, clean);
