@@ -112,12 +112,12 @@ fn is_selected(arguments: &Arguments, program: &str) -> bool {
     let matches_peer = match arguments.peer.as_deref() {
         Some("kcat") => program.ends_with(" kcat"),
         Some("prometheus") => program.ends_with(" dashboards"),
-        Some("identity") => program.ends_with(" tokens"),
+        Some("identity") => program.ends_with(" oauth_tokens"),
         Some("python" | "python-old" | "node" | "go" | "kafka-clients") => {
-            program.ends_with(" matrix") || program.ends_with(" authentication")
+            program.ends_with(" client_matrix") || program.ends_with(" authentication")
         }
         Some("java") => {
-            let others = [" kcat", " matrix", " authentication", " dashboards"];
+            let others = [" kcat", " client_matrix", " authentication", " dashboards"];
             others.iter().all(|other| !program.ends_with(other))
         }
         _ => true,
@@ -191,6 +191,19 @@ mod tests {
         assert!(is_selected(&arguments(Some("kcat")), "conformance kcat"));
         assert!(!is_selected(&arguments(Some("kcat")), "conformance groups"));
         assert!(!is_selected(&arguments(Some("java")), "conformance kcat"));
+    }
+
+    #[test]
+    fn every_peer_selects_an_existing_test_module() {
+        let main = include_str!("../../crates/conformance/tests/it/main.rs");
+        let modules =
+            || main.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+        for (peer, count) in [("kcat", 1), ("prometheus", 1), ("identity", 1), ("go", 2)] {
+            let is_run = |module: &&str| {
+                is_selected(&arguments(Some(peer)), &format!("conformance {module}"))
+            };
+            assert_eq!(modules().filter(is_run).count(), count, "{peer}");
+        }
     }
 
     #[test]

@@ -116,7 +116,7 @@ fn corrupt_login_modules_do_not_leak_values() {
     with_random("login_modules", |random| {
         let modules = JaasModule::parse_all(&corrupt_text(&text, random));
         match &modules {
-            // Corruption may turn a value into a name.
+            // Corruption may make the secret parse as a module or option name, and names are not redacted.
             Ok(modules) if modules.iter().any(has_secret_in_name) => {}
             _ => assert_no_secret_leak(&modules),
         }

@@ -129,6 +129,8 @@ pub(crate) fn exit_for_code(code: ErrorCode) -> Exit {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed
+        | ErrorCode::DelegationTokenAuthorizationFailed
         | ErrorCode::SaslAuthenticationFailed
         | ErrorCode::SecurityDisabled => Exit::Denied,
         ErrorCode::RequestTimedOut => Exit::Connection,

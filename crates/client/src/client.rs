@@ -277,7 +277,8 @@ impl Client {
         }
     }
 
-    /// Makes [`Self::bootstrap`] connect to a different broker next time, if more than one address is known.
+    /// Makes [`Self::connect_to_any_broker`] connect to a different broker next time, if more than one address is
+    /// known.
     pub(crate) fn switch_broker(&self) {
         let mut state = self.state();
         if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {

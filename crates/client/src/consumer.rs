@@ -140,7 +140,7 @@ pub struct Consumer {
 
 type PartitionKey = (Arc<str>, PartitionIndex);
 
-/// The end offsets of the partitions at the time of [`Consumer::ends`].
+/// The end offsets of the partitions at the time of [`Consumer::fetch_end_offsets`].
 #[derive(Clone, Debug)]
 pub struct EndOffsets(BTreeMap<PartitionKey, Offset>);
 
@@ -323,7 +323,8 @@ impl Consumer {
         self.fetch_end_offsets().await
     }
 
-    /// Whether every partition has been read up to its offset in `ends` and up to its last reported high watermark.
+    /// Whether every partition has been read up to its offset in `ends` and up to its last reported high
+    /// watermark.
     pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
         let past = |(key, position): (_, &FetchPosition)| {
             ends.0.get(key).is_none_or(|end| *end <= position.next)

@@ -188,10 +188,10 @@ impl GroupConsumer {
         self.is_consuming() && self.consumer.is_at_end()
     }
 
-    /// Like [`Consumer::ends`], for this member's partitions.
+    /// Like [`Consumer::fetch_end_offsets`], for this member's partitions.
     ///
     /// # Errors
-    /// See [`Consumer::ends`].
+    /// See [`Consumer::fetch_end_offsets`].
     pub async fn fetch_end_offsets(&self) -> Result<EndOffsets, ClientError> {
         self.consumer.fetch_end_offsets().await
     }
@@ -202,7 +202,7 @@ impl GroupConsumer {
         self.fetch_end_offsets().await
     }
 
-    /// Like [`Consumer::is_past`]; false while this client is not a member.
+    /// Like [`Consumer::has_read_up_to`]; false while this client is not a member.
     pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
         self.is_consuming() && self.consumer.has_read_up_to(ends)
     }

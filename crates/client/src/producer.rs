@@ -422,7 +422,7 @@ impl SharedProducer {
 
 impl fmt::Debug for SharedProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("options", &self.options).finish_non_exhaustive()
+        f.debug_struct("SharedProducer").field("options", &self.options).finish_non_exhaustive()
     }
 }
 

@@ -226,7 +226,7 @@ pub enum Output {
         /// The response.
         response: Response,
     },
-    /// Append this batch to the partition, then call [`crate::GroupShard::appended`] or
+    /// Append this batch to the partition, then call [`crate::GroupShard::on_appended`] or
     /// [`crate::GroupShard::append_failed`] before any other method.
     Append {
         /// Identifies the append.

@@ -7,11 +7,11 @@
 //!
 //! To drive a shard:
 //! 1. Call [`GroupShard::new`], then [`GroupShard::replay`] for every record of the partition (and
-//!    [`GroupShard::replay_marker`] for transaction markers), then [`GroupShard::loaded`].
+//!    [`GroupShard::replay_marker`] for transaction markers), then [`GroupShard::on_loaded`].
 //! 2. Call [`GroupShard::handle`] for requests, [`GroupShard::handle_timeout`] at the deadline from
-//!    [`GroupShard::poll_timeout`], and [`GroupShard::high_watermark`] when the watermark advances.
+//!    [`GroupShard::poll_timeout`], and [`GroupShard::on_high_watermark`] when the watermark advances.
 //! 3. After each of these, call [`GroupShard::poll_output`] until it returns `None`. Perform an
-//!    [`Output::Append`] immediately and report the result with [`GroupShard::appended`] or
+//!    [`Output::Append`] immediately and report the result with [`GroupShard::on_appended`] or
 //!    [`GroupShard::append_failed`] before any other call. Handling several requests before
 //!    polling batches their records into one append.
 //!

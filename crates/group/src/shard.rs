@@ -57,7 +57,7 @@ pub struct GroupShard {
 }
 
 impl GroupShard {
-    /// Creates an unloaded shard: [`Self::replay`] every record of the partition, then call [`Self::loaded`].
+    /// Creates an unloaded shard: [`Self::replay`] every record of the partition, then call [`Self::on_loaded`].
     pub fn new(config: GroupConfig) -> Self {
         Self {
             phase: Phase::Loading,

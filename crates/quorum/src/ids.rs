@@ -100,7 +100,7 @@ impl fmt::Debug for ReplicaKey {
 /// The raft ids of all replicas that this node has ever known as voters.
 ///
 /// Initial voters get `node id + 1`; a voter that joins later gets a hash of its node id and directory id. An upgrade
-/// from a static to a dynamic quorum adds directory ids but keeps the raft ids ([`IdTable::learn`]).
+/// from a static to a dynamic quorum adds directory ids but keeps the raft ids ([`IdTable::record_mapping`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdTable {
     keys: BTreeMap<RaftId, ReplicaKey>,
@@ -225,7 +225,8 @@ mod tests {
         let other = ReplicaKey::new(NodeId(0), directory(10));
         assert_eq!(table.find(other), None);
         assert!(table.raft_id_for(other).unwrap().to_wire() >= 1 << 63);
-        // Node 1 was lost before the upgrade. Its new disk matches the old raft id until `forget_unknown` is called.
+        // Node 1 was lost before the upgrade. Its new disk matches the old raft id until
+        // `remove_entries_without_directory` is called.
         let new = ReplicaKey::new(NodeId(1), directory(11));
         assert_eq!(table.raft_id_for(new).unwrap().to_wire(), 2);
         assert!(

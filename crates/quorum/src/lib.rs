@@ -12,14 +12,14 @@
 //! [`Quorum::change_voters`]. After one or more of these, call [`Quorum::poll_output`] until it returns `None`.
 //! Proposals made before the outputs are polled share one write and one sync.
 //!
-//! **Order.** Execute outputs in the order they are returned. Another thread may execute an [`Output::Persist`] while
-//! later outputs proceed, but an [`Output::Append`] or [`Output::InstallSnapshot`] must wait for the preceding writes.
-//! At most one [`Output::Persist`] is in progress at a time.
+//! **Order.** Execute outputs in the order they are returned. Another thread may execute an [`Output::Persist`]
+//! while later outputs proceed, but an [`Output::Append`] or [`Output::InstallSnapshot`] must wait for the preceding
+//! writes. At most one [`Output::Persist`] is in progress at a time.
 //!
-//! **Durability.** [`Input::Persisted`] confirms that every write of a [`Persist`] is on disk, including the directory
-//! sync after a rename. There is no input for a failed write: it leaves the file in an unknown state, so the node must
-//! stop. The metadata log is synced only on [`Output::SyncLog`]; until then, the write-ahead log still has any batches
-//! that a crash may lose.
+//! **Durability.** [`Input::Persisted`] confirms that every write of a [`PersistRequest`] is on disk, including the
+//! directory sync after a rename. There is no input for a failed write: it leaves the file in an unknown state, so the
+//! node must stop. The metadata log is synced only on [`Output::SyncLog`]; until then, the write-ahead log still has
+//! any batches that a crash may lose.
 //!
 //! **Time.** [`Now`] carries the monotonic clock and the wall clock. The monotonic clock must not go backwards. A late
 //! [`Quorum::handle_timeout`] call counts as one tick, not several.

@@ -177,7 +177,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Plans the next request, or returns `None` if there is nothing to fetch. `position` returns a partition's
-    /// position; a partition without one is omitted until [`Self::follow`] is called again.
+    /// position; a partition without one is omitted until [`Self::apply_metadata`] is called again.
     pub fn plan(
         &mut self,
         now: MonoTime,

@@ -120,7 +120,7 @@ struct Follower {
     eligible: bool,
     /// Set when a fetch reaches the log end offset; cleared when the follower lags too long or is removed from the ISR.
     recently_caught_up: bool,
-    /// The follower's position at the last call to [`Leader::stuck_at`], if it was behind.
+    /// The follower's position at the last call to [`Leader::detect_stuck_follower`], if it was behind.
     last_stalled_at: Option<Offset>,
 }
 

@@ -10,7 +10,7 @@
 //! request from the controller.
 //! * [`Fetcher`] is the follower's side for all partitions with the same leader: it selects the partitions for the next
 //! fetch, and pauses partitions after errors.
-//! * [`truncation`] computes the offset to which a follower must truncate its log (KIP-101, KIP-279).
+//! * [`truncation_offset`] computes the offset to which a follower must truncate its log (KIP-101, KIP-279).
 //!
 //! Leader election is not part of this crate; it is done by the controller.
 

@@ -11,9 +11,9 @@
 //! If the group has a dead-letter queue, an acquired record is "archiving" before it is archived. The start offset
 //! cannot pass it until its dead letter is written.
 //!
-//! Changes take effect immediately and are never rolled back: the caller either resends [`SharePartition::unsaved`]
-//! until the coordinator has stored it, or drops the share-partition. Locks are not persisted, so a new leader
-//! redelivers acquired records.
+//! Changes take effect immediately and are never rolled back: the caller either resends
+//! [`SharePartition::unsaved_update`] until the coordinator has stored it, or drops the share-partition. Locks are not
+//! persisted, so a new leader redelivers acquired records.
 
 use std::ops::Range;
 use std::time::Duration;

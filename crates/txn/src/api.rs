@@ -237,8 +237,8 @@ pub enum Output {
         /// The response.
         response: Response,
     },
-    /// Append these records, as one batch, to the partition; then call [`crate::TxnShard::appended`] or
-    /// [`crate::TxnShard::append_failed`] before anything else.
+    /// Append these records, as one batch, to the partition; then call [`crate::TxnShard::on_appended`] or
+    /// [`crate::TxnShard::on_append_failed`] before anything else.
     Append {
         /// Identifies the append.
         id: AppendId,

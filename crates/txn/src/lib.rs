@@ -6,13 +6,14 @@
 //! must perform.
 //!
 //! How to drive it:
-//! 1. Call [`TxnShard::new`], then [`TxnShard::replay`] for every record in the partition, then [`TxnShard::loaded`].
+//! 1. Call [`TxnShard::new`], then [`TxnShard::replay`] for every record in the partition, then
+//!    [`TxnShard::on_loaded`].
 //! 2. Call [`TxnShard::handle`] for requests, [`TxnShard::handle_timeout`] at the deadline from
-//!    [`TxnShard::poll_timeout`], [`TxnShard::high_watermark`] when it advances, and [`TxnShard::on_markers_written`]
-//!    when markers have been written.
+//!    [`TxnShard::poll_timeout`], [`TxnShard::on_high_watermark`] when it advances, and
+//!    [`TxnShard::on_markers_written`] when markers have been written.
 //! 3. After each of these, call [`TxnShard::poll_output`] until it returns `None`. Perform an [`Output::Append`]
-//!    immediately, and report the result with [`TxnShard::appended`] or [`TxnShard::append_failed`] before any other
-//!    call.
+//!    immediately, and report the result with [`TxnShard::on_appended`] or [`TxnShard::on_append_failed`] before any
+//!    other call.
 //!
 //! A [`Driver`](ottla_coordinator::Driver) does all of this on a partition's log.
 //!

@@ -1,9 +1,9 @@
 //! Log compaction: retains only the latest record of each key (KIP-58, KIP-534).
 //!
 //! [`PartitionLog::prepare_compaction`] selects the segments under the partition lock. Without the lock,
-//! [`CompactionJob::index`] builds the offset map from the dirty section, and [`CompactionJob::clean_next`] rewrites
-//! one group of segments at a time. Under the lock again, [`PartitionLog::complete_compaction`] swaps in the group's
-//! cleaned segments. The caller controls scheduling, throttling and threading.
+//! [`CompactionJob::build_offset_map`] builds the offset map from the dirty section, and [`CompactionJob::clean_next`]
+//! rewrites one group of segments at a time. Under the lock again, [`PartitionLog::complete_compaction`] swaps in the
+//! group's cleaned segments. The caller controls scheduling, throttling and threading.
 //!
 //! Compaction ignores unflushed records: otherwise a crash could lose the latest value of a key whose older values
 //! have already been removed.
@@ -209,7 +209,7 @@ impl<S: Storage> CompactionJob<S> {
     }
 
     /// The offset up to which the log is compacted once all groups are swapped in; valid after
-    /// [`CompactionJob::index`].
+    /// [`CompactionJob::build_offset_map`].
     pub fn cleaned_to(&self) -> Offset {
         self.cleaned_to
     }
@@ -314,8 +314,9 @@ impl<S: Storage> CompactionJob<S> {
         self.throttle(unthrottled_bytes, pace).map(|()| true)
     }
 
-    /// Rewrites the next group of segments; returns `None` if no group is left. Call it after [`CompactionJob::index`]
-    /// with the same map, without the partition lock. Swap in each result before calling it again.
+    /// Rewrites the next group of segments; returns `None` if no group is left. Call it after
+    /// [`CompactionJob::build_offset_map`] with the same map, without the partition lock. Swap in each result before
+    /// calling it again.
     ///
     /// # Errors
     /// Fails if a segment cannot be read, the new segment cannot be written, or the pass was aborted. Groups that were

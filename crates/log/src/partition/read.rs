@@ -38,7 +38,7 @@ pub(super) struct ReadCursors(Option<Box<CursorSlots>>);
 struct CursorSlots {
     slots: [Option<Cursor>; MAX_CURSORS],
     oldest: usize,
-    /// The ranges that `cold_range` returned most recently, each with its segment's base offset.
+    /// The ranges that `range_to_prefetch` returned most recently, each with its segment's base offset.
     cold_ranges: [Option<(Offset, std::ops::Range<u64>)>; MAX_CURSORS],
 }
 
@@ -203,7 +203,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Deprecated alias of [`Self::range_to_prefetch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `cold_range`")]
+    #[deprecated(since = "0.1.2", note = "renamed to `range_to_prefetch`")]
     pub fn far_range(
         &mut self,
         from: Offset,

@@ -120,7 +120,8 @@ impl<S: Storage> Relocation<S> {
         future: PartitionLog<S>,
         source: &PartitionLog<S>,
     ) -> Result<Self, RelocateError> {
-        // Use a truncation count that differs from the current log's, so that the first `plan` checks for truncations.
+        // Use a truncation count that differs from the current log's, so that the first `prepare_copy` checks for
+        // truncations.
         let truncations = source.truncations.wrapping_sub(1);
         let mut relocation = Self { future: Box::new(future), truncations, deferred_error: None };
         relocation.truncate_to_divergence(source)?;
@@ -232,7 +233,7 @@ impl<S: Storage> Relocation<S> {
     }
 
     /// Appends the records of a job. If the current log was truncated in the meantime, they may be invalid; the next
-    /// [`Relocation::plan`] detects that and selects the right records, or fails.
+    /// [`Relocation::prepare_copy`] detects that and selects the right records, or fails.
     ///
     /// # Errors
     /// The future log cannot be written.
@@ -332,7 +333,7 @@ impl<S: Storage> Relocation<S> {
                 rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
                 self.future.end = source.end;
             }
-            // The next `plan` reports corrupt records.
+            // The next `prepare_copy` reports corrupt records.
             assert!(
                 before < self.future.end || self.deferred_error.is_some(),
                 "each copy must make progress"
@@ -431,7 +432,7 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Renames the directory back to the partition's name if a failed [`Relocation::take_over`] left it named
+    /// Renames the directory back to the partition's name if a failed [`Relocation::replace_current_log`] left it named
     /// `-delete`, and syncs the rename. Keep the future log until this succeeds: startup removes `-delete` directories.
     ///
     /// # Errors

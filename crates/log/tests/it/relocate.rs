@@ -191,7 +191,8 @@ fn move_survives_any_io_error() {
     );
 }
 
-/// If `take_over` fails for lack of file descriptors, `restore_dir_name` leaves the log durably in its old directory.
+/// If `replace_current_log` fails for lack of file descriptors, `restore_dir_name` leaves the log durably in its old
+/// directory.
 #[test]
 fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
     for nth in 1.. {

@@ -171,7 +171,10 @@ impl<S: Storage> LogDirectories<S> {
 /// Removes a partition's directory without renaming it. The topic id is removed first, so anything that a crash leaves
 /// behind is never served.
 fn remove_in_place<S: Storage>(storage: &S, path: &std::path::Path) -> io::Result<()> {
-    if_exists(storage.remove_file(&path.join(PARTITION_METADATA_FILE)))?;
-    storage.sync_dir(path)?;
+    // A symbolic link is removed atomically, and its target stays intact.
+    if storage.link_target(path)?.is_none() {
+        if_exists(storage.remove_file(&path.join(PARTITION_METADATA_FILE)))?;
+        storage.sync_dir(path)?;
+    }
     storage.remove_dir_all(path)
 }

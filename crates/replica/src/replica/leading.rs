@@ -126,7 +126,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The position of a follower that is fetching but not advancing; see
-    /// [`Leader::stuck_at`](crate::Leader::stuck_at).
+    /// [`Leader::detect_stuck_follower`](crate::Leader::detect_stuck_follower).
     pub fn detect_stuck_follower(&mut self, now: MonoTime) -> Option<Offset> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return None };
