@@ -30,7 +30,7 @@ pub(super) const KEYS: &[Key] = &[
     int("group.max.size").default_to("2147483647").at_least(1)
         .doc("The maximum number of members in a classic group."),
     int("offset.metadata.max.bytes").default_to("4096").high_importance()
-        .doc("The maximum size of the metadata string in an offset commit."),
+        .doc("The maximum length of the metadata string in an offset commit, in UTF-16 code units."),
     int("offsets.commit.timeout.ms").default_to("5000").at_least(1).high_importance()
         .doc("The maximum time an offset commit waits for the in-sync replicas to acknowledge it."),
     int("offsets.load.buffer.size").default_to("5242880").at_least(1).high_importance()
@@ -112,7 +112,8 @@ pub(super) const KEYS: &[Key] = &[
     int("group.share.max.record.lock.duration.ms").default_to("60000").between(30_000, 3_600_000)
         .doc("The maximum allowed value of group.share.record.lock.duration.ms and of its per-group override."),
     int("group.share.partition.max.record.locks").default_to("2000").between(100, 10_000)
-        .doc("The default maximum number of record locks (in-flight records) per share-partition."),
+        .doc("The default limit on record locks (in-flight records) per share-partition. It may be exceeded to \
+             deliver a whole batch."),
     int("group.share.min.partition.max.record.locks").default_to("100").between(100, 2000)
         .doc("The minimum allowed value of group.share.partition.max.record.locks and of its per-group override."),
     int("group.share.max.partition.max.record.locks").default_to("4000").between(2000, 10_000)
@@ -137,7 +138,8 @@ pub(super) const KEYS: &[Key] = &[
     int("share.coordinator.snapshot.update.records.per.snapshot").default_to("500").between(0, 500)
         .doc("The number of update records written between snapshots of a share-partition."),
     int("share.coordinator.cold.partition.snapshot.interval.ms").default_to("300000").at_least(1).low_importance().internal()
-        .doc("The interval at which new snapshots are written for idle share-partitions."),
+        .doc("The age at which an idle share-partition's snapshot is rewritten so that the share state topic can be \
+             pruned."),
     int("share.coordinator.state.topic.num.partitions").default_to("50").at_least(1).high_importance()
         .doc("The number of partitions that the share state topic is created with."),
     short("share.coordinator.state.topic.replication.factor").default_to("3").at_least(1).high_importance()

@@ -46,10 +46,10 @@ pub(super) const KEYS: &[Key] = &[
     int("log.segment.bytes").default_to("1073741824").at_least(1_048_576).high_importance().cluster_wide()
         .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     long("log.roll.ms").default_null().high_importance().cluster_wide()
-        .doc("The age of the active segment after which the next append rolls a new one (minimum 1). If not set, \
+        .doc("The span of record timestamps in a segment above which a new one is rolled (minimum 1). If not set, \
              log.roll.hours is used."),
     int("log.roll.hours").default_to("168").at_least(1).high_importance()
-        .doc("The age of the active segment, in hours, after which a new one is rolled, if log.roll.ms is not set."),
+        .doc("The segment roll time in hours, used if log.roll.ms is not set."),
     long("log.roll.jitter.ms").default_null().high_importance().cluster_wide()
         .doc("The maximum random jitter subtracted from log.roll.ms. It must not be negative. If not set, \
              log.roll.jitter.hours is used."),
@@ -63,7 +63,8 @@ pub(super) const KEYS: &[Key] = &[
     int("log.retention.hours").default_to("168").high_importance()
         .doc("The log retention time in hours, used if neither log.retention.ms nor log.retention.minutes is set."),
     long("log.retention.bytes").default_to("-1").high_importance().cluster_wide()
-        .doc("The size a partition may reach before the delete policy removes whole old segments; -1 means no limit."),
+        .doc("The partition size to retain: the delete policy removes old segments while at least this much remains; \
+             -1 means no limit."),
     long("log.retention.check.interval.ms").default_to("300000").at_least(1)
         .doc("The interval between checks for segments that are eligible for deletion."),
     list("log.cleanup.policy").default_to("delete").list_of(&["compact", "delete"], true).cluster_wide()
@@ -84,7 +85,7 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("log start offsets are checkpointed with the recovery points; see log.flush.offset.checkpoint.interval.ms")
         .doc("The interval at which each log directory's log start offsets are checkpointed."),
     long("log.segment.delete.delay.ms").default_to("60000").at_least(0).high_importance().cluster_wide()
-        .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
+        .doc("The time a deleted segment remains on disk, with the .deleted suffix. A full disk ends the delay early."),
     boolean("log.preallocate").default_to("false").cluster_wide()
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
              doubles the bytes written."),
@@ -99,7 +100,8 @@ pub(super) const KEYS: &[Key] = &[
     int("min.insync.replicas").default_to("1").at_least(1).high_importance().cluster_wide()
         .doc("The minimum ISR size for a write with acks=all to succeed. It is capped at the replication factor."),
     boolean("unclean.leader.election.enable").default_to("false").high_importance().cluster_wide()
-        .doc("Whether an out-of-sync replica may become leader when no in-sync replica is left, risking data loss."),
+        .doc("Whether to elect an out-of-sync replica, risking data loss, instead of waiting for offline replicas \
+             that may have more records."),
     boolean("log.cleaner.enable").default_to("true")
         .doc("Whether the log cleaner runs. If false, topics with cleanup.policy=compact grow without bound."),
     int("log.cleaner.threads").default_to("1").at_least(0).cluster_wide()
@@ -122,14 +124,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The minimum age of a record before compaction may remove it. The value must not exceed \
              log.cleaner.max.compaction.lag.ms."),
     long("log.cleaner.max.compaction.lag.ms").default_to("9223372036854775807").at_least(1).cluster_wide()
-        .doc("The age of an uncompacted record at which its log becomes eligible for compaction, regardless of the \
-             cleanable ratio."),
+        .doc("The age at which an uncompacted record in a closed segment makes its log eligible for compaction, \
+             whatever the cleanable ratio."),
     long("log.local.retention.ms").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
     long("log.local.retention.bytes").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
         .doc("The local size of a tiered partition above which local segments are deleted; -2 uses retention.bytes."),
     int("producer.id.expiration.ms").default_to("86400000").at_least(1).low_importance().cluster_wide()
-        .doc("The idle time after which a partition forgets a producer id, unless it has an open transaction."),
+        .doc("How long after a producer's last record timestamp a partition forgets its id, unless it has an open \
+             transaction."),
     int("producer.id.expiration.check.interval.ms").default_to("600000").at_least(1).low_importance().internal()
         .no_effect("producer ids are expired during the retention check; see log.retention.check.interval.ms")
         .doc("The interval between checks for expired producer ids."),

@@ -7,8 +7,8 @@ use crate::key::{Key, int, list, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("listeners").default_to("PLAINTEXT://:9092").list_of(&[], false).high_importance().per_broker()
-        .doc("The addresses to listen on, as NAME://host:port. An empty host binds to all interfaces. If not set, \
-             loopback is used."),
+        .doc("The NAME://host:port addresses to bind; no host means all interfaces. Loopback if this and \
+             KAFKA_ADVERTISED_LISTENERS are unset."),
     list("advertised.listeners").default_null().list_of(&[], false).high_importance()
         .doc("The addresses advertised to clients and other nodes (not 0.0.0.0). If not set, listeners is used."),
     string("listener.security.protocol.map").default_to("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT").low_importance().per_broker()
@@ -44,21 +44,23 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("the timeout is the same for every attempt")
         .doc("The upper limit for the connection setup timeout, which grows after each failed attempt."),
     int("max.connections").default_to("2147483647").at_least(0).cluster_wide()
-        .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),
+        .doc("The limit on open connections, broker-wide (a separate inter-broker listener is exempt) or per \
+             listener.name prefix."),
     int("max.connections.per.ip").default_to("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections from one IP address. It may be 0 only if \
              max.connections.per.ip.overrides is set."),
     string("max.connections.per.ip.overrides").default_to("").cluster_wide()
         .doc("Per-host overrides of max.connections.per.ip, as host:count pairs."),
     int("max.connection.creation.rate").default_to("2147483647").at_least(0).cluster_wide()
-        .doc("The maximum number of new connections per second to the broker or, with the listener.name prefix, \
-             to one listener."),
+        .doc("The limit on new connections per second, broker-wide (a separate inter-broker listener is exempt) or \
+             per listener.name prefix."),
     long("connections.max.idle.ms").default_to("600000")
         .doc("The time after which an idle connection is closed; -1 means never."),
     int("connection.failed.authentication.delay.ms").default_to("100").at_least(0).low_importance()
         .doc("The delay before responding to a failed authentication. It must be below connections.max.idle.ms."),
     long("connections.max.reauth.ms").default_to("0")
-        .doc("The maximum lifetime of a SASL session before the client must re-authenticate; 0 sets no maximum."),
+        .doc("The maximum lifetime of a SASL session before the client must re-authenticate. With 0, only \
+             credential expiry sets one."),
     int("fetch.max.bytes").default_to("57671680").at_least(1024)
         .doc("The maximum number of bytes of records in one Fetch response, unless its first batch is larger."),
     int("max.incremental.fetch.session.cache.slots").default_to("1000").at_least(0)

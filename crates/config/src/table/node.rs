@@ -111,6 +111,6 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("requests are processed on the async runtime's worker threads, one per core")
         .doc("The number of threads that process requests."),
     list("config.providers").default_to("").list_of(&[], true).low_importance().cluster_wide()
-        .doc("The config providers that values may refer to, as in ${env:NAME}. The env and file providers work \
+        .doc("The config providers that values may refer to, as in ${env:NAME}. In static configs, env and file work \
              without being listed."),
 ];

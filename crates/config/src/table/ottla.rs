@@ -10,7 +10,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
     string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
-        .doc("The HTTP address for metrics and health checks; none disables HTTP. If the default port is in use, the \
+        .doc("The address for metrics and health checks; none disables HTTP. If unset and the port is in use, the \
              node starts without HTTP."),
     string("ottla.http.user").default_to("ottla")
         .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
@@ -32,7 +32,8 @@ pub(super) const KEYS: &[Key] = &[
     password("ottla.http.ssl.keystore.password").default_null()
         .doc("The password of the HTTP listener's key store; required for JKS and PKCS12, and rejected for PEM."),
     password("ottla.http.ssl.key.password").default_null()
-        .doc("The password of the HTTP listener's private key. If not set, the key store's password is used."),
+        .doc("The password of the HTTP listener's private key. If not set, a JKS or PKCS12 key store's password is \
+             used."),
     string("ottla.ssl.crl.location").default_null().per_broker()
         .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
              current CRL is rejected."),
@@ -43,8 +44,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),
     string("ottla.otlp.endpoint").default_to("").check(Check::OtlpEndpoint)
-        .doc("The OpenTelemetry collector that all metrics are exported to, such as http://127.0.0.1:4318. If \
-             empty, export is disabled."),
+        .doc("The OpenTelemetry collector for the node's own metrics, such as http://127.0.0.1:4318. If empty, export \
+             is disabled."),
     long("ottla.otlp.interval.ms").default_to("60000").at_least(100)
         .doc("The interval at which metrics are exported to the OpenTelemetry collector."),
     long("ottla.otlp.trace.every").default_to("0").at_least(0).cluster_wide()
@@ -63,9 +64,11 @@ pub(super) const KEYS: &[Key] = &[
 #[rustfmt::skip] // keep one entry per key
 pub(super) const DYNAMIC_ONLY: &[Key] = &[
     long("leader.replication.throttled.rate").default_to("9223372036854775807").at_least(0).cluster_wide()
-        .doc("The limit, in bytes per second, on what this broker's throttled leader replicas send to followers."),
+        .doc("The limit, in bytes per second, on what this broker's throttled leader replicas send. In-sync followers \
+             are never delayed."),
     long("follower.replication.throttled.rate").default_to("9223372036854775807").at_least(0).cluster_wide()
-        .doc("The maximum rate, in bytes per second, at which this broker fetches for throttled follower replicas."),
+        .doc("The limit, in bytes per second, on what this broker's throttled follower replicas fetch. In-sync \
+             replicas are never delayed."),
     long("replica.alter.log.dirs.io.max.bytes.per.second").default_to("9223372036854775807").at_least(0).cluster_wide()
         .doc("The maximum rate, in bytes per second, at which replicas are moved between log directories."),
 ];
