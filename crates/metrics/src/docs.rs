@@ -67,8 +67,8 @@ attributes ([mbeans.md](mbeans.md) lists the differences). For example: `/joloki
 It supports `read`, `search`, `list` and `version` over GET and POST, including bulk requests; `write` and `exec` are not supported.
 Processing parameters such as `maxDepth`, `maxCollectionSize` and `ignoreErrors` can be set in the query string or per request.
 
-Strimzi's Kafka, KRaft and Kafka Exporter dashboards work, because Ottla also exports Kafka Exporter's series for consumer lag,
-such as `kafka_consumergroup_lag` and `kafka_broker_info`. Each of these series is reported by only one node.
+Strimzi's Kafka, KRaft and Kafka Exporter dashboards work, except for their JVM panels. Ottla also exports Kafka
+Exporter's series, such as `kafka_consumergroup_lag` and `kafka_broker_info`; only one node reports each of them.
 
 `/metrics/raw` uses the names that the Prometheus JMX exporter produces without rules, such as
 `kafka_server_BrokerTopicMetrics_OneMinuteRate`. If your dashboards rely on a JMX exporter rules file,

@@ -43,38 +43,38 @@ areas! {
         REASSIGNMENT_BYTES_OUT = meter("kafka.server", "BrokerTopicMetrics", "ReassignmentBytesOutPerSec"),
             "Bytes of records sent to replicas being added by a reassignment.";
         BYTES_REJECTED = meter("kafka.server", "BrokerTopicMetrics", "BytesRejectedPerSec").tags(label::Topic::NAMES),
-            "Bytes of record batches rejected as too large.";
+            "Bytes of record batches rejected with MESSAGE_TOO_LARGE.";
         PRODUCE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "TotalProduceRequestsPerSec").tags(label::Topic::NAMES),
             "Number of Produce requests, counted once per partition.";
         FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "TotalFetchRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of Fetch requests, counted once per partition; excludes successful fetches by followers.";
+            "Number of Fetch requests, counted once per partition read; excludes successful follower fetches and \
+             fetches that a quota left empty. Failures are not reported per topic.";
         FAILED_PRODUCE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedProduceRequestsPerSec").tags(label::Topic::NAMES),
-            "Number of failed Produce requests, counted once per partition. Errors for an unknown partition, a wrong \
-             leader, an oversized or corrupt batch, or a storage failure are not counted.";
+            "Number of Produce requests whose batch was not appended, counted once per partition. Errors for an \
+             unknown partition, a wrong leader, an oversized or corrupt batch, or a storage failure are not counted.";
         FAILED_FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "FailedFetchRequestsPerSec").tags(label::Topic::NAMES),
             "Number of failed Fetch requests, counted once per partition and not reported per topic. Errors for an \
              unknown partition, a leader change, an out-of-range offset or a storage failure are not counted.";
         NO_KEY_COMPACTED = meter("kafka.server", "BrokerTopicMetrics", "NoKeyCompactedTopicRecordsPerSec").tags(label::Topic::NAMES),
             "Number of records rejected because they have no key and the topic is compacted. Not reported per topic.";
         INVALID_CRC = meter("kafka.server", "BrokerTopicMetrics", "InvalidMessageCrcRecordsPerSec").tags(label::Topic::NAMES),
-            "Number of batches rejected because of a wrong CRC, length or magic value. Not reported per topic.";
+            "Number of produced batches rejected as corrupt, such as those with a wrong CRC. Not reported per topic.";
         INVALID_SEQUENCE = meter("kafka.server", "BrokerTopicMetrics", "InvalidOffsetOrSequenceRecordsPerSec").tags(label::Topic::NAMES),
             "Number of batches rejected because of an out-of-order sequence number. Not reported per topic.";
     }
     "Requests" {
         REQUESTS_TOTAL = meter("kafka.network", "RequestMetrics", "RequestsPerSec").tags(label::RequestVersion::NAMES),
-            "Number of requests, by request type and API version.";
+            "Number of completed requests, by request type and API version.";
         ERRORS_TOTAL = meter("kafka.network", "RequestMetrics", "ErrorsPerSec").tags(label::RequestError::NAMES),
             "Number of errors in responses, by request type and error code; NONE counts successes.";
         TOTAL_TIME = histogram("kafka.network", "RequestMetrics", "TotalTimeMs").tags(label::Request::NAMES).scale(0.001),
             "Time from the arrival of a request until its response is handed to the socket, in milliseconds.";
         QUEUE_TIME = histogram("kafka.network", "RequestMetrics", "RequestQueueTimeMs").tags(label::Request::NAMES).scale(0.001),
-            "Time a request waits before processing, in milliseconds; close to 0, because requests are \
-             processed on the connection's thread.";
+            "Time a request waits before processing, in milliseconds; 0 unless it waits for the ACLs to load.";
         LOCAL_TIME = histogram("kafka.network", "RequestMetrics", "LocalTimeMs").tags(label::Request::NAMES).scale(0.001),
-            "Time spent processing a request on this node, in milliseconds.";
+            "Time spent processing a request until it completes or first waits, in milliseconds.";
         REMOTE_TIME = histogram("kafka.network", "RequestMetrics", "RemoteTimeMs").tags(label::Request::NAMES).scale(0.001),
-            "Time a request waits for data or for other nodes, in milliseconds.";
+            "Time a request takes after it starts to wait for data, the disk or other nodes, in milliseconds.";
         THROTTLE_TIME = histogram("kafka.network", "RequestMetrics", "ThrottleTimeMs").tags(label::Request::NAMES).scale(0.001),
             "Time a client is throttled by quotas after a response, in milliseconds.";
         REQUEST_BYTES = histogram("kafka.network", "RequestMetrics", "RequestBytes").tags(label::Request::NAMES),
@@ -82,7 +82,7 @@ areas! {
     }
     "Connections" {
         CONNECTION_COUNT = gauge("kafka.server", "socket-server-metrics", "connection-count").tags(label::Listener::NAMES).attribute(),
-            "Number of open connections.";
+            "Number of open connections on all Kafka listeners.";
         CONNECTIONS_OPENED = gauge("kafka.server", "socket-server-metrics", "connection-creation-total").tags(label::Listener::NAMES).attribute().rate("connection-creation-rate").shape(MetricType::Counter),
             "Total number of connections opened.";
         CONNECTIONS_CLOSED = gauge("kafka.server", "socket-server-metrics", "connection-close-total").tags(label::Listener::NAMES).attribute().rate("connection-close-rate").shape(MetricType::Counter),
@@ -93,7 +93,7 @@ areas! {
             "Total number of successfully authenticated connections; as in Kafka, this includes every \
              connection to a PLAINTEXT listener.";
         FAILED_AUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-authentication-total").tags(label::Listener::NAMES).attribute().rate("failed-authentication-rate").shape(MetricType::Counter),
-            "Total number of connections that failed SASL authentication or the TLS handshake.";
+            "Total number of connections that failed authentication or the TLS handshake.";
         SUCCESSFUL_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "successful-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("successful-reauthentication-rate").shape(MetricType::Counter),
             "Total number of successful re-authentications.";
         FAILED_REAUTHENTICATIONS = gauge("kafka.server", "socket-server-metrics", "failed-reauthentication-total").tags(label::Listener::NAMES).attribute().rate("failed-reauthentication-rate").shape(MetricType::Counter),
@@ -101,9 +101,9 @@ areas! {
         REQUESTS_RECEIVED = gauge("kafka.server", "socket-server-metrics", "request-total").tags(label::Listener::NAMES).attribute().rate("request-rate").shape(MetricType::Counter),
             "Total number of requests received on all connections.";
         BYTES_RECEIVED = gauge("kafka.server", "socket-server-metrics", "incoming-byte-total").tags(label::Listener::NAMES).attribute().rate("incoming-byte-rate").shape(MetricType::Counter),
-            "Total bytes received on all connections.";
+            "Total bytes received on all Kafka listeners, excluding TLS overhead.";
         BYTES_SENT = gauge("kafka.server", "socket-server-metrics", "outgoing-byte-total").tags(label::Listener::NAMES).attribute().rate("outgoing-byte-rate").shape(MetricType::Counter),
-            "Total bytes sent on all connections.";
+            "Total bytes sent on all Kafka listeners, excluding TLS overhead.";
         CLIENT_SOFTWARE = gauge("kafka.server", "socket-server-metrics", "connections").tags(label::ClientSoftware::NAMES).attribute(),
             "Number of open connections, by client software name and version (KIP-511).";
         CERTIFICATE_EXPIRES = Definition::new("ottla_certificate_expiry_timestamp_seconds", MetricType::Gauge).tags(label::ListenerName::NAMES),
@@ -114,7 +114,7 @@ areas! {
         WORKER_IDLE = gauge("kafka.network", "Processor", "IdlePercent").tags(label::Processor::NAMES),
             "Fraction of time the worker thread was recently idle, from 0 to 1.";
         REQUEST_QUEUE = gauge("kafka.network", "RequestChannel", "RequestQueueSize"),
-            "Number of async tasks waiting for a worker thread, reported because Ottla has no request queue.";
+            "Number of async tasks in the worker threads' shared queue; Ottla has no request queue.";
         NETWORK_IDLE = gauge("kafka.network", "SocketServer", "NetworkProcessorAvgIdlePercent"),
             "Average fraction of time the worker threads were recently idle, from 0 to 1.";
         MEMORY_POOL_AVAILABLE = gauge("kafka.network", "SocketServer", "MemoryPoolAvailable"),
@@ -129,9 +129,9 @@ areas! {
         LEADER_COUNT = gauge("kafka.server", "ReplicaManager", "LeaderCount"),
             "Number of partitions led by this broker.";
         PARTITION_COUNT = gauge("kafka.server", "ReplicaManager", "PartitionCount"),
-            "Number of partitions with a replica on this broker.";
+            "Number of partitions with a replica on this broker, excluding logs that cannot be opened.";
         OFFLINE_REPLICAS = gauge("kafka.server", "ReplicaManager", "OfflineReplicaCount"),
-            "Number of replicas that are offline because their log cannot be opened or has failed.";
+            "Number of replicas that are offline, for example because their log cannot be opened or has failed.";
         UNDER_REPLICATED_PARTITIONS = gauge("kafka.server", "ReplicaManager", "UnderReplicatedPartitions"),
             "Number of partitions led by this broker whose ISR is smaller than the replica set.";
         UNDER_MIN_ISR = gauge("kafka.server", "ReplicaManager", "UnderMinIsrPartitionCount"),
@@ -141,26 +141,26 @@ areas! {
             "Number of partitions led by this broker whose ISR size equals min.insync.replicas (capped at the replica \
              count).";
         ISR_SHRINKS = meter("kafka.server", "ReplicaManager", "IsrShrinksPerSec"),
-            "Number of times a lagging follower was removed from the ISR of a partition led by this broker.";
+            "Number of ISR shrinks that this broker made as the leader; excludes those initiated by the controller.";
         ISR_EXPANDS = meter("kafka.server", "ReplicaManager", "IsrExpandsPerSec"),
-            "Number of times a caught-up follower was added to the ISR of a partition led by this broker.";
+            "Number of ISR expansions that this broker made as the leader.";
         FAILED_ISR_UPDATES = meter("kafka.server", "ReplicaManager", "FailedIsrUpdatesPerSec"),
-            "Number of ISR updates that were retried after a controller error; excludes updates rejected as stale or \
-             for an ineligible replica.";
+            "Number of ISR updates that were retried after a partition-level error; excludes updates rejected as stale \
+             or for an ineligible replica.";
         FETCHER_MAX_LAG = gauge("kafka.server", "ReplicaFetcherManager", "MaxLag").tags(label::Fetcher::NAMES),
-            "Maximum lag of this broker's follower replicas behind their leader's high watermark, in records.";
+            "Maximum lag of any follower replica on this broker as of its last fetch, in records.";
         FETCHER_FAILED = gauge("kafka.server", "ReplicaFetcherManager", "FailedPartitionsCount").tags(label::Fetcher::NAMES),
             "Number of follower replicas that this broker stopped replicating because their log failed.";
         FETCHER_MIN_RATE = gauge("kafka.server", "ReplicaFetcherManager", "MinFetchRate").tags(label::Fetcher::NAMES),
             "Lowest request rate of any replica fetcher, in requests per second over about one minute.";
         FETCHER_DEAD = gauge("kafka.server", "ReplicaFetcherManager", "DeadThreadCount").tags(label::Fetcher::NAMES),
-            "Number of failed replica fetchers; their partitions fall behind until this broker is restarted.";
+            "Number of crashed replica fetchers; the partitions assigned to them fall behind.";
         FETCHER_REQUESTS = meter("kafka.server", "FetcherStats", "RequestsPerSec").tags(label::FetcherLeader::NAMES),
             "Number of requests that the replica fetcher sent to the leader.";
         FETCHER_BYTES = meter("kafka.server", "FetcherStats", "BytesPerSec").tags(label::FetcherLeader::NAMES),
             "Bytes of records appended by the replica fetcher.";
         FETCHER_LAG = gauge("kafka.server", "FetcherLagMetrics", "ConsumerLag").tags(label::FetcherPartition::NAMES),
-            "Lag of the follower replica behind the leader's high watermark, in records.";
+            "Lag of the follower replica behind the leader's high watermark as of its last fetch, in records.";
         PARTITION_UNDER_REPLICATED = gauge("kafka.cluster", "Partition", "UnderReplicated").tags(label::Partition::NAMES),
             "1 if this broker leads the partition and its ISR is smaller than the replica set, otherwise 0.";
         PARTITION_UNDER_MIN_ISR = gauge("kafka.cluster", "Partition", "UnderMinIsr").tags(label::Partition::NAMES),
@@ -188,40 +188,40 @@ areas! {
         QUOTA_PRODUCE_RATE = gauge("kafka.server", "Produce", "byte-rate").tags(label::Quota::NAMES).attribute(),
             "Bytes per second produced by clients that have a quota.";
         QUOTA_PRODUCE_THROTTLE = gauge("kafka.server", "Produce", "throttle-time").tags(label::Quota::NAMES).attribute(),
-            "Average throttle time caused by the produce quota, in milliseconds.";
+            "Average nonzero throttle time caused by the produce quota, in milliseconds.";
         QUOTA_FETCH_RATE = gauge("kafka.server", "Fetch", "byte-rate").tags(label::Quota::NAMES).attribute(),
             "Bytes of records per second fetched by clients that have a quota.";
         QUOTA_FETCH_THROTTLE = gauge("kafka.server", "Fetch", "throttle-time").tags(label::Quota::NAMES).attribute(),
-            "Average throttle time caused by the fetch quota, in milliseconds.";
+            "Average nonzero throttle time caused by the fetch quota, in milliseconds.";
         QUOTA_REQUEST_TIME = gauge("kafka.server", "Request", "request-time").tags(label::Quota::NAMES).attribute(),
             "Request processing time used by clients that have a quota, as a percentage of one thread.";
         QUOTA_REQUEST_THROTTLE = gauge("kafka.server", "Request", "throttle-time").tags(label::Quota::NAMES).attribute(),
-            "Average throttle time caused by the request quota, in milliseconds.";
+            "Average nonzero throttle time caused by the request quota, in milliseconds.";
         QUOTA_MUTATION_RATE = gauge("kafka.server", "ControllerMutation", "mutation-rate").tags(label::Quota::NAMES).attribute(),
             "Partitions created or deleted per second by clients that have a controller mutation quota.";
         QUOTA_MUTATION_TOKENS = gauge("kafka.server", "ControllerMutation", "tokens").tags(label::Quota::NAMES).attribute(),
             "Number of partitions that the client may still create or delete under its controller mutation quota. \
              While the value is negative, its requests are throttled or rejected.";
         QUOTA_MUTATION_THROTTLE = gauge("kafka.server", "ControllerMutation", "throttle-time").tags(label::Quota::NAMES).attribute(),
-            "Average throttle time caused by the controller mutation quota, in milliseconds.";
+            "Average nonzero throttle time caused by the controller mutation quota, in milliseconds.";
         REQUEST_TIME_EXEMPT = gauge("kafka.server", "Request", "exempt-request-time").attribute(),
-            "Processing time of requests that are exempt from quotas, as a percentage of one thread; measured \
-             only if quotas are configured.";
+            "Processing time of quota-exempt requests on broker listeners, as a percentage of one thread; measured \
+             only if client quotas are configured.";
         QUOTA_LIMIT = Definition::new("ottla_quota_limit", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
             "Configured value of the client quota, such as bytes per second for a produce or fetch quota.";
         QUOTA_USED = Definition::new("ottla_quota_used_ratio", MetricType::Gauge).tags(label::QuotaLimit::NAMES),
-            "Fraction of the quota in use; clients are throttled when it reaches 1.";
+            "Fraction of the quota in use; a produce, fetch or request quota throttles clients above 1.";
         REASSIGNING = gauge("kafka.server", "ReplicaManager", "ReassigningPartitions"),
             "Number of partitions led by this broker that are being reassigned.";
         PRODUCER_IDS = gauge("kafka.server", "ReplicaManager", "ProducerIdCount"),
             "Number of producer IDs for which this broker keeps producer state, counted once per partition.";
         PURGATORY_SIZE = gauge("kafka.server", "DelayedOperationPurgatory", "PurgatorySize").tags(label::DelayedOperation::NAMES),
-            "Number of delayed Produce and Fetch requests, counted once per partition that they wait for.";
+            "Number of operations waiting for a commit (Produce) or for new data (Fetch), counted once per partition. \
+             Includes coordinator writes and share fetches; excludes follower fetches.";
         DELAYED_OPERATIONS = gauge("kafka.server", "DelayedOperationPurgatory", "NumDelayedOperations").tags(label::DelayedOperation::NAMES),
-            "Number of delayed Produce and Fetch requests; equal to PurgatorySize.";
+            "Number of delayed operations; equal to PurgatorySize.";
         EXPIRED_FETCHES = meter("kafka.server", "DelayedFetchMetrics", "ExpiresPerSec").tags(label::FetcherType::NAMES),
-            "Number of Fetch requests that completed because their maximum wait time expired, by fetcher type \
-             (consumer or follower).";
+            "Number of Fetch requests whose wait for data timed out, by fetcher type (consumer or follower).";
         EXPIRED_PRODUCES = meter("kafka.server", "DelayedProduceMetrics", "ExpiresPerSec"),
             "Number of Produce requests that timed out before their records were committed.";
         MOVE_LAG = gauge("kafka.server", "ReplicaAlterLogDirsManager", "MaxLag").tags(label::Fetcher::NAMES),
@@ -265,9 +265,9 @@ areas! {
         LOG_DIRECTORY_OFFLINE = gauge("kafka.log", "LogManager", "LogDirectoryOffline").tags(label::Directory::NAMES),
             "1 if the log directory is offline after a failure, otherwise 0.";
         CORDONED_LOG_DIRECTORIES = gauge("kafka.log", "LogManager", "CordonedLogDirectoryCount"),
-            "Number of cordoned log directories, which receive no new replicas.";
+            "Number of cordoned log directories, which receive new replicas only if no other directory is available.";
         LOG_DIRECTORY_CORDONED = gauge("kafka.log", "LogManager", "LogDirectoryCordoned").tags(label::Directory::NAMES),
-            "1 if the log directory is cordoned and receives no new replicas, otherwise 0.";
+            "1 if the log directory is cordoned, otherwise 0.";
         LOG_FLUSH_TIME = histogram("kafka.log", "LogFlushStats", "LogFlushRateAndTimeMs").shape(MetricType::Timer).scale(0.001),
             "Time taken to fsync a log or the shared journal, in milliseconds.";
     }
@@ -284,12 +284,12 @@ areas! {
         CLEANER_DEAD_THREADS = gauge("kafka.log", "LogCleaner", "DeadThreadCount"),
             "Number of cleaner threads that have crashed.";
         UNCLEANABLE_PARTITIONS = gauge("kafka.log", "LogCleanerManager", "uncleanable-partitions-count").tags(label::Directory::NAMES),
-            "Number of partitions in the log directory whose compaction failed; they are skipped until the broker \
-             restarts or the replica is repaired.";
+            "Number of partitions in the log directory whose compaction failed, other than by a disk error; they are \
+             skipped until the broker restarts or the replica is repaired.";
         UNCLEANABLE_BYTES = gauge("kafka.log", "LogCleanerManager", "uncleanable-bytes").tags(label::Directory::NAMES),
             "Uncompacted bytes in the log directory's uncleanable partitions.";
         CLEANER_DIRTIEST = gauge("kafka.log", "LogCleanerManager", "max-dirty-percent"),
-            "Highest dirty ratio of any partition at the cleaner's last check, in percent.";
+            "Highest dirty ratio of any partition available for compaction at the cleaner's last check, in percent.";
         CLEANER_IDLE_TIME = gauge("kafka.log", "LogCleanerManager", "time-since-last-run-ms"),
             "Milliseconds since the cleaner last checked for logs to compact.";
     }
@@ -316,15 +316,13 @@ areas! {
         OFFLINE_PARTITIONS = gauge("kafka.controller", "KafkaController", "OfflinePartitionsCount"),
             "Number of partitions without a leader.";
         PREFERRED_IMBALANCE = gauge("kafka.controller", "KafkaController", "PreferredReplicaImbalanceCount"),
-            "Number of partitions whose leader is not the preferred replica.";
+            "Number of partitions not led by their preferred replica, including those without a leader.";
         LAST_APPLIED_OFFSET = gauge("kafka.controller", "KafkaController", "LastAppliedRecordOffset"),
             "Offset of the last metadata record that the controller applied.";
         LAST_APPLIED_TIMESTAMP = gauge("kafka.controller", "KafkaController", "LastAppliedRecordTimestamp"),
-            "Timestamp of the last metadata record that the controller applied, in milliseconds since the Unix \
-             epoch.";
+            "Timestamp of the last metadata record that the controller applied, in milliseconds since the Unix epoch.";
         LAST_APPLIED_LAG = gauge("kafka.controller", "KafkaController", "LastAppliedRecordLagMs"),
-            "Age of the last metadata record that the controller applied, in milliseconds; 0 on the active \
-             controller.";
+            "Age of the last metadata record that the controller applied, in milliseconds; 0 on the active controller.";
         LAST_COMMITTED_OFFSET = gauge("kafka.controller", "KafkaController", "LastCommittedRecordOffset"),
             "Offset of the last committed metadata record.";
         NEW_CONTROLLERS = gauge("kafka.controller", "KafkaController", "NewActiveControllersCount").shape(MetricType::Counter),
@@ -341,8 +339,8 @@ areas! {
         CONTROLLER_IDLE = gauge("kafka.controller", "ControllerEventManager", "AvgIdleRatio"),
             "Fraction of time the controller was recently idle, from 0 to 1.";
         UNCLEAN_ELECTIONS = meter("kafka.controller", "ControllerStats", "UncleanLeaderElectionsPerSec"),
-            "Number of elections whose new leader was neither in the ISR nor an eligible leader replica. Re-electing a \
-             former leader this way is counted even if no records were lost.";
+            "Number of elections whose new leader was neither in the ISR nor an eligible leader replica, unless its \
+             log was proven complete. Such an election does not always lose records.";
         ELIGIBLE_ELECTIONS = meter("kafka.controller", "ControllerStats", "ElectionFromEligibleLeaderReplicasPerSec"),
             "Number of elections whose new leader was an eligible leader replica (ELR) outside the ISR.";
     }
@@ -371,19 +369,19 @@ areas! {
         RAFT_VOTER_CHANGE = gauge("kafka.server", "raft-metrics", "uncommitted-voter-change").attribute(),
             "1 if a voter change is in progress, otherwise 0; meaningful only on the leader.";
         RAFT_COMMIT_LATENCY_AVG = gauge("kafka.server", "raft-metrics", "commit-latency-avg").attribute(),
-            "Average time from proposing a metadata record to committing it, in milliseconds.";
+            "Average time from proposing a metadata record to committing it, in milliseconds, over about one minute.";
         RAFT_COMMIT_LATENCY_MAX = gauge("kafka.server", "raft-metrics", "commit-latency-max").attribute(),
-            "Maximum time from proposing a metadata record to committing it, in milliseconds.";
+            "Maximum time from proposing a metadata record to committing it, in milliseconds, over about one minute.";
         RAFT_ELECTION_LATENCY_AVG = gauge("kafka.server", "raft-metrics", "election-latency-avg").attribute(),
-            "Average duration of a quorum leader election, in milliseconds.";
+            "Average duration of a quorum leader election, in milliseconds, over about one minute; controllers only.";
         RAFT_ELECTION_LATENCY_MAX = gauge("kafka.server", "raft-metrics", "election-latency-max").attribute(),
-            "Maximum duration of a quorum leader election, in milliseconds.";
+            "Maximum duration of a quorum leader election, in milliseconds, over about one minute; controllers only.";
         RAFT_APPEND_RATE = gauge("kafka.server", "raft-metrics", "append-records-rate").attribute(),
             "Metadata records per second appended by this node as the leader, over about one minute.";
         RAFT_FETCH_RATE = gauge("kafka.server", "raft-metrics", "fetch-records-rate").attribute(),
-            "Committed metadata records per second received from the leader, over about one minute.";
+            "Committed metadata records per second from the leader, over about one minute; 0 on a broker-only node.";
         RAFT_IDLE = gauge("kafka.server", "raft-metrics", "poll-idle-ratio-avg").attribute(),
-            "Fraction of time the quorum thread was recently idle, from 0 to 1.";
+            "Fraction of time the quorum thread was recently idle, from 0 to 1; always 1 on a broker-only node.";
         RAFT_REQUESTS_SENT = gauge("kafka.server", "raft-channel-metrics", "request-total").attribute().rate("request-rate").shape(MetricType::Counter),
             "Total number of metadata quorum messages sent to other nodes.";
         RAFT_RESPONSES = gauge("kafka.server", "raft-channel-metrics", "response-total").attribute().rate("response-rate").shape(MetricType::Counter),
@@ -443,13 +441,13 @@ areas! {
             "Number of in-flight records of the share-partition: the offsets from its start offset through the last \
              delivered record.";
         SHARE_LAG = Definition::new("ottla_share_group_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
-            "Number of records that the share group has not finished processing; reported by the partition \
-             leader while the group has members.";
+            "Number of records that the share group has not finished processing; reported by the partition leader from \
+             the group's first fetch until its share sessions there have ended.";
         DEAD_LETTERS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueRecordCount").tags(label::ShareGroup::NAMES),
             "Number of records written to the dead-letter topic.";
         DEAD_LETTERS_LOST = Definition::new("ottla_dead_letters_lost_total", MetricType::Counter),
-            "Number of records archived without a dead-letter record, because the dead-letter topic is missing \
-             or rejected the write.";
+            "Number of records archived without a dead-letter record, for example because the dead-letter topic is \
+             missing or rejected the write.";
         SHARE_COORDINATOR_PARTITIONS = gauge("kafka.server", "share-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
             "Number of `__share_group_state` partitions that this broker coordinates, by state.";
     }
@@ -483,7 +481,7 @@ areas! {
         OFFSET_EXPIRATIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-expiration-count").attribute().rate("offset-expiration-rate").shape(MetricType::Counter),
             "Total number of offsets expired.";
         OFFSET_DELETIONS = gauge("kafka.server", "group-coordinator-metrics", "offset-deletion-count").attribute().rate("offset-deletion-rate").shape(MetricType::Counter),
-            "Total number of offsets deleted.";
+            "Total number of offsets deleted by OffsetDelete requests.";
         GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "group-completed-rebalance-count").attribute().rate("group-completed-rebalance-rate").shape(MetricType::Counter),
             "Total number of completed classic group rebalances.";
         CONSUMER_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "consumer-group-rebalance-count").attribute().rate("consumer-group-rebalance-rate").shape(MetricType::Counter),
@@ -491,14 +489,14 @@ areas! {
         STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of streams group rebalances (group epoch bumps).";
         COORDINATOR_LOAD_AVG = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-avg").attribute(),
-            "Average time to load a partition of the offsets topic, in milliseconds.";
+            "Average time to load a partition of the offsets topic, in milliseconds, over about one minute.";
         COORDINATOR_LOAD_MAX = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-max").attribute(),
-            "Maximum time to load a partition of the offsets topic, in milliseconds.";
+            "Maximum time to load a partition of the offsets topic, in milliseconds, over about one minute.";
         GROUP_OFFSET = Definition::new("kafka_consumergroup_current_offset", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "The group's committed offset for the partition; reported by the group coordinator.";
         GROUP_LAG = Definition::new("kafka_consumergroup_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
-            "Consumer lag: the number of records after the group's committed offset; reported only if the \
-             coordinator has a replica of the partition.";
+            "Consumer lag: the number of offsets from the group's committed offset to the high watermark; reported \
+             only if the coordinator has a replica of the partition.";
         GROUP_LAG_SECONDS = Definition::new("kafka_consumergroup_lag_seconds", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Consumer lag in seconds: the age of the first unconsumed record, based on its timestamp; 0 if there is \
              no lag. Reported only if the coordinator has a replica of the partition.";
@@ -511,7 +509,7 @@ areas! {
     }
     "Clients" {
         CLIENT_INSTANCES = gauge("kafka.server", "client-metrics", "instance-count").attribute(),
-            "Number of client instances that have requested a metrics subscription (KIP-714).";
+            "Number of client instances that recently sent a telemetry request (KIP-714).";
         CLIENT_THROTTLES = gauge("kafka.server", "client-metrics", "throttle-count").attribute().shape(MetricType::Counter),
             "Number of client telemetry requests throttled for arriving before the push interval had elapsed.";
         CLIENT_UNKNOWN_SUBSCRIPTIONS = gauge("kafka.server", "client-metrics", "unknown-subscription-request-count").attribute().rate("unknown-subscription-request-rate").shape(MetricType::Counter),
@@ -519,7 +517,8 @@ areas! {
         CLIENT_PUSHES = gauge("kafka.server", "client-metrics", "plugin-export-count").attribute().shape(MetricType::Counter),
             "Number of client metrics pushes accepted. The pushed metrics are exposed at /metrics.";
         CLIENT_PUSH_ERRORS = gauge("kafka.server", "client-metrics", "plugin-error-count").attribute().shape(MetricType::Counter),
-            "Number of client metrics pushes with undecodable OTLP data; excludes pushes over telemetry.max.bytes.";
+            "Number of client metrics pushes whose OTLP data is undecodable or too large once decoded; excludes pushes \
+             over telemetry.max.bytes.";
     }
     "Transactions" {
         OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
@@ -529,21 +528,21 @@ areas! {
             "Number of partitions led by this broker whose oldest open transaction is hanging: it has written nothing \
              for transaction.max.timeout.ms plus five minutes.";
         TRANSACTION_LOAD_AVG = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-avg").attribute(),
-            "Average time to load a partition of the transaction state topic, in milliseconds.";
+            "Average time to load a transaction state topic partition, in milliseconds, over about one minute.";
         TRANSACTION_LOAD_MAX = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-max").attribute(),
-            "Maximum time to load a partition of the transaction state topic, in milliseconds.";
+            "Maximum time to load a transaction state topic partition, in milliseconds, over about one minute.";
         MARKERS_WITHOUT_LEADER = gauge("kafka.coordinator.transaction", "TransactionMarkerChannelManager", "UnknownDestinationQueueSize"),
-            "Number of transaction markers waiting because their partition has no leader.";
+            "Number of transaction markers waiting for a partition leader; one marker can cover several partitions.";
         ENDS_TO_WRITE = gauge("kafka.coordinator.transaction", "TransactionMarkerChannelManager", "LogAppendRetryQueueSize"),
-            "Number of transactions whose markers are all written but whose final state record is not yet written.";
+            "Number of transactions whose markers are all written but whose final state record must be retried.";
         VERIFICATION_FAILURES = meter("kafka.server", "AddPartitionsToTxnManager", "VerificationFailureRate"),
             "Number of failed transaction verifications, counted once per partition.";
         VERIFICATION_TIME = histogram("kafka.server", "AddPartitionsToTxnManager", "VerificationTimeMs").scale(0.001),
-            "Time the coordinator takes to verify that a transaction may write to a partition, in milliseconds.";
+            "Round-trip time of a transaction verification request to the coordinator, in milliseconds.";
     }
     "Node and process" {
         BROKERS = Definition::new("kafka_brokers", MetricType::Gauge),
-            "Number of brokers serving clients; reported only by the broker with the lowest ID.";
+            "Number of active brokers; reported only by the active broker with the lowest ID.";
         BROKER_INFO = Definition::new("kafka_broker_info", MetricType::Gauge).tags(label::BrokerAddress::NAMES),
             "Always 1; the labels contain this broker's ID and first advertised address. Reported only while the \
              broker is active.";
@@ -594,7 +593,7 @@ areas! {
         SCRUB_PASSES = Definition::new("ottla_scrub_passes_total", MetricType::Counter),
             "Number of completed scrub passes over all logs.";
         SCRUB_DAMAGED = Definition::new("ottla_scrub_damaged_partitions", MetricType::Gauge),
-            "Number of partitions in which the last scrub found corruption. The broker logs where it was found.";
+            "Number of partitions in which the last or current scrub pass found corruption. The broker logs where.";
         DROPPED_SERIES = Definition::new("ottla_metrics_dropped_series_total", MetricType::Counter),
             "Number of series not exported because their metric reached the series limit.";
     }
