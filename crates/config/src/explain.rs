@@ -252,29 +252,32 @@ Ottla reads Kafka's `server.properties` unchanged. Values come from the followin
 increasing order of precedence: the defaults below, the file, environment variables,
 `--override KEY=VALUE`, and dynamic configs. `KAFKA_NODE_ID=1` or `KAFKA_CFG_NODE_ID=1` sets `node.id`;
 in a variable name, write `_` for a dot, `__` for an underscore and `___` for a dash.
-`ottla config explain KEY` describes a key and shows where it is set. `ottla config check FILE` reports a file's errors
-and warnings without starting a node. Dynamic key store and trust store configs need the `listener.name.NAME.` prefix.
-As in Kafka, the update mode describes the key without that prefix: with it, SASL keys are also per-broker and dynamic.
+`ottla config explain KEY` describes a key and, with `--config FILE`, shows where it is set. `ottla config check FILE`
+reports a file's errors and warnings without starting a node. Dynamic key store and trust store configs need the
+`listener.name.NAME.` prefix. As in Kafka, the update mode describes the key without that prefix: with it, a listener's
+SASL keys are also per-broker and dynamic.
 
-The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
+The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Its values may contain `${env:NAME}` and
 `${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
 
-Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node refuses to start
-if a key requires tiered storage, a policy plug-in or an unsupported security feature. A misspelled CRL key is also
-fatal. So is a misspelled id, role, quorum, listener, directory or access control key, unless the correct key is set too.
+Unknown keys and keys that have no effect in Ottla are accepted and, unless set to their default, logged at startup. A
+node refuses to start if a key requires tiered storage, a policy plug-in or an unsupported security feature. An unknown
+`ottla.ssl.*` or `ssl.crl.*` key is also fatal. So is a slight misspelling, in the file, of a critical key such as
+`node.id`, `listeners`, `log.dirs` or `authorizer.class.name`, unless the correct key is set too.
 
 With no file and no `process.roles`, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with its data in
-`./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only.
+`./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only,
+unless environment variables give its addresses (see below).
 
 ## Containers
 
-The Apache image's `KAFKA_*` and the Bitnami image's `KAFKA_CFG_*` config variables work unchanged. A node formats its
-empty directories with the cluster id from `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`; set the same id
-on all nodes. `STORAGE_FORMAT_ARGS` passes extra arguments to `ottla storage format`. A controller that joins a dynamic
-quorum needs `--no-initial-controllers` there. If `listeners` is not set, a broker listens on all interfaces at the
-ports in `KAFKA_ADVERTISED_LISTENERS`. A single broker configured for ZooKeeper starts as a one-node KRaft cluster; a
-multi-broker cluster needs a KRaft config, including `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and
-`CLUSTER_ID`.
+The Apache image's `KAFKA_*` and the Bitnami image's `KAFKA_CFG_*` config variables work unchanged. If all its
+directories are empty, a node formats them with the cluster id from `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or
+`KAFKA_KRAFT_CLUSTER_ID`; set the same id on all nodes. `STORAGE_FORMAT_ARGS` passes extra arguments to
+`ottla storage format`. A controller that joins a dynamic quorum needs `--no-initial-controllers` there. If `listeners`
+is not set, a broker listens on all interfaces at the ports in `KAFKA_ADVERTISED_LISTENERS`. With no file, a single
+broker configured for ZooKeeper starts as a one-node KRaft cluster, unless its `broker.id` is 2 to 1000; a multi-broker
+cluster needs a KRaft config, including `KAFKA_PROCESS_ROLES`, `KAFKA_CONTROLLER_QUORUM_VOTERS` and `CLUSTER_ID`.
 ";
 
 #[cfg(test)]

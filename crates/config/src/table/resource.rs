@@ -19,7 +19,8 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("group.consumer.session.timeout.ms")])
         .doc("The members' session timeout. It must be within group.consumer.{min,max}.session.timeout.ms."),
     boolean("errors.deadletterqueue.copy.record.enable").default_to("false")
-        .doc("Whether a record's key and value are copied into its dead letter record."),
+        .doc("Whether a record's key and value are copied into its dead letter record, if they fit in the dead letter \
+             topic's max.message.bytes."),
     string("errors.deadletterqueue.topic.name").default_to("")
         .doc("The dead letter topic for records that are rejected or exceed the delivery count limit. It must start \
              with errors.deadletterqueue.topic.name.prefix, and not with __. Requires share.version=2."),
@@ -84,7 +85,8 @@ pub(super) const KEYS: &[Key] = &[
 #[rustfmt::skip] // keep one entry per key
 pub(super) const CLIENT_METRICS: &[Key] = &[
     int("interval.ms").default_to("300000")
-        .doc("The interval at which clients push their metrics, from 100 ms to one hour."),
+        .doc("The interval at which clients push their metrics, from 100 ms to one hour. A client uses the shortest \
+             interval of its subscriptions, and at most 5 minutes."),
     list("match").default_to("").list_of(&[], true)
         .doc("The name=regex entries, such as client_id=app-.+, that select clients. A client must match every entry; \
              an empty list selects all clients."),

@@ -44,7 +44,8 @@ pub(super) const KEYS: &[Key] = &[
     string("ssl.provider").default_null().per_broker().no_effect("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
         .doc("The Java security provider used for TLS."),
     string("ssl.endpoint.identification.algorithm").default_to("https").low_importance().per_broker()
-        .doc("If not empty, this node verifies that a server's hostname matches the server's certificate."),
+        .doc("If not empty, this node verifies that the hostname of a node it connects to matches that node's \
+             certificate."),
     class("ssl.engine.factory.class").default_null().low_importance().per_broker().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that creates TLS engines. DefaultSslEngineFactory is built in."),
     password("ssl.key.password").default_null().per_broker()
@@ -84,7 +85,7 @@ pub(super) const KEYS: &[Key] = &[
     password("sasl.jaas.config").default_null().per_broker()
         .doc("The JAAS login module and its options."),
     class("sasl.client.callback.handler.class").default_null().unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that handles client-side SASL callbacks. No class is built in."),
+        .doc("The Java class that handles client-side SASL callbacks. Kafka's default handlers are built in."),
     class("sasl.server.callback.handler.class").default_null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles server-side SASL callbacks. Kafka's PLAIN, GSSAPI and OAUTHBEARER \
              handlers are built in."),
@@ -104,7 +105,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The minimum wait before an OAuth token is refreshed. Ignored if the token would then be within the \
              refresh buffer of expiry."),
     double("sasl.login.refresh.window.factor").default_to("0.8").per_broker()
-        .doc("The fraction of an OAuth token's lifetime after which it is refreshed."),
+        .doc("The fraction of an OAuth token's lifetime after which it is refreshed, subject to the refresh buffer \
+             and minimum period."),
     double("sasl.login.refresh.window.jitter").default_to("0.05").per_broker()
         .doc("The maximum random jitter, as a fraction of the OAuth token's lifetime, added to the refresh time."),
     long("sasl.login.retry.backoff.ms").default_to("100").low_importance()
@@ -144,7 +146,8 @@ pub(super) const KEYS: &[Key] = &[
     password("sasl.oauthbearer.assertion.private.key.passphrase").default_null()
         .doc("The passphrase of the private key that signs the client assertion."),
     string("sasl.oauthbearer.assertion.template.file").default_null()
-        .doc("The path of a template file with static headers and claims for the client assertion."),
+        .doc("The path of a file with static headers and claims for the client assertion. It overrides the iss, sub \
+             and aud configs."),
     string("sasl.oauthbearer.client.credentials.client.id").default_null()
         .doc("The client id used to authenticate to the identity provider."),
     password("sasl.oauthbearer.client.credentials.client.secret").default_null()
@@ -152,9 +155,10 @@ pub(super) const KEYS: &[Key] = &[
     int("sasl.oauthbearer.clock.skew.seconds").default_to("30").low_importance()
         .doc("The tolerated clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").default_to("").list_of(&[], true).high_importance()
-        .doc("The accepted values of a token's aud claim. If empty, tokens that have an aud claim are rejected."),
+        .doc("The accepted values of a signed token's aud claim. If empty, signed tokens with an aud claim are \
+             rejected."),
     string("sasl.oauthbearer.expected.issuer").default_null().high_importance()
-        .doc("The issuer that a token's iss claim must match. If not set, any issuer is accepted."),
+        .doc("The issuer that a signed token's iss claim must match. If not set, any issuer is accepted."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").default_to("3600000").low_importance()
         .doc("The interval between JWKS refreshes, which must be positive. A JWKS at a file: URL is reread at least \
              every 10 seconds."),
@@ -174,9 +178,9 @@ pub(super) const KEYS: &[Key] = &[
     string("sasl.oauthbearer.scope").default_null()
         .doc("The scope to request from the identity provider."),
     string("sasl.oauthbearer.scope.claim.name").default_to("scope").low_importance()
-        .doc("The name of the claim that contains the scope."),
+        .doc("The name of the claim that contains a signed token's scope."),
     string("sasl.oauthbearer.sub.claim.name").default_to("sub").low_importance()
-        .doc("The name of the claim that contains the subject."),
+        .doc("The name of the claim that contains a signed token's subject."),
     string("sasl.oauthbearer.token.endpoint.url").default_null()
         .doc("The URL (https, http or file) from which this node obtains its own OAuth tokens."),
 ];

@@ -11,7 +11,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables cleanup."),
     int("compression.gzip.level").default_to("-1").check(Check::GzipLevel)
         .inherits_from(&[same_unit("compression.gzip.level")])
-        .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
+        .doc("The level at which compression.type=gzip recompresses produced batches; -1 uses the library default."),
     int("compression.lz4.level").default_to("9").between(1, 17).inherits_from(&[same_unit("compression.lz4.level")])
         .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
@@ -20,7 +20,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The compression codec for stored batches. The value `producer` retains the codec that the producer used."),
     int("compression.zstd.level").default_to("3").between(-131_072, 22)
         .inherits_from(&[same_unit("compression.zstd.level")])
-        .doc("The zstd level used when the broker compresses batches."),
+        .doc("The level at which compression.type=zstd recompresses produced batches."),
     long("delete.retention.ms").default_to("86400000").at_least(0)
         .inherits_from(&[same_unit("log.cleaner.delete.retention.ms")])
         .doc("How long tombstones are retained after they are first compacted."),
@@ -28,7 +28,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether share groups may use this topic as their dead letter topic."),
     long("file.delete.delay.ms").default_to("60000").at_least(0)
         .inherits_from(&[same_unit("log.segment.delete.delay.ms")])
-        .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
+        .doc("The time a deleted segment remains on disk, with the .deleted suffix. A full disk shortens it."),
     long("flush.messages").default_to("9223372036854775807").at_least(1)
         .inherits_from(&[same_unit("log.flush.interval.messages")])
         .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
@@ -53,10 +53,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("How long the local copy of a tiered segment is retained; -2 uses retention.ms."),
     long("max.compaction.lag.ms").default_to("9223372036854775807").at_least(1)
         .inherits_from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
-        .doc("The age of an uncompacted record at which its log becomes eligible for compaction. In a compacted \
-             topic, it also caps segment.ms."),
+        .doc("The age of an uncompacted record in a closed segment at which its log becomes eligible for compaction. \
+             In a compacted topic, it also caps segment.ms."),
     int("max.message.bytes").default_to("1048588").at_least(0).inherits_from(&[same_unit("message.max.bytes")])
-        .doc("The maximum size of a record batch, after compression, that the broker accepts."),
+        .doc("The maximum size of a record batch, both as the producer sends it and after the broker recompresses it."),
     long("message.timestamp.after.max.ms").default_to("3600000").at_least(0)
         .inherits_from(&[same_unit("log.message.timestamp.after.max.ms")])
         .doc("The maximum amount by which a CreateTime timestamp may be later than the broker's clock."),
@@ -68,7 +68,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     double("min.cleanable.dirty.ratio").default_to("0.5").between_floats(0.0, 1.0)
         .inherits_from(&[same_unit("log.cleaner.min.cleanable.ratio")])
-        .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
+        .doc("The ratio of uncompacted bytes to total bytes, in closed segments, above which a log becomes eligible \
+             for compaction."),
     long("min.compaction.lag.ms").default_to("0").at_least(0)
         .inherits_from(&[same_unit("log.cleaner.min.compaction.lag.ms")])
         .doc("The minimum age of a record before compaction may remove it. Must not exceed max.compaction.lag.ms."),
@@ -79,8 +80,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
     boolean("preallocate").default_to("false").inherits_from(&[same_unit("log.preallocate")])
-        .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
-             doubles the bytes written."),
+        .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but can \
+             double the bytes written."),
     boolean("remote.log.copy.disable").default_to("false")
         .not_implemented("tiered storage")
         .doc("Whether to stop copying segments to remote storage."),
@@ -108,5 +109,5 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The age of the active segment, by record timestamps, after which the next append rolls a new one."),
     boolean("unclean.leader.election.enable").default_to("false")
         .inherits_from(&[same_unit("unclean.leader.election.enable")])
-        .doc("Whether an out-of-sync replica may become leader when no in-sync replica is left, risking data loss."),
+        .doc("Whether any live replica may become leader when no ISR or ELR member is available, risking data loss."),
 ];
