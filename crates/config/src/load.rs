@@ -431,7 +431,7 @@ impl Loader {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(
                     "listener {} is bound to all interfaces and advertised.listeners is not set: advertising \
-                     this machine's hostname to clients",
+                     localhost, so clients and brokers on other machines cannot connect",
                     listener.name
                 )));
             }

@@ -199,7 +199,7 @@ mod tests {
         (0..10).for_each(|_| time.record_time(Duration::from_micros(16)));
         assert_eq!(
             render(&registry, Duration::ZERO),
-            r##"# HELP kafka_network_requestmetrics_totaltimems Time from the arrival of a request until its response is handed to the socket, in milliseconds.
+            r##"# HELP kafka_network_requestmetrics_totaltimems Time from the arrival of a request until its response is encoded, in milliseconds.
 # TYPE kafka_network_requestmetrics_totaltimems summary
 kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.5"} 0.016
 kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.75"} 0.016

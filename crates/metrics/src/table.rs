@@ -68,7 +68,7 @@ areas! {
         ERRORS_TOTAL = meter("kafka.network", "RequestMetrics", "ErrorsPerSec").tags(label::RequestError::NAMES),
             "Number of errors in responses, by request type and error code; NONE counts successes.";
         TOTAL_TIME = histogram("kafka.network", "RequestMetrics", "TotalTimeMs").tags(label::Request::NAMES).scale(0.001),
-            "Time from the arrival of a request until its response is handed to the socket, in milliseconds.";
+            "Time from the arrival of a request until its response is encoded, in milliseconds.";
         QUEUE_TIME = histogram("kafka.network", "RequestMetrics", "RequestQueueTimeMs").tags(label::Request::NAMES).scale(0.001),
             "Time a request waits before processing, in milliseconds; 0 unless it waits for the ACLs to load.";
         LOCAL_TIME = histogram("kafka.network", "RequestMetrics", "LocalTimeMs").tags(label::Request::NAMES).scale(0.001),

@@ -121,7 +121,7 @@ pub(super) fn min_size_in_version(
 
 pub(super) fn rust_type(field: &Field) -> String {
     let plain = match &field.ty {
-        Type::Array(element) if field.few => format!("Few<{}>", value_type(element)),
+        Type::Array(element) if field.few => format!("InlineVec<{}>", value_type(element)),
         ty => value_type(ty),
     };
     if field.nullable.is_empty() { plain } else { format!("Option<{plain}>") }

@@ -33,16 +33,16 @@ pub(super) const KEYS: &[Key] = &[
     class("alter.config.policy.class.name").default_null().low_importance().unsupported("policy plug-ins")
         .doc("The Java class that validates config changes."),
     int("message.max.bytes").default_to("1048588").at_least(0).high_importance().cluster_wide()
-        .doc("The maximum size of a record batch, after compression, that the broker accepts."),
+        .doc("The maximum size of a record batch, both as the producer sends it and after the broker recompresses it."),
     string("compression.type").default_to("producer").one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]).high_importance().cluster_wide()
         .doc("The compression codec for stored batches. The value `producer` retains the codec that the producer used."),
     int("compression.gzip.level").default_to("-1").check(Check::GzipLevel).cluster_wide()
-        .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
+        .doc("The level at which compression.type=gzip recompresses produced batches; -1 uses the library default."),
     int("compression.lz4.level").default_to("9").between(1, 17).cluster_wide()
         .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
     int("compression.zstd.level").default_to("3").between(-131_072, 22).cluster_wide()
-        .doc("The zstd level used when the broker compresses batches."),
+        .doc("The level at which compression.type=zstd recompresses produced batches."),
     int("log.segment.bytes").default_to("1073741824").at_least(1_048_576).high_importance().cluster_wide()
         .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     long("log.roll.ms").default_null().high_importance().cluster_wide()
@@ -88,7 +88,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The time a deleted segment remains on disk, with the .deleted suffix. A full disk ends the delay early."),
     boolean("log.preallocate").default_to("false").cluster_wide()
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but \
-             doubles the bytes written."),
+             can double the bytes written."),
     long("log.initial.task.delay.ms").default_to("30000").at_least(0).low_importance().internal()
         .doc("The delay after startup before the retention check and the recovery point checkpoint first run."),
     string("log.message.timestamp.type").default_to("CreateTime").one_of(&["CreateTime", "LogAppendTime"]).cluster_wide()
@@ -119,7 +119,7 @@ pub(super) const KEYS: &[Key] = &[
     long("log.cleaner.delete.retention.ms").default_to("86400000").at_least(0).cluster_wide()
         .doc("How long tombstones are retained after they are first compacted."),
     double("log.cleaner.min.cleanable.ratio").default_to("0.5").between_floats(0.0, 1.0).cluster_wide()
-        .doc("The ratio of uncompacted bytes to total bytes above which a log becomes eligible for compaction."),
+        .doc("The ratio of uncompacted bytes to total bytes, in closed segments, above which a log becomes eligible for compaction."),
     long("log.cleaner.min.compaction.lag.ms").default_to("0").at_least(0).cluster_wide()
         .doc("The minimum age of a record before compaction may remove it. The value must not exceed \
              log.cleaner.max.compaction.lag.ms."),

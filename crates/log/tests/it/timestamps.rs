@@ -159,7 +159,8 @@ fn corrupt_time_index_does_not_expire_recent_records() {
         let retention = Some(Duration::from_secs(3600));
         let (storage, mut log) = create(LogConfig { segment_bytes: 150, retention, ..config() });
         for offset in 0..3 {
-            append(&mut log, batch(Compression::None, &[NOW], NOW, offset)).expect("appends");
+            log.append_with_offsets(batch(Compression::None, &[NOW], NOW, offset), wall_time(NOW))
+                .expect("appends");
         }
         log.close().expect("closes");
         write(

@@ -87,8 +87,8 @@ static CLUSTER: &[Alert] = &[
         pending_for: "5m",
         expression: promql("max by (job, broker) (%) == 10", &[&BROKER_REGISTRATION_STATE]),
         summary: "Broker {{ $labels.broker }} of {{ $labels.job }} is fenced",
-        description: "A broker is fenced because the controller receives no heartbeats from it. A fenced broker leads \
-             no partitions.",
+        description: "A broker is fenced, usually because the controller receives no heartbeats from it. A fenced \
+             broker leads no partitions.",
     },
     Alert {
         name: "OttlaOpenFiles",
@@ -231,7 +231,7 @@ static DISKS: &[Alert] = &[
         expression: promql("% > 0 or % > 0", &[&CLEANER_DEAD_THREADS, &UNCLEANABLE_PARTITIONS]),
         summary: "Log compaction has failed on {{ $labels.instance }}",
         description: "A log cleaner thread has crashed, or compaction of a partition has failed. The affected \
-             compacted topics grow until the node is restarted.",
+             compacted topics grow, usually until the node is restarted.",
     },
 ];
 
@@ -289,8 +289,8 @@ static CLIENTS: &[Alert] = &[
         expression: promql(ERROR_RATIO, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
         summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to \
              {{ $labels.instance }} are failing",
-        description: "Over 5% of a node's requests for one API are failing. Routine errors, such as those from leader \
-             changes and rebalances, are not counted.",
+        description: "Over 5% of the error codes in a node's responses for one API are failures. The most common \
+             routine errors from leader changes and rebalances are not counted.",
     },
     Alert {
         name: "OttlaWritesSlow",

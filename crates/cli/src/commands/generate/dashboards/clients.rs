@@ -69,7 +69,7 @@ static CONNECTIONS: &[Panel] = &[
     Panel::time_series(
         "Clients pushing metrics",
         "short",
-        "Number of client instances that have requested a metrics subscription (KIP-714) from each node. Clients that \
+        "Number of recently active clients that requested a metrics subscription (KIP-714) from each node. Clients that \
          match a kafka-client-metrics subscription push their metrics, which the node exposes at /metrics.",
         &[query("{{instance}}", "%", &[&CLIENT_INSTANCES])],
     ),
