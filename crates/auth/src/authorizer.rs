@@ -310,7 +310,7 @@ impl Delta {
     /// Records the removal of `stored`. `None` means that no ACL had the id, and is ignored.
     fn remove(&mut self, stored: Option<Arc<StoredAcl>>) {
         let Some(stored) = stored else { return };
-        // It may have been added earlier in the same batch.
+        // Cancel the pending addition, if this ACL was added earlier in the same batch.
         self.additions_for(&stored).remove(&stored.id);
         self.removed.insert(stored.id);
     }

@@ -56,7 +56,7 @@ fn corrupt_plain_and_oauth_messages_do_not_panic_or_leak() {
         OAuthMessage::new(format!("a.{SECRET_MARKER}.c").into(), extensions).unwrap().to_bytes();
     with_random("plain_and_oauth", |random| {
         let message = PlainMessage::parse(&corrupt(&plain, random));
-        // Corruption may move the password into the username field.
+        // Skip the leak check if corruption moved the password into the username, which is not redacted.
         if !message.as_ref().is_ok_and(|message| message.user.contains(SECRET_MARKER)) {
             assert_no_secret_leak(&message);
         }
@@ -116,7 +116,8 @@ fn corrupt_login_modules_do_not_leak_values() {
     with_random("login_modules", |random| {
         let modules = JaasModule::parse_all(&corrupt_text(&text, random));
         match &modules {
-            // Corruption may make the secret parse as a module or option name, and names are not redacted.
+            // Skip the leak check if corruption made the secret parse as a module or option name, because names are not
+            // redacted.
             Ok(modules) if modules.iter().any(has_secret_in_name) => {}
             _ => assert_no_secret_leak(&modules),
         }

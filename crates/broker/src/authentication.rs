@@ -310,7 +310,7 @@ pub(crate) struct Authentication {
     pub(crate) failure_delay: Duration,
 }
 
-/// The iteration count of most SCRAM credentials, because it is the default in Kafka's tools.
+/// The iteration count of decoy SCRAM credentials. It is the default in Kafka's tools, so most real credentials use it.
 const DEFAULT_SCRAM_ITERATIONS: u32 = 4_096;
 
 impl Authentication {
@@ -371,7 +371,8 @@ impl Authentication {
 
     /// The authentication state of a new connection.
     pub(crate) fn initial_state(&self, connection: &ConnectionContext) -> AuthState {
-        // The connection may come from a just-removed listener, whose name now has no settings or another protocol.
+        // The listener may have been removed since it accepted this connection. Its name then has no settings, or has
+        // settings for another protocol.
         let auth = self.listeners.load().get(&*connection.listener).cloned();
         let protocol = |auth: &Option<Arc<ListenerAuth>>| {
             auth.as_ref().map_or(SecurityProtocol::Plaintext, |it| it.settings.protocol)

@@ -253,8 +253,8 @@ impl RequestContext {
             return Ok(());
         }
         let Some(id) = id else { return self.check_topic(name) };
-        // An unknown id is an error: its partitions may already be open, but without the topic name from the published
-        // image, the ACLs cannot be checked.
+        // Reject an id that is not in the published image, even though the topic's partitions may already be open: the
+        // ACLs cannot be checked without the topic name.
         let image = node.image.load();
         let topic = image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         self.check_topic(&topic.name)

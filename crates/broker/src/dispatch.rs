@@ -207,7 +207,8 @@ fn handle(
     }
 }
 
-/// How long a request to a controller waits for the ACLs to load before it is denied. A normal startup is faster.
+/// How long a request to a controller waits for the ACLs to load before it is denied. In a normal startup they load
+/// sooner.
 const ACL_LOADING_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn route_after_acls_load(parts: Arc<NodeParts>, mut ctx: RequestContext, body: Reader) -> Handled {
@@ -266,7 +267,7 @@ impl Dispatcher {
         ServiceResponse::Nothing
     }
 
-    /// Handles several Produce requests together. Returns `None`, without handling any, if they must go one by one.
+    /// Handles several Produce requests together. If they must be handled one by one, handles none and returns `None`.
     fn try_produce_together(
         &self,
         session: &ClientSession,
@@ -495,7 +496,7 @@ const MAX_DECODE_MEMORY: usize = 64 << 20;
 // Initial capacity of the response buffer. Most responses fit, excluding file ranges.
 const RESPONSE_CAPACITY: usize = 256;
 
-// A frame's size is an int32.
+// Maximum size of a response, because a frame's size field is an int32.
 const MAX_RESPONSE_SIZE: usize = 0x7fff_ffff;
 
 fn header_error(error: &DecodeError) -> Cow<'static, str> {

@@ -340,8 +340,11 @@ impl FetchSessionCache {
         }
     }
 
-    /// Returns whether a new session fits, evicting one if needed: a session idle for the eviction time, or else one
-    /// older than that with a lower priority (followers outrank consumers, then larger sessions outrank smaller ones).
+    /// Returns whether a new session fits, evicting one session if the cache is full.
+    ///
+    /// The first choice is a session that has been idle for longer than `self.eviction`. The second is a session that
+    /// was created more than `self.eviction` ago and has a lower priority than the new one. Followers outrank
+    /// consumers; within each kind, larger sessions outrank smaller ones.
     fn try_free_slot(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
         if self.sessions.len() < self.slots {
             return true;

@@ -264,8 +264,8 @@ impl Quotas {
         sensor
     }
 
-    /// Removes entries that have been idle for a minute, at most once per second. Returns false if the table is still
-    /// full.
+    /// Removes entries that have been idle for a minute, and returns whether the table now has space. Runs at most once
+    /// per second; other calls return false.
     fn try_evict_idle(&self, now: MonoTime) -> bool {
         let last = self.last_eviction.load(Relaxed);
         if now.since(MonoTime::from_nanos(last)) < Duration::from_secs(1) {

@@ -465,10 +465,11 @@ fn has_metadata(directory: &str) -> bool {
     Path::new(directory).join(format!("{METADATA_TOPIC}-0")).join(QUORUM_STATE_FILE).exists()
 }
 
-/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory. As
-/// in Kafka, a file from before 3.7 gets a directory id, which brokers need to register. The file of a broker migrated
-/// from ZooKeeper is converted to the KRaft format, so that the broker still starts if it has to fetch the metadata log
-/// again.
+/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory.
+///
+/// As in Kafka, a file from before 3.7 gets a directory id, because a broker cannot register without one. If the broker
+/// was migrated from ZooKeeper, its file is converted to the KRaft format, so that it still starts if it has to fetch
+/// the metadata log again.
 pub(crate) fn ensure_directory_ids(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],

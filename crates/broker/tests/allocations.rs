@@ -66,8 +66,8 @@ async fn assert_scrapes_retain_no_memory(node: &Node) {
     // The first scrape allocates the state that all scrapes share.
     scrape().await;
     let mut retained = Vec::new();
-    // Pass if any one topic retains nothing: a leak would affect all of them, whereas creating a topic may by chance
-    // still allocate after the baseline is taken.
+    // Pass if the scrapes retain no memory for at least one topic. A leak would affect every topic, whereas a single
+    // topic can fail by chance if its creation still allocates after the baseline is taken.
     for topic in ["idle-1", "idle-2", "idle-3"] {
         create_topic(node.bootstrap_addresses()[0], topic, IDLE_PARTITIONS).await;
         let before = CountingAllocator::live_bytes();

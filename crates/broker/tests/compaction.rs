@@ -376,7 +376,7 @@ async fn slow_compaction_does_not_block_clients() {
     let broker = TestBroker::start(dir.path(), &slow).await;
     broker.create_topic("c", COMPACTED_TOPIC_CONFIGS).await;
     broker.fill("c").await;
-    // Cleaning is in progress: the dirty ratio was computed, and the throttled cleaner has been busy since.
+    // Wait until cleaning is in progress. Once the dirty ratio is computed, the throttle keeps the cleaner busy.
     broker
         .wait_until("the cleaner has selected the log", async || {
             broker.metric("kafka_log_logcleanermanager_max_dirty_percent ").await > 0.0

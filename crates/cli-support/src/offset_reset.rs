@@ -54,8 +54,8 @@ pub enum LeaderlessPolicy {
     Fail,
 }
 
-/// Returns the new offsets, and the partitions that got the latest offset because `target` has none for them. A lookup
-/// on a leaderless partition fails the whole plan, so that no partition is silently skipped.
+/// Returns the new offsets, and the partitions that fell back to the latest offset because `target` has no offset for
+/// them. A lookup on a leaderless partition fails the whole plan, so that no partition is silently skipped.
 pub async fn plan(
     admin: &Admin,
     partitions: &[Partition],

@@ -184,8 +184,9 @@ impl Columns {
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
         }
-        // Detect an offset that a thousands separator split into two cells. A tool's space-separated table is exempt:
-        // there, extra cells come from spaces in a later column, such as the client ID.
+        // Detect an offset such as `1,000` that was split into two cells at its thousands separator. Skip this check
+        // for a tool's space-separated table, where extra cells come from spaces in a later column, such as the client
+        // ID.
         let is_table = self.separator == ' ' && self.offset + 1 < self.width;
         let is_digit_group = |cell: &String| cell.len() == 3 && cell.parse::<u16>().is_ok();
         if self.width < cells.len()

@@ -17,7 +17,8 @@ pub type OffsetsByGroup = BTreeMap<String, PartitionOffsets>;
 /// Why a file's offsets cannot be applied.
 #[derive(Debug)]
 pub enum LoadOffsetsError {
-    /// The file is unreadable. Holds the reason, to be appended to the file name; empty if the file does not exist.
+    /// The file is unreadable. Holds the reason as a suffix for the file name, or an empty string if the file does not
+    /// exist.
     Unreadable(String),
     /// The file has invalid lines; each message includes the file name and line number.
     Invalid(Vec<String>),
@@ -25,8 +26,10 @@ pub enum LoadOffsetsError {
     Client(ClientError),
 }
 
-/// Loads the offsets of `groups` from a file, and warnings about repeated partitions. `named` lists the groups on the
-/// command line: each must be in the file, and if the file has no group column, there must be exactly one.
+/// Loads the offsets of `groups` from a file. Also returns warnings about repeated partitions.
+///
+/// `named` lists the groups given on the command line; each must be in the file. If the file has no group column,
+/// `named` must contain exactly one group.
 pub async fn load(
     client: &Client,
     path: &str,

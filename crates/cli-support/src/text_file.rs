@@ -28,7 +28,8 @@ impl fmt::Display for LineError {
     }
 }
 
-/// Reads a text file. The error is the reason, to be appended to the file name; it is empty if the file does not exist.
+/// Reads a text file. On failure, returns the reason as a suffix for the file name, or an empty string if the file does
+/// not exist.
 pub fn read_text(path: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => String::new(),

@@ -184,7 +184,8 @@ impl Operation {
         }
     }
 
-    /// Whether this is `requested` or `All`. DENY ACLs match this way, because denying an operation implies no other.
+    /// Whether this operation equals `requested` or is `All`. DENY ACLs are matched this way, because denying one
+    /// operation does not deny any other.
     pub const fn covers(self, requested: Self) -> bool {
         matches!(self, Self::All) || self.code() == requested.code()
     }

@@ -37,12 +37,13 @@ impl Rule {
     }
 }
 
-/// All rules whose pattern has the same name.
+/// The rules for one resource name or name prefix.
 struct Entry {
     name: Box<str>,
     literal: Vec<Rule>,
     prefixed: Vec<Rule>,
-    /// The index of the entry with the longest name that is a proper prefix of `name` and has prefixed rules.
+    /// The index of the parent entry. Among the entries that have prefixed rules, the parent is the one whose name is
+    /// the longest proper prefix of `name`.
     parent: Option<usize>,
 }
 

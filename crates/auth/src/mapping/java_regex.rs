@@ -132,8 +132,8 @@ enum ReplacementPart {
 pub(super) struct Replacement(Vec<ReplacementPart>);
 
 impl Replacement {
-    /// Parses a replacement for `pattern`. A `$N` that refers to a nonexistent group is an error, unless
-    /// `unknown_groups_are_literal` is set and the pattern has at least one group; then it is kept as literal text.
+    /// Parses a replacement for `pattern`. A `$N` that refers to a nonexistent group is normally an error. It is kept
+    /// as literal text if `unknown_groups_are_literal` is set and the pattern has at least one group.
     pub(super) fn new(
         text: &str,
         pattern: &Pattern,

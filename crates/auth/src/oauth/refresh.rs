@@ -16,10 +16,11 @@ pub struct RefreshTimes {
     pub retry_max: Duration,
 }
 
-/// The initial time after a fetch during which tokens cannot trigger another. It doubles whenever a triggered fetch
-/// returns unchanged keys, so that clients with bogus key ids soon cause at most one fetch per minute.
+/// The initial cooldown: how long after a JWKS fetch a token with an unknown key cannot trigger a new fetch. The
+/// cooldown doubles whenever a triggered fetch returns unchanged keys, so that clients with bogus key ids soon cause at
+/// most one fetch per minute.
 const INITIAL_COOLDOWN: Duration = Duration::from_secs(1);
-/// Matches how long Kafka waits before looking up the same missing key again.
+/// The maximum cooldown. Kafka waits equally long before it looks up the same missing key again.
 const MAX_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// Schedules the next JWKS fetch.

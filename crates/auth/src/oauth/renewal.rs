@@ -59,7 +59,7 @@ impl Default for TokenRenewal {
 impl TokenRenewal {
     /// The delay after a failed refresh, and before refreshing a token that has already expired.
     pub const AFTER_FAILURE: Duration = Duration::from_secs(10);
-    /// Prevents a busy loop if the provider's tokens expire immediately.
+    /// The minimum refresh delay for a short-lived token. It prevents a busy loop if tokens expire immediately.
     const MIN_DELAY: Duration = Duration::from_secs(1);
 
     /// Returns the delay until the next refresh. `random` is a random number between 0 and 1.
@@ -109,7 +109,8 @@ impl Default for LoginRetry {
 }
 
 impl LoginRetry {
-    /// Returns the backoff after `failures` failures, or `None` once the elapsed `since_first` reaches `total`.
+    /// Returns the backoff after `failures` failed attempts, or `None` if the `total` time is used up. `since_first` is
+    /// the time since the first attempt.
     pub fn next_backoff(&self, failures: u32, since_first: Duration) -> Option<Duration> {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let remaining = self.total.saturating_sub(since_first);

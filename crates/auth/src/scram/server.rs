@@ -158,7 +158,7 @@ pub struct ScramChallenge {
     credential: ScramCredential,
     user_exists: bool,
     nonce: String,
-    /// The RFC's `AuthMessage`, up to the client-final message.
+    /// The start of the RFC's `AuthMessage`: everything before the client-final message.
     auth_message_prefix: String,
 }
 

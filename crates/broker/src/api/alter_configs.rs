@@ -258,7 +258,8 @@ fn preprocess(
             check_changes(&resource.changes)?;
             match ConfigKind::from_code(resource.kind) {
                 Some(ConfigKind::BrokerLogger) if mode == AlterMode::Incremental => {
-                    // The controller authorizes all other resources, but logger changes are not forwarded to it.
+                    // Authorize logger changes here, because they are not forwarded to the controller, which authorizes
+                    // the other resource types.
                     let authorized = ctx.check_cluster();
                     authorized
                         .map_err(|code| Rejection::with_static_message(code, code.message()))?;
@@ -335,7 +336,7 @@ fn validate_broker_configs(
     let layers = node.layers.load();
     layers.validate_change(target, &configs).map_err(|error| invalid_request(error.to_string()))?;
     let changed = layers.with_target(target, &configs);
-    // AlterConfigs also removes the configs that the request omits.
+    // Check the changed keys as well as the requested ones, because AlterConfigs removes the configs that it omits.
     if !affects_security_configs(altered) && !changed_keys(&layers, &changed).any(affects_listeners)
     {
         return Ok(());

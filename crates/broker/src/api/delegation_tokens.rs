@@ -32,7 +32,8 @@ fn check_token_requests_allowed(parts: &NodeParts, ctx: &RequestContext) -> Resu
     let identity = &ctx.permissions.identity;
     let protocol = parts.node.config.load().security.protocol(&ctx.listener);
     let is_authenticated = match protocol {
-        // `protocol` is the controller listener's; the forwarding broker has checked the client's own listener.
+        // The forwarding broker has already checked the client's listener. Here, `protocol` would only describe the
+        // controller listener.
         _ if ctx.forwarded => true,
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => identity.principal != Principal::anonymous(),

@@ -60,7 +60,8 @@ struct Deletion {
 
 impl Deletion {
     /// Deletes the records on this broker. `ends` holds the offset to delete up to for each partition, with -1 resolved
-    /// to the log end offset when the request arrived. `timed_out` means they were not all committed in time.
+    /// to the log end offset when the request arrived. `timed_out` is set if the wait for these records to be committed
+    /// timed out.
     fn start(
         node: &NodeContext,
         replicas: &ReplicaManager,
@@ -147,7 +148,8 @@ fn delete(
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, requested.partition_index)
         .map_err(|rejection| rejection.code)?;
-    // Report the timeout: with offset -1, succeeding would leave unsynced records that Kafka would have deleted.
+    // Fail if the records to delete are still waiting for a sync. Otherwise a request for offset -1 would succeed but
+    // leave records that Kafka would have deleted.
     let is_uncommitted = end > Some(leader.high_watermark());
     if timed_out && is_uncommitted && leader.end_awaiting_local_sync().is_some() {
         return Err(ErrorCode::RequestTimedOut);

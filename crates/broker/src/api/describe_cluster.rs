@@ -56,8 +56,8 @@ pub(crate) fn handle(
     Reply::Now(describe(node, quorum, ctx, &request))
 }
 
-/// How long DescribeCluster waits for a quorum leader to be elected. Reporting no leader is costly: Kafka's admin
-/// client sends the request only once, then waits a minute.
+/// How long DescribeCluster waits for a quorum leader to be elected. A response without a leader is costly, because
+/// Kafka's admin client does not resend the request and waits for a minute.
 const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 fn describe(

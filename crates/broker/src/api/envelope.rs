@@ -56,7 +56,8 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
-    // While the ACLs are loading, return NOT_CONTROLLER: the broker retries that, but not an authorization failure.
+    // While the ACLs are loading, return NOT_CONTROLLER, which the broker retries. It would not retry an authorization
+    // failure.
     if ctx.permissions.is_waiting_for_acls() {
         return Reply::Now(error_response(ErrorCode::NotController));
     }

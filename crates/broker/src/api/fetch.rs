@@ -36,7 +36,7 @@ mod response;
 
 /// First version in which consumers may fetch from a follower (KIP-392).
 const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
-/// How long a follower's fetch waits when the follower may soon add new partitions to its session.
+/// Maximum wait of a follower's fetch just after a leader change, when the follower may have new partitions to fetch.
 const NEW_PARTITION_WAIT: Duration = Duration::from_millis(10);
 
 pub(crate) fn handle(
@@ -272,8 +272,8 @@ struct ReadResult {
 }
 
 impl PendingFetch {
-    /// Reads every partition. Only the `first` read of a request updates the follower's fetch state and skips data that
-    /// is not in the page cache.
+    /// Reads every partition. `first` is set for the first read of a request. Only that read updates the follower's
+    /// fetch state, and only that read skips data that is not in the page cache.
     fn read(&self, first: bool) -> ReadResult {
         let targets = self.context.targets();
         let outcomes = InlineVec::with_capacity(targets.len());
@@ -394,10 +394,11 @@ impl PendingFetch {
             .map_err(|rejection| rejection.code)
     }
 
-    /// Returns the commits to wait for before responding to a consumer, so that it does not seem to have reached the
-    /// end of a log whose newest records only need a sync. An empty response waits for all of them. A response with
-    /// records waits only after the `first` read of its request, and only for records already acknowledged with
-    /// `acks=1`.
+    /// Returns the commits to wait for before responding to a consumer. Without this wait, the consumer would appear to
+    /// be at the end of a log whose newest records are only waiting for a sync.
+    ///
+    /// An empty response waits for all such records. A non-empty response waits only if this is the request's `first`
+    /// read, and only for records already acknowledged with `acks=1`.
     fn pending_commits(&self, read: &ReadResult, first: bool) -> Option<PendingCommits> {
         let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;

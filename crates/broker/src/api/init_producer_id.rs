@@ -56,7 +56,8 @@ pub(crate) fn handle(
     })
 }
 
-/// Checks that the client may write with its transactional id or, without one, to any topic.
+/// Checks that the client may write with its transactional id. A client without one needs IdempotentWrite on the
+/// cluster, or Write on at least one topic.
 fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
         let may_write = || ctx.permissions.allows_on_any(Operation::Write, ResourceType::Topic);

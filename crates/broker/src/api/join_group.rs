@@ -53,7 +53,7 @@ fn to_join_request(
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
         client_id: ctx.client_id_or_empty().to_owned(),
-        // This is how Java formats an address without a host name.
+        // The leading slash matches how Java formats an address without a host name.
         client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
         session_timeout: duration_from_millis(request.session_timeout_ms),
         rebalance_timeout: duration_from_millis(rebalance_timeout),

@@ -32,7 +32,8 @@ pub(crate) fn handle(
     })
 }
 
-/// Merges the groups of all coordinator shards (offsets topic partitions), skipping shards that this broker has lost.
+/// Merges the groups of all coordinator shards (offsets topic partitions). Skips shards that this broker no longer
+/// coordinates.
 fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
     let mut groups = Vec::new();
     for response in responses {

@@ -68,7 +68,8 @@ pub(crate) fn handle(
     Reply::Now(response)
 }
 
-/// Fills in the client's authorized operations on a topic, even a missing one, unless the topic was denied.
+/// Fills in the client's authorized operations on a topic, whether or not the topic exists. Does nothing if the topic's
+/// error is TOPIC_AUTHORIZATION_FAILED.
 fn set_authorized_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
     let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
     if let Some(name) = topic.name.as_deref().filter(|_| !is_denied) {

@@ -43,9 +43,9 @@ pub(crate) fn handle(
     let require_stable = request.require_stable;
     let pending = into_requested_groups(request, version).into_iter();
     let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
-    // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
-    // stale. An exactly-once application that read them would process records twice. Offset commits already fail in
-    // this state, because they are not replicated; only reads need this check. Kafka has no such check.
+    // A broker that has lost contact with the controller may no longer be the coordinator, so its offsets may be stale.
+    // An exactly-once application that read them would process records twice. Only reads need this check: offset
+    // commits already fail in this state, because they cannot be replicated. Kafka has no such check.
     let may_be_stale = require_stable && node.may_be_fenced();
     let pending = plans.iter().map(|plan| {
         let group = plan.group.clone();
@@ -216,7 +216,8 @@ fn repeat_group_error(
     requested.into_iter().map(topic).collect()
 }
 
-/// Converts one topic of a response for all topics. Returns `None` if the version needs a topic id and none is known.
+/// Converts one topic to its wire form, when the client requested all topics. Returns `None` if this version needs a
+/// topic id and the id is unknown.
 fn topic_to_wire(
     image: &ClusterImage,
     found: OffsetFetchTopicResult,

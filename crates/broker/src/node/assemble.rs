@@ -35,11 +35,12 @@ use crate::server_metrics::ServerMetricsSource;
 use crate::storage::StorageError;
 use crate::topic_creation::AutoTopicCreator;
 
-// Each buffer is 32 KiB. A response holds its buffer until it is sent; when all are in use, records are sent directly
-// from the segment files.
+// Maximum number of 32 KiB read buffers for fetch responses. A response holds its buffer until it is sent; when all
+// buffers are in use, records are sent directly from the segment files.
 const READ_BUFFERS: usize = 64;
 
-/// Kafka's `min.incremental.fetch.session.eviction.ms`, which is not configurable there.
+/// Minimum age or idle time before a fetch session may be evicted. It matches Kafka's
+/// `min.incremental.fetch.session.eviction.ms`, which is not configurable.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 
 /// The inputs for assembling a node.

@@ -29,8 +29,8 @@ pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
     let (image, incarnation) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
-    // The active controller, and a controller that cannot register in this metadata version, instead check that the
-    // image has reached the current leader epoch.
+    // Two kinds of node may rely on the image having reached the current leader epoch instead of on a registration: the
+    // active controller, and a controller-only node whose metadata version has no controller registration.
     let relies_on_epoch =
         status.active || !node.is_broker() && !version.supports_controller_registration();
     image.is_registered(node.id(), incarnation)

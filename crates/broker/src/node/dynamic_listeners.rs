@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Result<(), String> {
     let current = parts.node.config.load();
     let is_added = |it: &&Listener| !current.listeners.all.contains(it);
-    // A port that the same change takes from a removed listener is still bound, so it cannot be tested.
+    // Skip a port that this change moves from a removed listener to an added one: the old listener still has it bound.
     let reuses_removed_port = |it: &Listener| {
         let mut removed =
             current.listeners.all.iter().filter(|old| !changed.listeners.all.contains(old));

@@ -103,8 +103,8 @@ pub(super) fn take_clean_shutdown_markers(
         .collect()
 }
 
-/// Restores the clean-shutdown markers if startup failed only because the data needs a different release. Otherwise
-/// that release would assume a crash, and the broker would lose its status as an eligible leader replica.
+/// Restores the clean-shutdown markers if startup failed only because the data needs a different release. Without the
+/// markers, the next startup would assume a crash, and the broker would no longer be an eligible leader replica.
 pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], error: &StartError) {
     let is_other_release =
         matches!(error, StartError::Quorum(error) if error.blame() == ErrorOrigin::Operator);

@@ -188,9 +188,11 @@ fn controller_config(config: &BrokerConfig, cluster_id: &str) -> ControllerConfi
     controller
 }
 
-/// Applies a new image to configs, ACLs, partitions and coordinators, then publishes it to the request handlers. `last`
-/// is the last image that was applied to partitions; returns whether this one was. A broker's partitions skip images
-/// until one contains this process's registration, because older images may show leaderships that it has lost.
+/// Applies a new image to configs, ACLs, partitions and coordinators, then publishes it to the request handlers.
+///
+/// A broker applies no image to its partitions until one contains this process's registration, because older images may
+/// show it as the leader of partitions that it no longer leads. `last` is the last image that was applied to the
+/// partitions. Returns whether `image` was applied to them.
 pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &SharedImage) -> bool {
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
@@ -207,8 +209,8 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
     });
     // Skip images from before the bootstrap records: they have no topics, so every partition on disk would look stray.
     if (own_configs_written || !delta.is_empty()) && image.metadata_version().is_some() {
-        // Configs and ACLs are applied from every image, including those that partitions skip. To see removals, they
-        // need the delta since the previous image rather than since `last`.
+        // Configs and ACLs are applied from every image, even one that is not applied to partitions. Their delta must
+        // therefore start at the previous image rather than at `last`, or it would miss removals.
         let skipped = previous.metadata_version().is_some() && previous.end() != last.end();
         let since_previous = skipped.then(|| ImageDelta::between(&previous, image));
         let settings = since_previous.as_ref().unwrap_or(&delta);
@@ -264,7 +266,8 @@ pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHand
 
 const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Applies changed configs and quotas. `own_configs_written` covers this node's configs and the cluster defaults.
+/// Applies changed configs and quotas. `own_configs_written` is set if this node's dynamic configs or the cluster-wide
+/// defaults were written, even with unchanged values.
 fn apply_configs(
     parts: &NodeParts,
     delta: &ImageDelta,

@@ -21,7 +21,7 @@ use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
 use crate::parts::NodeParts;
 
-/// How often a listener that could not open retries applying its security settings.
+/// How often to retry applying the security settings of a listener that cannot open without them.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The entry for outgoing connections in `outdated_listeners`. It cannot collide with listener names, which are upper
@@ -83,8 +83,9 @@ pub(crate) fn validate_security(
         }
         dynamic_listeners::check_addresses(parts, &config)
     });
-    // Withhold an error that may quote a config provider's value, or a client could read any secret that the provider
-    // can. This covers all configs, not only the request's, because a change can activate one that was stored earlier.
+    // Withhold an error that may quote a config provider's value; otherwise a client could read any secret that the
+    // provider can access. Check all configs, not only those in the request, because a change can activate a config
+    // that was stored earlier.
     let may_leak = |key: &str| {
         if is_resolved { may_appear_in_errors(key, layers.texts()) } else { !is_sensitive(key) }
     };
@@ -227,7 +228,7 @@ pub(crate) async fn wait_until_listener_may_open(
     ready: impl Future<Output = ()>,
 ) {
     let mut ready = std::pin::pin!(ready);
-    // Retry while waiting, because a broker stays fenced, and so never becomes ready, while a listener is outdated.
+    // Retry during the wait: until the listener's settings are applied, a broker stays fenced and never becomes ready.
     while tokio::time::timeout(RETRY_INTERVAL, &mut ready).await.is_err() {
         reapply_security_if_failed(parts, listener);
     }

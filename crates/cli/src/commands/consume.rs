@@ -216,8 +216,9 @@ impl RecordSource {
         }
     }
 
-    /// Whether all records up to the end offsets have been returned. `ends` is looked up once, when the consumer first
-    /// runs out of records; that alone is not the end, because an acknowledged record is invisible until it is synced.
+    /// Whether all records up to the end offsets have been returned. Running out of records does not prove this,
+    /// because an acknowledged record is invisible until it is synced. The end offsets are looked up once, when the
+    /// consumer first runs out of records, and cached in `ends`.
     async fn has_reached_end(&self, ends: &mut Option<EndOffsets>) -> Result<bool, ClientError> {
         let at_end = match self {
             Self::Standalone(consumer) => consumer.is_at_end(),

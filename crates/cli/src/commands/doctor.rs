@@ -117,7 +117,7 @@ impl Report {
     }
 }
 
-/// With less free space than this, a node may be unable to roll a new segment.
+/// Low-space threshold in bytes: with less free space, a node may be unable to roll a new segment.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Free space is low if it is less than the disk size divided by this number (5%).

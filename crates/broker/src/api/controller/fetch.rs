@@ -225,7 +225,8 @@ enum PositionStatus {
     Valid,
     /// The follower needs a snapshot, because its position was deleted or a snapshot is faster.
     Snapshot(SnapshotId),
-    /// The follower's log has diverged: it matches this log at most up to offset `end`, where `epoch` ends here.
+    /// The follower's log has diverged. `end` is the end offset of `epoch` in this log; the two logs match at most up
+    /// to that offset.
     Diverging { epoch: LeaderEpoch, end: Offset },
 }
 

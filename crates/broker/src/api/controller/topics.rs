@@ -95,7 +95,8 @@ fn error_result(name: Str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult { name, error_code, error_message, ..Default::default() }
 }
 
-/// The result for one topic. `details` holds the client's permissions if the response version includes topic details.
+/// Builds the result for one topic. `details` is `None` if the response version has no topic details; otherwise it
+/// holds the client's permissions, which decide whether the details are included.
 fn created_result(topic: CreatedTopic, details: Option<&Permissions>) -> CreatableTopicResult {
     let may_describe_configs = details.map(|permissions| {
         permissions.allows_silently(Operation::DescribeConfigs, ResourceType::Topic, &topic.name)
@@ -159,7 +160,7 @@ pub(crate) fn delete(
     let requested = selectors.clone();
     let is_old_version = ctx.version < 3;
     send_within_quota(parts, ctx, 5, Request::DeleteTopics(selectors), move |response| {
-        // Older clients do not know this error code.
+        // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let response = response.map_err(|error| match error.code {
             ErrorCode::TopicDeletionDisabled if is_old_version => {
                 let text = "This version does not support topic deletion.";

@@ -126,7 +126,8 @@ impl PendingFetch {
             Err(code) => {
                 self.parts.replicas.stats.record_failed_fetch(code);
                 data.error_code = downgrade_error(ApiKey::Fetch, self.ctx.version, code).code();
-                // As in Kafka: an empty list if the partition is unknown or unauthorized, null for other errors.
+                // As in Kafka, `aborted_transactions` is an empty list if the partition is unknown or unauthorized, and
+                // null for other errors.
                 let failed_before_read = matches!(
                     code,
                     ErrorCode::UnknownTopicOrPartition

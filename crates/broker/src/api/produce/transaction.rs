@@ -41,8 +41,8 @@ pub(super) struct PendingVerification {
     appends: InlineVec<PendingAppend>,
 }
 
-/// Returns `Ok` with the appends if they can be written now. `Err` is not a failure: it holds the request, queued
-/// behind the producer's earlier requests for verification.
+/// Returns `Ok` with the appends if they can be written now. Otherwise queues the request for verification, after the
+/// producer's earlier requests, and returns it as `Err`, which is not a failure.
 pub(super) fn begin_verification(
     node: &NodeContext,
     coordinators: &Coordinators,
@@ -129,7 +129,7 @@ impl PendingVerification {
         }
     }
 
-    /// Verifies with the coordinator the partitions in which the transaction is not open yet. Returns the admitted and
+    /// Asks the coordinator to verify each partition in which the transaction is not open yet. Returns the admitted and
     /// the rejected batches.
     async fn verify_with_coordinator(
         &mut self,
@@ -183,8 +183,8 @@ impl PendingVerification {
     }
 }
 
-/// Converts a transaction coordinator error into a Produce error. Transient errors become NOT_ENOUGH_REPLICAS, because
-/// even older producers retry that, and without a metadata refresh.
+/// Converts a transaction coordinator error into a Produce error. Transient errors become NOT_ENOUGH_REPLICAS, which
+/// even older producers retry and which does not trigger a metadata refresh.
 fn coordinator_rejection(code: ErrorCode, adds_partitions: bool) -> Rejection {
     match code {
         ErrorCode::InvalidTxnState => {

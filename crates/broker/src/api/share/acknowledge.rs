@@ -202,7 +202,8 @@ impl PendingAcks {
         }
     }
 
-    /// Waits until the acknowledgements are persisted. One that is reported as failed may still take effect later.
+    /// Waits until the acknowledgements are persisted. An acknowledgement that is reported as failed may still take
+    /// effect later.
     pub(super) async fn wait_until_persisted(
         self,
         parts: &NodeParts,

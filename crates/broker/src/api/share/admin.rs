@@ -20,7 +20,8 @@ use super::{error_fields, error_response};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Never a valid session epoch in Kafka, so Kafka brokers reject these requests without side effects.
+/// The session epoch that marks an admin request. It is invalid in Kafka, so Kafka brokers reject these requests
+/// without side effects.
 pub(super) const SESSION_EPOCH: i32 = -2;
 
 /// A share session that lasts for one request. It keeps the group's share-partitions loaded even if the group has no

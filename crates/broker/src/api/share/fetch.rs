@@ -24,7 +24,7 @@ use super::{admin, error_fields, error_response, to_wire_millis};
 use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
-/// A session is closed if it has more unknown or unauthorized partitions than this.
+/// Maximum number of unknown or unauthorized partitions in a share session. A session that exceeds it is closed.
 const MAX_UNKNOWN_PARTITIONS: usize = 1000;
 
 pub(crate) fn handle(

@@ -12,8 +12,9 @@ use super::error_fields;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-/// Defines a handler. `$call` builds the coordinator request from a partition's `$data`. The `$field: $value` pairs
-/// build the partition's result, apart from its error, from the `$stored` state that the coordinator returns.
+/// Defines a handler. `$call` builds the coordinator request from a partition's `$data`. `$stored` is the state that
+/// the coordinator returns, and the `$field: $value` pairs copy it into the partition's result. The macro fills in the
+/// error fields.
 macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $call:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {

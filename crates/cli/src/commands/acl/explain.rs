@@ -250,7 +250,8 @@ impl AccessQuery {
     }
 }
 
-/// A note that lists the `keys` flagged as hidden from the caller; `None` if none is hidden.
+/// Builds a note that lists the configs that the caller may not read, or `None` if there are none. Each item of `keys`
+/// is `(is_hidden, config name)`.
 fn hidden_configs_note(keys: &[(bool, &str)]) -> Option<String> {
     let hidden: Vec<_> = keys.iter().filter(|(hidden, _)| *hidden).map(|(_, key)| *key).collect();
     (!hidden.is_empty()).then(|| {

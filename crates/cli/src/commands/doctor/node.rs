@@ -204,7 +204,7 @@ fn check_future_mtimes(dir: &Path, now: SystemTime, report: &mut Report) {
 
 const HTTP_LISTENER_KEY: &str = "ottla.http.listener";
 
-/// How far in the future a file's modification time may be.
+/// How far in the future a file's modification time may be before the clock check fails.
 const MTIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 impl LocalNode {

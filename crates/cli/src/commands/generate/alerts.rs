@@ -312,7 +312,8 @@ static CLIENTS: &[Alert] = &[
     },
 ];
 
-/// Fires on the fraction of failed requests, excluding errors that occur in normal operation and that clients handle.
+/// True if more than 5% of a node's requests of one type fail. Errors that occur in normal operation and that clients
+/// handle are not counted.
 const ERROR_RATIO: &str = "\
 sum by (job, instance, request) (rate(%{error!~'NONE|NOT_LEADER_OR_FOLLOWER|FENCED_LEADER_EPOCH|\
 UNKNOWN_LEADER_EPOCH|NOT_COORDINATOR|COORDINATOR_LOAD_IN_PROGRESS|REBALANCE_IN_PROGRESS|\

@@ -20,7 +20,7 @@ impl Expression {
         let mut parts = self.text.split('%');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for (metric, part) in self.metrics.iter().zip(parts) {
-            // Keep a suffix after the placeholder, as in `%_count` or `%_sum`, as part of the metric name.
+            // A suffix after the placeholder, as in `%_count` or `%_sum`, belongs to the metric name.
             let suffix = part.find(|char: char| char != '_' && !char.is_ascii_alphabetic());
             let (suffix, rest) = part.split_at(suffix.unwrap_or(part.len()));
             out += &metric.prometheus_name();

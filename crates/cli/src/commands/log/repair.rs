@@ -71,7 +71,8 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
         };
     }
     if let Some(base) = verified.lost_from() {
-        // Force recovery to read the corrupt segment: below the recovery point, it skips segments that have an index.
+        // Delete the corrupt segment's index to force recovery to read the segment. Below the recovery point, recovery
+        // skips segments that have an index.
         if_exists(std::fs::remove_file(offline.dir.join(file_name(base, INDEX_SUFFIX))))?;
     }
     let (mut log, report) =

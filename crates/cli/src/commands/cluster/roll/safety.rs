@@ -38,8 +38,10 @@ pub(super) async fn expected_downtime(
     Ok(reasons.into_iter().flatten().reduce(|item, other| format!("{item}, and {other}")))
 }
 
-/// Fails with the reason if it is not safe to restart a node now. `since` is the time after which every voter must have
-/// caught up: start with `None` for the quorum leader's current time, and reuse the value when retrying.
+/// Fails with the reason if it is not safe to restart a node now.
+///
+/// Every voter must have caught up at or after `since`. Pass `None` on the first call, which sets it to the quorum
+/// leader's current time, and pass the same variable when retrying.
 pub(super) async fn check_safe_to_restart(
     admin: &Admin,
     since: &mut Option<Timestamp>,
@@ -70,8 +72,8 @@ pub(super) async fn check_safe_to_restart(
     }
 }
 
-/// Checks that every voter has caught up after `since`. A recent catch-up time is not enough, because a controller that
-/// has just stopped also has one.
+/// Checks that every voter has caught up at or after `since`. Checking only for a recent catch-up time would also
+/// accept a controller that has just stopped.
 fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
