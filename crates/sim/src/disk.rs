@@ -77,8 +77,8 @@ impl SimDisk {
         Snapshot::read(id, bytes).expect("snapshots are complete")
     }
 
-    /// Loads a state machine from the latest snapshot and the log after it. Returns false, loading nothing, if there is
-    /// a gap between the two; the node then installs a fetched snapshot that is ahead of its log.
+    /// Loads a state machine from the latest snapshot and the log after it. If there is a gap between the two, loads
+    /// nothing and returns false. The node must then install the fetched snapshot that is ahead of its log.
     pub fn load(&self, machine: &mut dyn StateMachine) -> bool {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);

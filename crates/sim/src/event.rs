@@ -110,7 +110,7 @@ pub enum AcknowledgedResult {
         /// The end of the block (exclusive).
         end: u64,
     },
-    /// A topic config was set. Values increase from request to request.
+    /// A topic's `retention.ms` was set. Each request sets a higher value than the previous one.
     Configured {
         /// The topic.
         topic: Uuid,
@@ -327,7 +327,7 @@ pub enum Event {
         /// The end offset of its metadata log.
         end: u64,
     },
-    /// Entries were persisted in the write-ahead log; they replace any earlier entries from their offset on.
+    /// Entries were persisted in the write-ahead log, replacing any stored entries at the same or higher offsets.
     Stored {
         /// The disk.
         disk: DiskId,

@@ -13,7 +13,7 @@ pub enum ShareEvent {
     Initialized(StateEpoch),
     /// The group coordinator assigned the partition to a member.
     Assigned,
-    /// An event of the share-partition leader that was created in this leader epoch.
+    /// An event of a share-partition leader, with the leader epoch in which that leader was created.
     Leader(LeaderEpoch, LeaderEvent),
     /// The records at these offsets were written to the dead-letter topic and committed there.
     DeadLettered(Range<Offset>),
@@ -62,7 +62,7 @@ pub enum StreamsEvent {
     CoordinatorElected(LeaderEpoch),
     /// A member sent a heartbeat.
     HeartbeatSent {
-        /// The member and the tasks that it runs, even if the heartbeat omits them as unchanged.
+        /// The member and all tasks that it runs, including those that the heartbeat omits because they are unchanged.
         owner: TaskOwner,
         /// The request id.
         request: u64,

@@ -11,10 +11,10 @@ use ottla_log::{Storage, StorageFile};
 
 use crate::scheduler::{Signal, preempt, sleep, with_random};
 
-/// Times a fault to strike just before a chosen disk call of a broker; a random delay would rarely hit that moment.
+/// Triggers a fault just before a chosen disk call of a broker. A random delay would rarely hit that moment.
 #[derive(Debug)]
 pub(crate) struct FaultTrigger {
-    /// Number of mutating disk calls until it trips; 0 if it is not armed.
+    /// Number of mutating disk calls left until the trigger fires; 0 if it is not armed.
     calls_left: AtomicU64,
     /// Whether only structural calls count towards `calls_left`: directory creation, renames, removals and `set_len`.
     structural: AtomicBool,
@@ -65,7 +65,8 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    /// Simulates a slow sync. It takes effect at a random moment during the call, so later writes stay unsynced.
+    /// Simulates a slow sync. The data is synced at a random moment during the call, so writes made after that moment
+    /// are still unsynced when the call returns.
     fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.tripwire.on_disk_call(false);
         let max_micros =
@@ -134,7 +135,8 @@ impl Storage for Disk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // Renames of `.tmp` files do not count as structural, or the frequent checkpoint writes would get most faults.
+        // Renames of `.tmp` files do not count as structural. Otherwise most faults would hit checkpoint writes, which
+        // are frequent.
         self.device.tripwire.on_disk_call(from.extension().is_none_or(|suffix| suffix != "tmp"));
         log_call(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
     }

@@ -19,7 +19,7 @@ use crate::host::{Volume, crash_mode};
 use crate::process::Broker;
 use crate::world::World;
 
-/// Checks that after a power cut right now, the log would still reach the offset up to which it is considered durable.
+/// Checks that after a power cut at this moment, the recovered log would end at or after its flushed offset.
 pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partition<Disk>) {
     let Some(_request) = broker.process.begin_request() else { return };
     let (id, now) = (broker.id(), broker.replicas.node.clock.wall());

@@ -68,7 +68,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
             host(&|host| set_capacity(host, at, |_| world.plan.disk_bytes));
         }
         FaultKind::NoDescriptors if with_random(|random| random.once_in(2)) => host(&|host| {
-            // The failing call may occur at any time until the faults stop.
+            // The injected failure may hit at any later time, so tolerate descriptor errors until the faults stop.
             host.lacked_descriptors_until = Duration::MAX;
             random_disk(host)
                 .inject(Fault::any().out_of_descriptors().nth(1 + with_random(|it| it.index(20))));
@@ -151,7 +151,8 @@ fn is_redundant(replicas: usize, min_isr: &str) -> bool {
     1 < replicas && min_isr == "2"
 }
 
-/// Reports a broker's replicas as corrupt, as the scrubber would. Skips partitions that lost another broker's replica.
+/// Reports a broker's replicas as corrupt, as the scrubber would. Skips a partition if a fault has already damaged its
+/// replica on another broker.
 fn report_corruption(world: &World, id: NodeId) -> Option<()> {
     let broker = world.broker(id).filter(|it| it.process.is_serving())?;
     let _request = broker.process.begin_request()?;
@@ -223,7 +224,8 @@ fn damage_replica_directory(world: &World, id: NodeId) -> Option<()> {
     let has_sizes = matches!(disk.read_small(&path.with_file_name("ottla-log-sizes")), Ok(Some(_)));
     let is_clean =
         matches!(disk.read_small(&path.with_file_name(".kafka_cleanshutdown")), Ok(Some(_)));
-    // Shorten only one of two replicas: that may force an unclean election, which with three could elect a lagging one.
+    // Shorten a replica only if the partition has exactly two. Shortening may force an unclean election, which could
+    // elect a lagging replica if there were three.
     let is_pair = world
         .with_state(|state| state.partition(partition))
         .is_some_and(|it| it.replicas.len() == 2);

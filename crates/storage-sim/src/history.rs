@@ -9,7 +9,8 @@ use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 
-/// A record's index among all records sent. Its value starts with this number, followed by random bytes seeded by it.
+/// A record's index among all records sent. The record's value is this number followed by random bytes, which are
+/// generated with the number as the seed.
 pub(crate) type Serial = usize;
 
 #[derive(Debug)]
@@ -22,7 +23,7 @@ struct SentRecord {
     rejected: bool,
 }
 
-/// The cleanup settings that delete the most, out of all that a topic has ever had.
+/// The most aggressive cleanup settings that a topic has ever had.
 #[derive(Debug, Default)]
 pub(crate) struct CleanupPolicy {
     compacts: bool,
@@ -64,7 +65,8 @@ pub(crate) struct PartitionHistory {
     pub(crate) lost_when_new: BTreeSet<NodeId>,
     /// The last broker to reject a batch because of a resource shortage, and when.
     pub(crate) last_rejection: Option<(NodeId, Duration)>,
-    /// Each follower's latest leader epoch and fetch offset, which implies that all earlier records are durable.
+    /// The leader epoch and offset of each follower's latest fetch. A fetch implies that the follower's records below
+    /// that offset are durable.
     pub(crate) reported_durable: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
     /// For each broker, the metadata end offset when it was last removed from this partition's replica set.
     pub(crate) unassigned_at: BTreeMap<NodeId, Offset>,
@@ -99,7 +101,8 @@ impl History {
         self.partitions.entry(partition).or_default()
     }
 
-    /// Registers a record; returns its serial and value. A key must have one producer, with one batch in flight.
+    /// Registers a sent record; returns its serial and value. All records with the same key must come from one
+    /// producer, which has at most one batch in flight.
     pub(crate) fn register_sent(
         &mut self,
         partition: PartitionId,

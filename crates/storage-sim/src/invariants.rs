@@ -133,7 +133,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
                 history.committed_end() == Offset::ZERO || history.lost_when_new.contains(&id);
             history.lost_when_new.extend(is_new.then_some(id));
             let was_removed = history.lost_on == Some(id);
-            // Stale checkpoint entries with the same name can make a replica that was never created look lost.
+            // A replica that was never created can look lost if a checkpoint has a stale entry with the same name.
             let is_uncreated = !is_trusted
                 && history.reported_durable.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
@@ -161,7 +161,8 @@ fn check_repaired_replica(world: &World, broker: &Broker, partition: PartitionId
     })
 }
 
-/// Checks that the journal matches the segments, and that no checkpointed log start offset hides offloaded records.
+/// Checks that the journal matches the segments. Also checks that offloading has not advanced a checkpointed log start
+/// offset, which would hide the offloaded records.
 pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogDirectory<Disk>) {
     if let Some(path) = directory.quarantined().first() {
         world.report_violation(format_args!(

@@ -116,7 +116,8 @@ impl Plan {
         }
     }
 
-    /// Whether each produce request has one partition at `time`. The journal is then rarely used, so old frames remain.
+    /// Whether produce requests at `time` contain only one partition. Such requests rarely use the journal, so its old
+    /// frames stay in place.
     pub(crate) fn is_single_partition_at(&self, time: Duration) -> bool {
         self.single_partition_periods >> (time.as_secs() / 2 % 64) & 1 == 1
     }

@@ -22,7 +22,7 @@ use crate::scheduler::{Signal, now, random_millis_below, sleep, with_random};
 use crate::world::{Stage, World};
 use crate::{durability, follower, invariants, lifecycle};
 
-/// A broker process, from its start. It gets a [`Broker`] once its log directories are open.
+/// A broker process, from the moment it starts. Its [`Broker`] is created once the log directories are open.
 pub(crate) struct Process {
     pub(crate) id: NodeId,
     killed: AtomicBool,

@@ -21,7 +21,7 @@ use ottla_testkit::Random;
 const STACK_WORDS: usize = 64 << 10;
 /// The wall clock at the start: 2026-01-01.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
-/// A run that exceeds this many turns, or `TIME_MAX`, is considered hung.
+/// Maximum number of thread turns in a run. A run that exceeds this or `TIME_MAX` is considered hung.
 const TURNS_MAX: u64 = 20_000_000;
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// The wait key for plain sleeps, which only a timeout can end.
@@ -69,7 +69,7 @@ struct Thread {
 pub(crate) struct SimulationOutcome {
     pub(crate) time: Duration,
     pub(crate) turns: u64,
-    /// The next random number, which depends on every decision of the run.
+    /// A fingerprint of the run: the generator's next random number, which depends on every decision in the run.
     pub(crate) digest: u64,
     /// Describes a panic, or threads that never finish.
     pub(crate) failure: Option<String>,
@@ -101,7 +101,7 @@ pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> Simul
     threads::install(None);
     CURRENT.set(None);
     let mut state = executor.state.borrow_mut();
-    // Dropping a suspended coroutine would run destructors that wait for other threads.
+    // Leak the suspended coroutines: dropping one would run destructors that wait for other threads.
     state.threads.drain(..).filter_map(|thread| thread.coroutine).for_each(std::mem::forget);
     SimulationOutcome {
         time: state.now,

@@ -129,7 +129,8 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
 /// # Errors
 /// Reading from the disk failed.
 pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
-    // Send the range to /dev/null: unlike `fadvise`, that blocks, and lets the kernel read ahead in large pages.
+    // Load the range by sending it to /dev/null. Unlike `fadvise`, `sendfile` blocks until the data is loaded, and lets
+    // the kernel read ahead in large pages.
     let (dev_null, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
     while done < len {
         match sendfile(&dev_null, file, position + done as u64, len - done)? {

@@ -86,7 +86,7 @@ mod tests {
         let java = lock_like_java().unwrap();
         assert!(!lock_exclusive(&second).unwrap());
         drop(java);
-        // `flock` must still succeed, which shows that only the OFD lock is held: on NFS the two would conflict.
+        // Only the OFD lock is held, so `flock` must still succeed. Holding both locks would fail on NFS.
         assert!(lock_exclusive(&second).unwrap());
         assert!(rustix::fs::flock(open(), FlockOperation::NonBlockingLockExclusive).is_ok());
         std::fs::remove_file(&path).unwrap();

@@ -23,7 +23,7 @@ pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     Ok(DiskSpace { total: bytes(stat.f_blocks), usable: bytes(stat.f_bavail) })
 }
 
-/// Like [`disk_space`], but for root, `usable` includes the blocks that the file system reserves for root.
+/// Like [`disk_space`], except that when running as root, `usable` includes the blocks reserved for root.
 ///
 /// # Errors
 /// Same as [`disk_space`].

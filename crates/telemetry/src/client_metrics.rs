@@ -26,7 +26,7 @@ const MAX_CLIENTS: usize = 16_384;
 /// Maximum decoded size of one push, in bytes.
 const MAX_PUSH_BYTES: usize = 8 << 20;
 
-/// Maximum total size of all clients' metrics, in bytes. A push may exceed it until the next eviction.
+/// Maximum total size of all clients' metrics, in bytes. After a push, the total may exceed it until the next eviction.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The prefix that matches every metric.
@@ -74,7 +74,8 @@ pub(crate) struct ClientInstance {
     last_push: Option<MonoTime>,
     /// The subscription last sent to the client.
     last_subscription: Option<ClientSubscription>,
-    /// Whether the client's next subscription request is exempt from throttling, because a rejected push calls for one.
+    /// Whether the client's next subscription request is exempt from throttling. Set when a push is rejected for a
+    /// stale subscription or an unsupported compression type, after which the client must fetch its subscription again.
     may_resubscribe: bool,
     terminated: bool,
     points: Vec<Point>,

@@ -21,7 +21,7 @@ mod response;
 
 /// Size of a part before compression, in bytes. Collectors accept 20 MiB by default.
 const PART_BYTES: usize = 4 << 20;
-/// The part size is halved whenever the collector rejects a part as too large, down to this minimum.
+/// Minimum part size, in bytes. The part size is halved whenever the collector rejects a part as too large.
 const MIN_PART_BYTES: usize = 64 << 10;
 /// Maximum number of spans per part; each takes a few hundred bytes.
 const SPANS_PER_PART: usize = 2_500;

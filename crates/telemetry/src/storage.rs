@@ -65,7 +65,8 @@ fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
     views
 }
 
-/// One line for each shortage of disk space or file descriptors. Probes are unauthenticated, so no line has a path.
+/// One line for each shortage of disk space or file descriptors. The lines contain no paths, because the health probes
+/// that return them are unauthenticated.
 pub(crate) fn describe_resource_shortages(telemetry: &Telemetry) -> Vec<String> {
     let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.disk_space());
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);
@@ -86,7 +87,7 @@ pub(crate) fn describe_resource_shortages(telemetry: &Telemetry) -> Vec<String> 
     reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
-/// The [`describe_resource_shortages`], plus offline log directories and replicas.
+/// The lines of [`describe_resource_shortages`], plus the counts of offline log directories and replicas.
 pub(crate) fn describe_storage_problems(telemetry: &Telemetry) -> Vec<String> {
     let directories = &telemetry.replicas.directories;
     let offline = [

@@ -45,8 +45,8 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let _ = telemetry.node.metrics.histogram(&names::VERIFICATION_TIME, &[]);
 }
 
-/// One timestamp for each partition that this broker leads and that has an open transaction: when the producer of the
-/// oldest open transaction last wrote to the partition.
+/// For each partition that this broker leads, the time of the last write by the producer with the oldest open
+/// transaction. Partitions without an open transaction are omitted.
 fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
         let last = partition.with_log(|log| {

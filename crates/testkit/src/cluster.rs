@@ -60,8 +60,8 @@ impl Cluster {
         Self::start_in(TempDir::new("cluster")?, (brokers, controllers), overrides)
     }
 
-    /// Like [`Self::start`], with one node per directory, which holds that node's data. The directories may be on
-    /// different disks.
+    /// Like [`Self::start`], with one node for each data directory in `disks`. The directories may be on different
+    /// disks.
     pub fn start_on_disks(disks: &[&Path], overrides: &[&str]) -> Result<Self> {
         let dir = TempDir::new("cluster")?;
         for (node, disk) in (1..).zip(disks) {
@@ -277,7 +277,7 @@ impl Drop for Cluster {
         if self.dev.process.exit_status().is_none() && self.dev.process.terminate().is_ok() {
             self.dev.process.wait(WAIT_TIMEOUT).ok();
         }
-        // Only a failing test, which panics or returns an error, drops the cluster without calling `stop`.
+        // Print the node logs only if the test failed. A test that passes has called `stop`.
         if self.is_stopped {
             return;
         }

@@ -12,7 +12,8 @@ use ottla_schema::Message;
 
 /// Defines the tests of a crate's generated messages, and the counting allocator that they need.
 ///
-/// `golden` is a pair: messages as Kafka encoded them (recorded by `conformance`), and the names of those it lacks.
+/// `golden` is a pair: Kafka's encodings of the messages (recorded by `conformance`), and the names of the messages
+/// that Kafka does not have.
 #[macro_export]
 macro_rules! codec_tests {
     (
@@ -144,9 +145,9 @@ impl CodecTable {
         })
     }
 
-    /// Checks `values` values (the default, then random ones) per message and version. The interpreter in
-    /// [`crate::wire`] encodes a value; the generated codec must decode it to the same value and re-encode the same
-    /// bytes.
+    /// Round-trips each message in each version `values` times: first the default value, then random ones. The
+    /// interpreter in [`crate::wire`] encodes a value; the generated codec must decode it to the same value and
+    /// re-encode the same bytes.
     ///
     /// # Panics
     /// On the first mismatch, printing the command that reproduces it.

@@ -64,8 +64,8 @@ impl PortAllocator {
     }
 }
 
-/// Tests the port by binding it without listening. A child process that another thread is spawning inherits the socket
-/// until it calls exec; if that socket were listening, the caller could not bind the port.
+/// Whether the port can be bound. The test socket does not listen: a child process that another thread is spawning
+/// inherits it until exec, and an inherited listening socket would keep the caller from binding the port.
 fn is_free(port: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;

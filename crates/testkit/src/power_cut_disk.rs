@@ -122,7 +122,8 @@ impl PowerCutDisk {
         let probe = self.path().join("probe");
         match File::create(&probe) {
             Ok(_) => Ok(std::fs::remove_file(probe)?),
-            // The mount reused the shut-down file system, which another mount namespace holds. Mount a copy.
+            // Another mount namespace still holds the shut-down file system, so the mount reused it. Mount a copy of
+            // the image instead.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
                 self.unmount()?;
                 let copy = self.image().with_extension("copy");
@@ -140,7 +141,8 @@ impl PowerCutDisk {
     }
 
     fn mount(&self) -> Result<()> {
-        // Without `nouuid`, XFS refuses to mount a copy of an image while the original is mounted (see `restore`).
+        // Without `nouuid`, XFS refuses to mount a copy of an image while the original is mounted (see
+        // `restore_power`).
         let options = if matches!(self.file_system, PowerCutFileSystem::Xfs) {
             "loop,nouuid"
         } else {

@@ -12,7 +12,7 @@ pub(crate) fn parse<'a, T>(
     read: impl for<'b> FnOnce(BERReader<'a, 'b>) -> ASN1Result<T>,
 ) -> ASN1Result<T> {
     let is_huge_length = |(at, first): (usize, &u8)| {
-        // 0x88 starts an eight-byte length. 0x88 + N starts a longer one, which fits in 64 bits if N zeros follow.
+        // The byte 0x88 + N starts a length of 8 + N bytes, which fits in 64 bits if its first N bytes are zero.
         let Some(zeros) = first.checked_sub(0x88).map(usize::from) else { return false };
         let digits = bytes.get(at + 1..at + 5 + zeros).unwrap_or_default();
         digits.strip_suffix(&[0xff; 4]).is_some_and(|zeros| zeros.iter().all(|it| *it == 0))

@@ -49,7 +49,7 @@ impl Crl {
                 verified: Arc::default(),
             })
         };
-        // PEM text contains no zero byte, whereas the signature of a DER CRL begins with one.
+        // Tell DER from PEM by a zero byte: PEM text has none, whereas the signature of a DER CRL begins with one.
         match (bytes.contains(&0), bytes.first()) {
             (true, Some(0x30)) | (_, None) => Ok(vec![parse(bytes)?]),
             (true, _) => Err(malformed(pem::NOT_TEXT)),
@@ -165,7 +165,8 @@ struct CrlScope {
 }
 
 impl CrlScope {
-    /// Returns `None` for a CRL that cannot be relied on: delta, indirect, per-reason, or unknown critical extension.
+    /// Returns `None` for a CRL that cannot be relied on: a delta CRL, an indirect CRL, one that covers only some
+    /// revocation reasons, or one with an unknown critical extension.
     fn of(list: &X509Crl) -> Option<Self> {
         let mut scope = Self::default();
         for extension in Extensions::of_crl(list)?.0 {

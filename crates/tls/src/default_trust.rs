@@ -50,7 +50,8 @@ pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
 }
 
 pub(crate) fn load_certificates() -> Result<Vec<X509>, TlsError> {
-    // A missing default trust store is an error. Java would use its bundled CAs, trusting more than was configured.
+    // If a default trust store is set but its file is missing, fail. Java would fall back to its bundled CAs, and so
+    // trust more than was configured.
     if let Some(found) = read_store() {
         return found;
     }

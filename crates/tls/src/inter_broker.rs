@@ -63,7 +63,7 @@ pub(crate) fn check_old_and_new_connect(
     Ok(())
 }
 
-/// The reason why a broker with the trust store of `trust` rejects a broker with the key store of `keys`, if it does.
+/// Returns the reason why the trust store in `trust` rejects the certificates in `keys`; `None` if it accepts them.
 fn find_rejection_reason(
     settings: &TlsSettings,
     keys: &Stores,
@@ -81,7 +81,7 @@ fn find_rejection_reason(
         Some(handshake_error_text(&error.into()))
     };
     let as_server = identity.keys.iter().find_map(|key| verify(key, Role::Server));
-    // As a client, the broker is rejected only if every one of its certificates is.
+    // In the client role, one accepted certificate is enough.
     let as_client = || {
         let errors = identity.keys.iter().map(|key| verify(key, Role::Client));
         let error = errors.collect::<Option<Vec<_>>>()?.pop()?;

@@ -47,7 +47,8 @@ pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
 pub use store::trust_store;
 
-// Released names. Unlike type aliases, re-exports also keep constructors and variant imports working.
+// Deprecated names from earlier releases. They are re-exports because type aliases would break constructors and variant
+// imports.
 #[deprecated(since = "0.1.2", note = "renamed to `CertificateInfo`")]
 #[doc(hidden)]
 pub use CertificateInfo as CertificateFacts;

@@ -154,8 +154,8 @@ pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, 
     store::parse_key(&algorithm.decrypt(&data, password, "key")?)
 }
 
-/// The PKCS #12 encodings of a password to try: UTF-16 with a NUL terminator and, for an empty password, also zero
-/// bytes, because some programs omit the terminator.
+/// The PKCS #12 encodings to try for a password: UTF-16 with a NUL terminator. An empty password is also tried as an
+/// empty byte string, because some programs omit the terminator.
 pub(crate) fn pkcs12_password_encodings(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
     let encoded = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
     [encoded].into_iter().chain(password.is_empty().then(Vec::new)).map(Zeroizing::new).collect()

@@ -279,7 +279,7 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     if old.trusted.is_none() && new.trusted.is_some() {
         return setting_error("a trust store cannot be added to a running listener that has none");
     }
-    // Kafka allows this, but since a trust store cannot be added back, undoing it would take a restart.
+    // Kafka allows removing the trust store. Ottla rejects it, because adding one back would require a restart.
     if old.trusted.is_some() && new.trusted.is_none() {
         return setting_error(
             "the trust store cannot be removed from a running listener, which would then trust the default CAs",

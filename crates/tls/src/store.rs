@@ -22,7 +22,8 @@ use crate::{default_trust, jks, pem, pkcs12};
 pub(crate) struct Entry {
     pub(crate) alias: String,
     pub(crate) chain: Vec<X509>,
-    /// `None` for a certificate-only entry, and in a trust store, whose keys are not decrypted.
+    /// The private key; `None` for a certificate-only entry. Always `None` in a trust store, whose keys are not
+    /// decrypted.
     pub(crate) key: Option<PKey<Private>>,
 }
 

@@ -166,7 +166,8 @@ fn is_self_issued(certificate: &X509Ref) -> bool {
 
 /// Whether `anchor` signed `leaf` and both have the same subject, as when both were issued for `CN=localhost`. OpenSSL
 /// mistakes such a leaf for a self-signed one and builds no path, so the signature is verified here and the caller has
-/// OpenSSL validate the leaf alone. Returns false if the anchor has name constraints, which that would bypass.
+/// OpenSSL validate the leaf alone. Returns false if the anchor has name constraints, because validating the leaf alone
+/// would bypass them.
 fn is_signed_by_same_subject_anchor(leaf: &X509Ref, anchor: &X509Ref) -> bool {
     let algorithm = leaf.signature_algorithm().object().nid();
     let is_strong = |it: SignatureAlgorithms| {

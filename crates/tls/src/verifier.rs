@@ -11,7 +11,8 @@ use rustls::{
 use crate::signature_scheme;
 use crate::trust::{self, Role, TrustManager};
 
-/// The maximum total size of the CA names sent to a client. Above it none are sent: Java limits messages to 32 KiB.
+/// The maximum total size of the CA names sent to a client, in bytes. If the names are larger, none are sent, because
+/// Java limits handshake messages to 32 KiB.
 const CA_NAMES_BYTES_MAX: usize = 30_000;
 
 fn verify_signature(

@@ -5,7 +5,8 @@
 
 use ottla_types::{ProducerEpoch, ProducerId};
 
-/// At this epoch the producer needs a new id. One epoch is reserved for the marker that ends its transaction.
+/// The epoch at which the producer needs a new id. The one epoch above it is reserved for the marker that ends the
+/// producer's transaction.
 const EXHAUSTED_EPOCH: ProducerEpoch = ProducerEpoch(32_766);
 /// The highest epoch; it is never given to clients.
 const MAX_EPOCH: ProducerEpoch = ProducerEpoch(32_767);
@@ -43,7 +44,8 @@ impl Producer {
         is_exhausted(self.epoch)
     }
 
-    /// Whether `id` is the current producer id, or the previous one with an exhausted `epoch`, as in a retry (KIP-360).
+    /// Whether `id` is the current producer id. The previous id also matches if `epoch` is exhausted, as it is when a
+    /// client retries after missing the response with its new id (KIP-360).
     pub(crate) fn matches_current_or_previous(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.id || (Some(id) == self.previous_id && is_exhausted(epoch))
     }

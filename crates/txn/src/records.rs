@@ -14,7 +14,7 @@ use crate::producer::Producer;
 use crate::transaction::{Ending, Idle, Open, Transaction, TransactionMetadata};
 use crate::types::{Outcome, Status, TransactionVersion, TransactionalId};
 
-/// The only record type that a key can have.
+/// The record type in the key of every `__transaction_state` record; there is no other type.
 const TRANSACTION_LOG: i16 = 0;
 
 /// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's

@@ -36,7 +36,7 @@ impl Uuid {
         self == Self::ZERO
     }
 
-    /// Whether the value is one of the first 100, which Kafka reserves for special meanings. Random ids must not use
+    /// Whether this is one of the UUIDs 0 to 99, which Kafka reserves for special meanings. Random ids must not use
     /// them.
     pub fn is_reserved(self) -> bool {
         u128::from_be_bytes(self.0) < 100

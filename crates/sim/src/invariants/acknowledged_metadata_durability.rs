@@ -2,7 +2,7 @@
 //!
 //! A created topic exists unless a client requested its deletion, and a deleted topic does not exist. A registered
 //! broker has its acknowledged epoch or a later one, unless a client requested to unregister it. Allocated producer ids
-//! are not free. A config has the acknowledged value or a later one.
+//! are no longer available for allocation. A config has the acknowledged value or a later one.
 //!
 //! Source: Kafka's `QuorumController`, which completes a request once its records are committed; Ongaro, dissertation,
 //! section 3.6.3 (leader completeness).

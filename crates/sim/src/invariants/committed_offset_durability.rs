@@ -14,7 +14,7 @@ use crate::event::{BrokerEvent, Event};
 /// Checks that a group's committed offsets are never lost.
 #[derive(Debug, Default)]
 pub struct CommittedOffsetDurability {
-    /// The last offset of each partition, and the leader epoch in which it was committed.
+    /// The group's last committed offset for each partition, and the coordinator's leader epoch at that commit.
     committed: BTreeMap<u32, (u64, u32)>,
 }
 

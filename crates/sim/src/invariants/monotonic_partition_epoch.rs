@@ -25,7 +25,7 @@ impl Invariant for MonotonicPartitionEpoch {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let (disk, topic, partition, epochs) = match event {
-            // Changes that the previous process saw may have been lost with its unsynced batches.
+            // Start over after a restart: changes that the previous process saw may have been unsynced and lost.
             Event::Started { disk, .. } => {
                 self.seen.remove(disk);
                 return Ok(());

@@ -1,9 +1,10 @@
 //! NoRedeliveryAfterAck: once a leader has confirmed that a record is accepted or rejected, that leader does not
 //! deliver it again, and no leader of a later epoch ever delivers it.
 //!
-//! A later epoch's delivery is a violation even if it precedes the confirmation: the new leader's state read fenced the
-//! old leader, whose write should then have failed. As in Kafka, a leader of an earlier epoch that does not know it is
-//! deposed may still deliver the record, because an acquisition writes nothing.
+//! A delivery by a later leader is a violation even if it happens before the old leader's confirmation. The later
+//! leader fenced the old one when it read the share-partition state, so the old leader's write should have failed. As
+//! in Kafka, a leader of an earlier epoch that does not know it is deposed may still deliver the record, because an
+//! acquisition writes nothing.
 //!
 //! Source: KIP-932, durable share-partition state and fencing by leader epoch.
 

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
     use crate::group_event::StreamsEvent;
 
-    /// Member `a` gets task 0 as active; after `between`, member `b` gets it in this role.
+    /// Assigns task 0 to member `a` as active, applies the event `between`, then assigns the task to `b` in `role`.
     fn check(between: Option<StreamsEvent>, role: TaskRole) -> Option<String> {
         let between = Vec::from_iter(between.map(Event::Streams));
         let events = [

@@ -1,8 +1,8 @@
 //! StaleEpochFencing: once a coordinator has confirmed a producer's epoch, no request with an older epoch is
 //! written, either to the aborted transaction or to the next one.
 //!
-//! So every record of an older epoch must be below the high watermark as of that confirmation: the markers that end its
-//! transaction are committed before the producer gets the next epoch.
+//! A coordinator confirms an epoch only after the markers of the previous transaction are committed. So every record of
+//! an older epoch must be below the high watermark that its partition had at the time of the confirmation.
 //!
 //! Source: KIP-98 (zombie fencing), KIP-890 (late requests).
 

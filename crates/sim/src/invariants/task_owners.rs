@@ -1,8 +1,8 @@
 //! Tracks which member of the streams group owns which task, for the invariants that need it.
 //!
-//! A member owns a task from the response that assigns it until the member has revoked it and sends its next heartbeat,
-//! or until a coordinator removes the member. A removed member may keep running its tasks, but its commits are
-//! rejected.
+//! Ownership begins with the heartbeat response that assigns the task. It ends with the member's first heartbeat after
+//! it has revoked the task, or when a coordinator removes the member. A removed member may keep running its tasks, but
+//! its commits are rejected.
 //!
 //! Assignments by a deposed coordinator are ignored. Until it learns of its successor, it can still respond from its
 //! stale state to heartbeats that require no write.

@@ -36,7 +36,7 @@ impl Invariant for UniqueIds {
                 Err(format!("two topics have the same id {id}"))
             }
             AcknowledgedResult::Registered { node, epoch } => {
-                // A process that registers again gets the same epoch.
+                // The same broker may report an epoch twice, because a process that registers again keeps its epoch.
                 let other = self.broker_epochs.insert(*epoch, *node);
                 match other.filter(|other| other != node) {
                     Some(other) => {

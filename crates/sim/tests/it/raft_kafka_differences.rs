@@ -116,7 +116,8 @@ fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
     Ok(())
 }
 
-/// All voters learn of a leader's exit at once. After two exits, an election needs the votes of all three that remain.
+/// All voters learn of a leader's exit at the same time. Two leaders of a five-voter quorum exit in turn, so the last
+/// election needs the votes of all three remaining voters.
 #[test]
 fn simultaneous_leader_exit_notice_rarely_splits_the_vote() -> Result {
     let mut late = 0;
@@ -178,7 +179,7 @@ fn bootstrap_checkpoint_voters_are_written_to_the_log() -> Result {
     let mut world = dynamic_cluster();
     let leader = wait_for_leader(&mut world);
     assert_eq!(voter_ids(&world, leader), [1, 2, 3]);
-    // A spare node has no voter set: it is only in the log, which is not replicated to the node until it is a learner.
+    // A spare node does not know the voters: they are stored only in the log, which it receives once it is a learner.
     assert!(voter_ids(&world, 3).is_empty());
     Ok(())
 }
@@ -216,7 +217,7 @@ fn observer_follows_the_leader_after_its_handshake() -> Result {
     world.run(2_000, None)?;
     assert!(world.log_end(3) + 50 > world.log_end(leader));
     assert_eq!(voter_ids(&world, 3), [1, 2, 3]);
-    // The next leader does not know the observer until it also receives a handshake.
+    // A new leader does not replicate to the observer until the observer sends it a handshake too.
     world.crash(leader);
     let next = wait_for_leader(&mut world);
     world.run(5_000, None)?;

@@ -13,7 +13,7 @@ use super::ExportRequest;
 use super::response::{self, CollectorResponse};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection that has been idle for longer is not reused.
+/// Maximum time that a connection may be idle and still be reused.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(90);
 /// Initial retry backoff if the collector specifies no delay; doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);

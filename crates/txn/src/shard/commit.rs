@@ -22,7 +22,8 @@ impl TxnShard {
         self.write_change_with_intermediate(id, None, next, reply);
     }
 
-    /// Like [`Self::write_change`], but the batch first has a record for `intermediate`, which is never applied.
+    /// Like [`Self::write_change`], but writes a record for the `intermediate` state first, in the same batch. Only
+    /// `next` is applied when the batch is committed.
     fn write_change_with_intermediate(
         &mut self,
         id: &TransactionalId,

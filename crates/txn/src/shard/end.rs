@@ -90,7 +90,8 @@ fn abort_without_transaction(
     })
 }
 
-/// Prepares the commit or abort that `end` builds, passing it a new producer id if the epochs are `exhausted`.
+/// Prepares a commit or abort, whose state the closure `end` builds. If the producer's epochs are `exhausted`, `end`
+/// receives a new producer id; if none is available, the request must wait for one.
 fn end_with_new_id_if_exhausted(
     spare: &mut SpareProducerId,
     exhausted: bool,

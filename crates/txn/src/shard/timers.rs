@@ -67,7 +67,7 @@ impl TxnShard {
                 continue;
             }
             let new_id = if open.producer.is_exhausted() {
-                // Without a spare producer id, the transaction is aborted at the next check.
+                // If no spare producer id is available, postpone the abort until the next check.
                 let Some(new_id) = self.spare.take() else { continue };
                 Some(new_id)
             } else {

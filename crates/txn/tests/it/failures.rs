@@ -328,7 +328,7 @@ fn producer_with_exhausted_epochs_gets_a_new_id() {
     while producer.1 < exhausted {
         producer = harness.init_producer();
     }
-    // With an open transaction: its marker has the highest epoch, and then the producer gets a new id.
+    // Epoch exhaustion with an open transaction: the marker gets the highest epoch, then the producer gets a new id.
     harness.call(add_partitions_request(producer, &["a-0"], V2));
     harness.writes_markers = false;
     let next = (ProducerId(first.0.0 + 1), ProducerEpoch(0));
@@ -355,7 +355,7 @@ fn producer_with_exhausted_epochs_gets_a_new_id() {
     }
     let rotated = (ProducerId(first.0.0 + 2), ProducerEpoch(0));
     assert_eq!(harness.init(Some(producer)), Response::InitProducerId(Ok(rotated)));
-    // A retry from a client that missed the response with the new id.
+    // The client missed the response that carried the new id, and retries.
     assert_eq!(harness.init(Some(producer)), Response::InitProducerId(Ok(rotated)));
 }
 
