@@ -63,7 +63,7 @@ impl Topics for NoTopics {
 #[derive(Debug)]
 pub(crate) struct TopicMetadata {
     pub(crate) image: Arc<dyn Topics>,
-    /// The metadata version at which topics were last created.
+    /// The metadata version of the most recent topic creation; initially that of the first image.
     pub(crate) last_creation_version: Option<u64>,
     hashes: BTreeMap<Topic, u64>,
 }

@@ -1,7 +1,7 @@
 //! Checks that a group's committed offsets are not lost.
 //!
-//! Commits may lower an offset, so a fetched offset below an earlier acknowledged commit is an anomaly only if no
-//! commit of exactly that lower offset can have taken effect since.
+//! A commit may legitimately lower an offset. A fetched offset below an earlier acknowledged commit is therefore an
+//! anomaly only if no commit of the fetched offset can have taken effect after the acknowledged one.
 
 use std::collections::HashMap;
 

@@ -28,7 +28,7 @@ pub enum Anomaly {
     AbortedRead,
     /// A value was read that was never sent.
     Phantom,
-    /// A client's later record has a lower offset than an earlier one.
+    /// A client's record got a lower offset than a record that the same client sent earlier.
     NonmonotonicSend,
     /// A nonmonotonic send within one operation.
     IntNonmonotonicSend,

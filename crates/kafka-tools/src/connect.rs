@@ -197,7 +197,8 @@ pub(crate) async fn describe_cluster(
     if controllers {
         return Ok(admin.describe_controllers().await?);
     }
-    // Kafka's clients send a Metadata request first, which controllers do not support.
+    // Fail if the node is a controller, as Kafka's clients do: they first send a Metadata request, which controllers do
+    // not support.
     if admin
         .client()
         .connect_to_any_broker()

@@ -188,8 +188,8 @@ pub(crate) fn exception_class(code: ErrorCode) -> String {
     format!("org.apache.kafka.common.errors.{name}")
 }
 
-/// The message to print when a broker returns an error code without a message. It is Kafka's text for the codes whose
-/// text scripts may match on, and Ottla's text for the rest.
+/// The message to print when a broker returns an error code without a message. Uses Kafka's wording where scripts may
+/// depend on it, and Ottla's otherwise.
 pub(crate) fn default_message(code: ErrorCode) -> String {
     match code {
         ErrorCode::UnknownTopicOrPartition => "This server does not host this topic-partition.",

@@ -19,7 +19,8 @@ pub(crate) struct JsonFile {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileError {
-    /// The file could not be read. Holds the reason, to be printed right after the file name; empty if it is missing.
+    /// The file could not be read. Holds the reason to print right after the file name; the reason is empty if the file
+    /// does not exist.
     Io(String),
     /// The file is not valid JSON; holds the parser's error.
     Syntax(String),

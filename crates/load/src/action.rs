@@ -55,8 +55,8 @@ pub(crate) struct Worker(WorkerKind);
 enum WorkerKind {
     Produce(Box<Writer>),
     Transaction(Box<TransactionWorker>),
-    /// A consumer group member. The duration is the `stay` of a `churn` scenario, in which each iteration joins the
-    /// group and leaves after that long.
+    /// A consumer group member. In a `churn` scenario, each iteration joins the group and leaves it after the given
+    /// duration (the scenario's `stay`).
     Member(Option<Box<Reader>>, Option<Duration>),
     Admin(Admin, AdminCall),
 }

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The time since the start of the run; zero until then. Changes to the system clock do not affect it.
+/// Measures the time since the run started; reads zero before the start. Unaffected by system clock changes.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(OnceLock<(Instant, Duration)>);
 

@@ -1,4 +1,5 @@
-//! Measurements at three levels: a scenario's latest (`Meter`), aggregated (`Measurements`), and charted (`Period`).
+//! Measurements at three levels: a scenario's most recent values (`Meter`), aggregates over a time range
+//! (`Measurements`), and chart points (`TimelinePoint`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(crate) struct Sample {
     pub(crate) times: u64,
 }
 
-/// One scenario's measurements since the run last moved them into its totals, which happens about once per second.
+/// One scenario's most recent measurements. The run moves them into its totals about once per second.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) values: BTreeMap<SeriesKey, Aggregate>,
@@ -28,7 +29,8 @@ pub(crate) struct Meter {
     pub(crate) samples: Option<Vec<Sample>>,
     /// Number of samples dropped because the outputs could not keep up.
     pub(crate) dropped_samples: u64,
-    /// The first error message for each error code; emptied once it has been reported as a warning.
+    /// The first error message for each error code. A message is replaced by an empty string once it has been reported
+    /// as a warning.
     pub(crate) errors: BTreeMap<&'static str, String>,
 }
 
@@ -186,5 +188,5 @@ impl TimelinePoint {
     }
 }
 
-/// Limits the buffered samples to about 110 MB per scenario.
+/// Maximum number of buffered samples per scenario, which take about 110 MB.
 const SAMPLES_MAX: usize = 2_000_000;

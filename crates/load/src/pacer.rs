@@ -55,7 +55,7 @@ pub(crate) struct Pacer {
     grace: Duration,
     vus: Vec<VirtualUser>,
     idle: VecDeque<usize>,
-    /// The target number of VUs. VUs with a lower index are active.
+    /// The target number of VUs. A VU is active if its index is below this number.
     target_vus: usize,
     /// VUs that are ramping down: deadline, VU index and number of the running iteration.
     retiring: VecDeque<(Duration, usize, u64)>,

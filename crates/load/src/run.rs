@@ -234,7 +234,8 @@ impl Run<'_> {
         let Summary { plan, totals, timeline, .. } = &self.summary;
         let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
         let is_new_second = totals.to.as_secs() < now.as_secs();
-        // Double the seconds per timeline point every 500 points, so that a week-long run needs only about 5,000.
+        // Double the interval between timeline points after every 500 points, so that a week-long run needs only about
+        // 5,000 points.
         let period = 1 << (timeline.len() / 500);
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());

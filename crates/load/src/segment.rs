@@ -53,8 +53,8 @@ impl Segment {
         self.range(count).end - self.range(count).start
     }
 
-    /// Whether this segment runs iteration `number` of an arrival-rate executor. The number is mapped to the fractional
-    /// part of its multiple of the golden ratio. Those are evenly spread, so every segment gets a steady rate.
+    /// Whether this segment runs iteration `number` of an arrival-rate executor. It does if it contains the fractional
+    /// part of `number` times the golden ratio. These fractions are evenly spread, so every segment gets a steady rate.
     pub(crate) fn owns_iteration(self, number: u64) -> bool {
         let position =
             (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64;

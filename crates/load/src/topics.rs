@@ -17,7 +17,7 @@ pub(crate) async fn create(
     created: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> Result<(), ClientError> {
-    // One at a time, because the controller limits the number of partitions per request.
+    // Create one topic per request, because the controller limits the number of partitions per request.
     for topic in &plan.topics {
         match admin.create_topics(std::slice::from_ref(topic), false).await?.pop() {
             Some(Err(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists => {

@@ -29,7 +29,7 @@ impl LocatedBatch {
     }
 }
 
-/// Iterates over batch headers. Bodies are not read, unless the window happens to cover them.
+/// Iterates over batch headers. Batch bodies are read only if they happen to fall within the [`ReadWindow`].
 #[derive(Debug)]
 pub(crate) struct HeaderScanner<'w, F> {
     file: Arc<F>,
@@ -256,7 +256,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         self.buffer.get(self.used..self.filled).unwrap_or_default()
     }
 
-    // Reads at least `len` bytes into the buffer, or up to the end of the file.
+    // Reads until the buffer holds at least `len` unconsumed bytes, or the file ends.
     fn fill(&mut self, len: usize) -> std::io::Result<()> {
         let buffered_len = self.buffered().len();
         if buffered_len >= len {

@@ -145,7 +145,8 @@ impl<S: Storage> LogDirectory<S> {
     fn replay_journal(&self) -> Result<Option<ReplayResult>, DirectoryError> {
         let Self { storage, path, guard, reserve, .. } = self;
         let recovery_points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
-            // Replay without recovery points; the caller gets this error later, when it reads the checkpoint itself.
+            // If the checkpoint is malformed, replay without recovery points. The caller gets the error later, when it
+            // reads the checkpoint itself.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             recovery_points => recovery_points?,
         };
@@ -179,8 +180,8 @@ impl<S: Storage> LogDirectory<S> {
         self.replay_summary()
     }
 
-    /// The `.quarantine` files written by journal replay. They hold the journal's batches that did not continue their
-    /// segment's intact batches, and so were not restored.
+    /// The `.quarantine` files written by journal replay. They hold the batches that could not be restored from the
+    /// journal, because they did not follow on from the intact batches in their segment.
     pub fn quarantined(&self) -> &[PathBuf] {
         self.replayed.as_ref().map_or(&[], |replayed| &replayed.quarantined)
     }
@@ -422,7 +423,8 @@ impl<S: Storage> LogDirectory<S> {
 
 fn classify_partition_dir(name: &str) -> Option<PartitionDirKind> {
     if let Some(rest) = name.strip_suffix(DELETE_DIR_SUFFIX) {
-        // The caller deletes such a directory, so require the full form "topic-0.<unique>-delete", as in Kafka.
+        // The caller deletes `-delete` directories, so accept only the full form "topic-0.<unique>-delete", as in
+        // Kafka.
         let (partition, _) = rest.rsplit_once('.')?;
         return TopicPartition::parse(partition).map(|_| PartitionDirKind::Deleted);
     }

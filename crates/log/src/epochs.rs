@@ -56,8 +56,9 @@ impl LeaderEpochs {
         text
     }
 
-    /// Records that `epoch` starts at offset `start`. As in Kafka, entries whose epoch or start offset is not lower are
-    /// removed first. Does nothing if the latest entry already has this epoch and starts at or before `start`.
+    /// Records that `epoch` starts at offset `start`. As in Kafka, first removes every entry with an epoch of at least
+    /// `epoch` or a start offset of at least `start`. Does nothing if the latest entry already has this epoch and
+    /// starts at or before `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.entries.last().is_some_and(|latest| latest.0 == epoch && latest.1 <= start) {
             return;
@@ -145,8 +146,8 @@ impl LeaderEpochs {
         self.changed != CheckpointState::Current
     }
 
-    /// Whether the checkpoint file is out of date for records before `end`. It may lack an epoch that has no records
-    /// yet, because after a restart the leader has a later epoch anyway.
+    /// Whether the checkpoint file is out of date for records before `end`. A missing epoch that has no records yet
+    /// does not count, because after a restart the leader has a later epoch anyway.
     pub(crate) fn is_checkpoint_stale_before(&self, end: Offset) -> bool {
         match self.changed {
             CheckpointState::Current => false,

@@ -18,7 +18,7 @@ pub enum AppendError {
     /// Some records of the batch are invalid; the log is unchanged.
     #[error("records rejected: {0}")]
     Records(RecordsRefused),
-    /// A leader append did not contain exactly one batch. The count is 0, or 2 for two or more.
+    /// A leader append did not contain exactly one batch. Holds 0 if it had none, and 2 if it had two or more.
     #[error("expected exactly one batch per append, got {0}")]
     BatchCount(usize),
     /// The batch is larger than `max.message.bytes`.
@@ -81,9 +81,10 @@ pub enum AppendError {
         /// The producer's last sequence number; `None` if it has no batch in this epoch, so that 0 was expected.
         last: Option<Sequence>,
     },
-    /// The batches start below the log end offset. On a follower, this happens if DeleteRecords left a log start offset
-    /// (the leader's, or that of its own empty log) in the middle of a batch. The follower needs no earlier records, so
-    /// it can restart its log at `first` with [`truncate_fully`](crate::PartitionLog::truncate_fully).
+    /// The batches start below the log end offset. On a follower, this happens if DeleteRecords moved a log start
+    /// offset into the middle of a batch: either the leader's log start offset, or that of the follower's empty log.
+    /// The follower needs no earlier records, so it can restart its log at `first` with
+    /// [`truncate_fully`](crate::PartitionLog::truncate_fully).
     #[error("first offset {first} is below the log end offset {end}")]
     UnexpectedOffset {
         /// First offset of the batches.

@@ -92,7 +92,7 @@ impl IndexEntry for TimeEntry {
 /// Bytes of the longest entry.
 const ENTRY_LEN_MAX: usize = TXN_ENTRY_LEN;
 
-// A new segment is rolled before an offset exceeds the base offset by more than `i32::MAX`.
+// The result always fits: a segment is rolled before an offset exceeds its base offset by more than `i32::MAX`.
 fn relative_offset(base: Offset, offset: Offset) -> i32 {
     i32::try_from(offset.since(base)).unwrap_or(i32::MAX)
 }
@@ -125,7 +125,7 @@ enum FileState {
     Missing,
     /// The file contains exactly the first n entries.
     Prefix(usize),
-    /// The file contains anything else and must be rewritten.
+    /// The file does not hold a prefix of the entries in memory, so it must be rewritten.
     Stale,
 }
 

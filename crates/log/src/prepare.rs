@@ -139,7 +139,8 @@ impl LogConfig {
         Ok(prepared)
     }
 
-    /// Validates a client's batch. If its offset deltas are not consecutive, renumbers them and sets `target`.
+    /// Validates a client's batch. If its offset deltas are not consecutive, renumbers them; if `target` is `None`, it
+    /// is then set to the batch's own compression.
     fn validate_client_batch(
         &self,
         batch: &mut Batch,

@@ -149,7 +149,7 @@ impl<'a> AssignmentBuilder<'a> {
         assert!(unassigned.is_empty(), "every active task must be assigned");
     }
 
-    /// Assigns standby tasks. A thread keeps a previous standby task as long as it has fewer than `quota` tasks.
+    /// Assigns standby tasks. A thread keeps its previous tasks as standbys until it has `quota` tasks in total.
     fn assign_standby(&mut self, tasks: &[Task], standby_count: usize, quota: usize) {
         for is_sticky in [true, false] {
             for task in tasks {

@@ -224,7 +224,7 @@ impl GroupEditor<'_, StreamsGroup> {
         let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
         let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
             let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
-            // After a lost response, the client sends its previous epoch or reports different tasks.
+            // Detect a lost response: the client then sends its previous epoch or reports different tasks.
             heartbeat.epoch == old.epoch
                 && old.assigned.keys().eq(tasks())
                 && heartbeat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))

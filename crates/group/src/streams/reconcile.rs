@@ -70,8 +70,8 @@ impl StreamsGroup {
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
             old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
         if may_own(&revoking) {
-            // Bump the epoch for a second consecutive revocation, so that the first one's timer cannot fence the
-            // member.
+            // If this revocation directly follows another, bump the epoch, so that the earlier revocation's timer
+            // cannot fence the member.
             let epoch = if old.revoking.is_empty() {
                 old.epoch
             } else {

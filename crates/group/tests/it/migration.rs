@@ -75,7 +75,7 @@ struct Simulation {
     /// If set, no more responses are dropped, so that the group can converge.
     quiet: bool,
     kind: Option<GroupKind>,
-    /// The number of `drive` calls so far. `changed_at` is the step of the last upgrade or downgrade.
+    /// The number of `drain_outputs` calls so far. `changed_at` is the step of the last upgrade or downgrade.
     steps: u64,
     changed_at: u64,
     events: EventCounts,

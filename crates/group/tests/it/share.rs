@@ -70,7 +70,8 @@ impl Harness {
         Ok(work)
     }
 
-    /// Reports that `work` succeeded for all its partitions. Returns those that a later initialization supersedes.
+    /// Reports that `work` succeeded for all its partitions. Returns the partitions for which a later initialization
+    /// has superseded `work`.
     fn complete_initialization(
         &mut self,
         work: &ShareStatePartitions,

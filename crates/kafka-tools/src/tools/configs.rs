@@ -109,7 +109,8 @@ const SECRET_KEY_PARTS: [&str; 5] =
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     execute(arguments).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } => {
-            // Kafka's tool prints only the message for these; `INVALID_TOPIC` is a subclass of `INVALID_CONFIG`.
+            // For these exception classes, Kafka's tool prints only the message. `INVALID_TOPIC` is listed because it
+            // is a subclass of `INVALID_CONFIG`.
             let illegal = "java.lang.IllegalArgumentException";
             let message_only = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
             if message_only.contains(&class.as_str()) || class.starts_with("joptsimple.") {

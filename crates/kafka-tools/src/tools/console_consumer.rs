@@ -559,7 +559,7 @@ fn print_records(
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for committing offsets and leaving the group on exit, as in Kafka's consumer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Replaces `CLOSE_TIMEOUT` once `--timeout-ms` has expired. The share consumers always use it.
+/// Timeout for closing the consumer after `--timeout-ms` has expired, and for closing any share consumer.
 pub(super) const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.
 const HINT_DELAY: Duration = Duration::from_secs(1);

@@ -361,7 +361,7 @@ impl RecordSender {
         let summary = format!("{} arrived", pluralize(stats.delivered, "record"));
         match result {
             Ok(()) if stats.failed == 0 => Ok(()),
-            // Kafka's tool exits with 0 here, which hides lost records from scripts.
+            // Some records failed, so exit with 1. Kafka's tool exits with 0, which hides lost records from scripts.
             Ok(()) => {
                 Err(EarlyExit::fail_with_stderr(format!("{summary}, {} did not", stats.failed)))
             }

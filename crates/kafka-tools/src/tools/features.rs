@@ -307,7 +307,7 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
         updates.add(METADATA_VERSION, version.level())?;
         for feature in Feature::ALL {
             let level = feature.default_level(version);
-            // An upgrade to level 0 is not possible.
+            // When upgrading, skip features whose default level is 0: a feature cannot be upgraded to level 0.
             if !upgrade || 0 < level {
                 updates.add(feature.name(), level)?;
             }

@@ -45,7 +45,7 @@ const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     match print_offsets(arguments).await {
-        // Print only the message; for a wrapping exception, it already includes the class of the cause.
+        // Print only the message. If the exception wraps another, the message already includes the cause's class.
         Err(exit) => Err(exit
             .catch(|message, _| EarlyExit::fail_with_stderr(format!("Error occurred: {message}")))),
         result => result,

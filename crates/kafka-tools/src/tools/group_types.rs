@@ -61,7 +61,8 @@ impl GroupType {
         Ok(options.values("group").into_iter().map(str::to_owned).collect())
     }
 
-    /// The exception for a failed describe. Lists the groups to report whether `id` is missing or of another type.
+    /// Builds the exception for a group that could not be described. Lists all groups to find out whether group `id`
+    /// does not exist or has another type.
     pub(super) async fn not_found_error(&self, admin: &Admin, id: &str) -> EarlyExit {
         let text = match admin.list_groups().await.is_ok_and(|all| all.iter().any(|it| it.id == id))
         {

@@ -49,7 +49,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 ];
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Large enough for all MBeans of a node with 100,000 partitions.
+/// Maximum size of a Jolokia response; large enough for all MBeans of a node with 100,000 partitions.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 struct MBeanQuery<'a> {

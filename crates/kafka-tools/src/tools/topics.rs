@@ -513,7 +513,7 @@ impl TopicPrinter<'_> {
     ) -> usize {
         let replica_count = partition.replica_nodes.len();
         let Some(reassignment) = self.reassignment(partition) else { return replica_count };
-        // The replicas and the reassignment come from separate requests, so check that it is still in progress.
+        // The replica list comes from a separate request, so check that the reassignment is still in progress.
         let is_changing = |id: &i32| {
             let ids = reassignment.adding.iter().chain(&reassignment.removing);
             ids.into_iter().any(|other| other.to_wire() == *id)

@@ -104,7 +104,8 @@ impl Writer {
                     }
                 }
             };
-            // Stop when the inbox closes: with a full buffer and no reachable broker, a send would block past that.
+            // Abort the sends when the inbox closes. With a full buffer and no reachable broker, a send would otherwise
+            // keep blocking.
             let inbox_closed = async {
                 while !inbox.is_closed() {
                     tokio::time::sleep(POLL_INTERVAL).await;

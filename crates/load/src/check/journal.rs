@@ -42,7 +42,7 @@ pub(super) struct PartitionState {
     /// Records below this offset may legitimately be missing: because of retention or compaction, or because the log
     /// could not be read.
     pub(super) verifiable_from: Offset,
-    /// If a `txn` scenario copies from this partition: its index, and the offset that its consumer group has committed.
+    /// If a `txn` scenario copies from this partition: the scenario's index and its group's committed offset.
     pub(super) copied_by: Option<(usize, Offset)>,
 }
 
@@ -68,7 +68,7 @@ pub(super) enum ReadStatus {
 
 const _: () = assert!(size_of::<RecordEntry>() == 16);
 
-/// At 16 bytes per entry, this limits the journal to 1.6 GB.
+/// Maximum number of records that the journal tracks. At 16 bytes each, they take 1.6 GB.
 pub(super) const MAX_TRACKED_RECORDS: u64 = 100_000_000;
 
 impl RecordEntry {

@@ -71,8 +71,8 @@ impl Journal {
         entry.observation != ReadStatus::ReadBack && Some(entry.offset().unwrap_or_default()) < from
     }
 
-    /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
-    /// chunks.
+    /// Verifies one chunk of a writer's records. `last_reads` holds each partition's last record from earlier chunks,
+    /// so that ordering is also checked across chunks.
     fn verify_chunk(
         &self,
         writer: &WriterState,
@@ -104,7 +104,8 @@ impl Journal {
                     acked.push(sent(&read));
                     last_reads.insert(entry.log, read);
                 }
-                // Acknowledged or consumed, so it must be in the log. Omit the offset: another record may now have it.
+                // The record was acknowledged or consumed, so it must be in the log, but it was not read back. Omit its
+                // offset, which may now belong to another record.
                 _ => acked.push(Sent { offset: None, ..sent(&read) }),
             }
             if entry.observation == ReadStatus::ReadBack

@@ -19,7 +19,7 @@ use crate::metric::MetricKind;
 use crate::plan::Scenario;
 use crate::summary::Summary;
 
-/// The same interval as in k6.
+/// The interval between metric pushes; the same as in k6.
 const PUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// Environment variable for the `Authorization` header. A command-line option would expose the value to other users of
 /// the machine.
@@ -28,7 +28,7 @@ const AUTHORIZATION_ENV_VAR: &str = "OTTLA_LOAD_AUTHORIZATION";
 #[derive(Clone, Default)]
 struct Snapshot {
     points: Arc<[Point]>,
-    /// When the counters started from zero, since the Unix epoch.
+    /// The Unix time at which the counters started from zero.
     since: Duration,
     is_last: bool,
 }
@@ -71,7 +71,8 @@ impl SeriesExporter {
 
     /// Starts pushing to `url`. A failed push is not retried, because the next one also contains the totals.
     pub(super) fn push_to(&mut self, format: OutputFormat, url: &str) -> Result<(), String> {
-        // Despite its name, this builds any HTTP endpoint; for `https` URLs it trusts the system's CA certificates.
+        // `identity_provider_with_crls` works for any HTTP endpoint, despite its name. For `https` URLs it trusts the
+        // system's CA certificates.
         let mut endpoint = ottla_client::identity_provider_with_crls(
             url,
             None,

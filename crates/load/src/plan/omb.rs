@@ -44,7 +44,7 @@ impl Driver {
             .chain(properties("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
             all.partition(|(key, _)| Settings::supports_key(key));
-        // Ignore this config: with auto-commit off, the benchmark's consumers still commit, only manually.
+        // Ignore `enable.auto.commit`: when it is off, the benchmark's consumers commit manually instead.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;

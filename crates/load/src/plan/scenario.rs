@@ -56,7 +56,8 @@ pub(super) fn parse_scenario(
     let (action_name, action_keys) = node
         .child("action")
         .parse_or(ACTIONS[0], |it| it.parse_choice("action", &ACTIONS.map(|it| (it.0, it))))?;
-    // Without `executor`, the first of these keys that is set selects one, by its index in `EXECUTORS`.
+    // If `executor` is not set, infer it from the first of these keys that is. The numbers are indexes into
+    // `EXECUTORS`.
     let implied = [("iterations", 4), ("startVUs", 3), ("vus", 2), ("stages", 1)];
     let implied = implied
         .iter()

@@ -98,7 +98,7 @@ impl OffsetMap {
     }
 
     /// Whether the bitmap shows that a later record has the same key as the record at `offset`. The bitmap may not
-    /// cover every offset, so after false the caller must check with [`Self::get`].
+    /// cover every offset, so if this returns false, the caller must still check with [`Self::get`].
     pub(crate) fn is_superseded(&self, offset: Offset) -> bool {
         self.bitmap_position(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
     }

@@ -59,8 +59,9 @@ impl OngoingTransactions {
         }
     }
 
-    /// Handles a control batch; `control` is `None` if compaction has removed its record. Returns whether the marker's
-    /// transaction has no data left and, if it was aborted and still has data, its transaction index entry.
+    /// Handles a control batch; `control` is `None` if compaction has removed its record. Returns two values: whether
+    /// the marker's transaction has no data left, and the transaction index entry of an aborted transaction that still
+    /// has data.
     pub(crate) fn on_control(
         &mut self,
         header: &BatchHeader,
@@ -77,7 +78,7 @@ impl OngoingTransactions {
                 (!id.is_some_and(|id| self.ongoing_committed.remove(&id)), None)
             }
             Some(_) => (false, None),
-            // Only a batch that was compacted earlier has no record.
+            // A control batch is empty only if an earlier compaction removed its marker.
             None => (true, None),
         }
     }

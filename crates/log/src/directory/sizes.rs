@@ -182,7 +182,8 @@ impl<S: Storage> LogDirectory<S> {
         let before = file.lines.len();
         file.lines.retain(keep);
         match (file.lines.len() < before).then(|| self.replace_sizes(&file)) {
-            // Remove the whole file instead: a stale line would be mistaken for an external modification.
+            // If a resource shortage prevents the rewrite, remove the file. A stale line would make its log look as if
+            // it had been modified externally.
             Some(Err(error)) if Shortage::of(&error).is_some() => self.remove_sizes()?,
             replaced => replaced.unwrap_or(Ok(()))?,
         }
@@ -209,7 +210,7 @@ impl<S: Storage> LogDirectory<S> {
     /// Reads the checkpoints, and returns a function that gives a partition's current [`SizeEntry::checkpointed`].
     fn checkpointed_offsets(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
         let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
-            // Treat it as empty: losing this checkpoint only makes compaction start over.
+            // Treat a malformed cleaner checkpoint as empty: losing it only makes compaction start over.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
             offsets => offsets?,
         };

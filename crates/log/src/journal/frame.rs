@@ -23,7 +23,8 @@ const CRC_FROM: usize = 12;
 /// Alignment for direct I/O: a multiple of the disk block size and the memory page size.
 pub(super) const ALIGNMENT: u64 = ALIGNMENT_USIZE as u64;
 const ALIGNMENT_USIZE: usize = 4096;
-/// Maximum total size of a frame's entries; larger appends are synced in their segments.
+/// Maximum total size of a frame's entries. Appends that exceed it bypass the journal: their segments are synced
+/// instead.
 pub(super) const ENTRIES_MAX: usize = 16 << 20;
 /// Maximum buffer size that is retained between frames, in bytes.
 const RETAINED_BUFFER_MAX: usize = 2 << 20;

@@ -41,8 +41,8 @@ pub(crate) use replay::{ReplayResult, replay};
 
 /// Name of the journal's subdirectory in the log directory.
 const JOURNAL_DIR: &str = "ottla-journal";
-/// Number of journal files. While one is being written, the segments covered by the other are synced. More files would
-/// each be smaller, so the same segments would be synced more often.
+/// Number of journal files. While one is being written, the segments with entries in the other are synced. With more
+/// files, each would be smaller and fill up sooner, so the same segments would be synced more often.
 const FILE_COUNT: u64 = 2;
 
 /// One partition's appended bytes, to be made durable by a group commit.
@@ -97,8 +97,8 @@ pub enum Commit {
     Done {
         /// The journal file that contains the appends.
         file: JournalFile,
-        /// For each append, whether it is its segment's first in `file`. The caller must sync those segments once
-        /// `file` is full.
+        /// For each append, whether it is the first entry for its segment in `file`. The caller must sync those
+        /// segments once `file` is full.
         first: Vec<bool>,
     },
     /// The journal is full, or cannot grow because of a [`Shortage`]: the segments must be synced
@@ -122,7 +122,7 @@ pub struct Journal<S: Storage> {
     suspended: AtomicBool,
     /// Number of the next incarnation.
     next_incarnation: AtomicU64,
-    /// Incarnations with lower numbers may have lost their markers, and must not get new entries.
+    /// The lowest incarnation number that may get new entries. Older incarnations may have lost their markers.
     oldest_incarnation: AtomicU64,
     state: Mutex<State<S::File>>,
 }
@@ -274,8 +274,8 @@ impl<S: Storage> Journal<S> {
         Ok(true)
     }
 
-    /// The zeros to write at `position`, after a frame that extends its file. Empty if the disk is nearly full, to
-    /// leave the remaining space for records.
+    /// The zeros with which to preallocate the file from `position`, when a frame has grown the file. Empty if the disk
+    /// is nearly full, to leave the remaining space for records.
     fn preallocation_zeros(&self, position: u64) -> io::Result<&'static [u8]> {
         let len = self.file_bytes.saturating_sub(position).min(ZEROS.0.len() as u64);
         let low_on_space =

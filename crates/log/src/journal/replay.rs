@@ -102,7 +102,7 @@ struct DirListing {
     topic: Option<TopicId>,
     segments: BTreeSet<Offset>,
     files: BTreeSet<PathBuf>,
-    /// Whether an entry was skipped because of this listing, so that the directory must be synced; see `Replay::sync`.
+    /// Whether an entry was skipped because of this listing. If so, [`JournalReplayer::sync`] must sync the directory.
     needs_dir_sync: bool,
 }
 

@@ -90,8 +90,8 @@ impl ReplayTarget {
         Ok(())
     }
 
-    /// The offset after `batches`, if they are complete and their offsets lie between the intact batches and the next
-    /// segment.
+    /// The offset after `batches`. `None` unless they are complete and valid, and their offsets lie between the
+    /// segment's intact batches and the next segment.
     fn next_offset_after(&self, batches: &Bytes) -> Option<Offset> {
         let (mut next, mut len) = (self.next, 0);
         for batch in Batches::new(batches.clone()) {
@@ -121,7 +121,7 @@ impl ReplayTarget {
         let (mut from, end) = (self.verified_len, self.verified_len + found.len() as u64);
         while let Some(batch) = find_batch_within(file, from..end, len, self.next)? {
             let overlap = index(batch.start)..index(batch.end);
-            // The entry ends on a batch boundary, so it conflicts with a batch that extends beyond it.
+            // The entry ends on a batch boundary, so an intact batch that extends beyond the entry's end is a conflict.
             let straddles = self.verified_len + (missing.len() as u64) < batch.end;
             if straddles || found.get(overlap.clone()) != missing.get(overlap) {
                 return Ok(true);

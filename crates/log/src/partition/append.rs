@@ -103,7 +103,7 @@ impl<S: Storage> PartitionLog<S> {
         let count = self.single_write_batch_count(run, now);
         let together = run.get(..count).unwrap_or_default();
         match self.append_in_one_write(together, epoch, now) {
-            // The disk may still have space for the first batch.
+            // Retry with only the first batch, for which the disk may still have space.
             Err(AppendError::NoSpace { .. }) if 1 < count => {
                 self.append_in_one_write(run.get(..1).unwrap_or_default(), epoch, now)
             }
@@ -236,8 +236,9 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Reloads a producer's recent batches from the log, once after startup; returns true if there were more than in
-    /// the snapshot. If they cannot be read, a duplicate is rejected and the producer bumps its epoch.
+    /// Reloads a producer's recent batches from the log, at most once after startup. Returns true if it found batches
+    /// that the snapshot lacked. If the log cannot be read, a retry of such a batch is rejected as out of order, and
+    /// the producer bumps its epoch.
     fn reload_producer_batches(&mut self, producer_id: ProducerId) -> bool {
         if !self.producers.take_partial_flag(producer_id) {
             return false;
@@ -382,7 +383,7 @@ impl<S: Storage> PartitionLog<S> {
     fn discard_failed_write(&mut self) -> io::Result<()> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        // A write leaves its file open, so nothing was written if the file is closed.
+        // If the file is closed, nothing was written, because a write would have left it open.
         if active.is_open() {
             active.trim_to_last_batch(location)?;
             // Until the truncation is synced, a power failure can bring back complete batches of the failed write, and

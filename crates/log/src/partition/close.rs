@@ -29,14 +29,15 @@ impl<S: Storage> PartitionLog<S> {
             let active = segments.last_mut().expect("a log has at least one segment");
             if active.size() > 0 || active.has_dirty_indexes() {
                 active.seal(location)?;
-                // Startup after a clean shutdown trusts the indexes, no matter when they were written.
+                // Sync the indexes even if they were written earlier: startup after a clean shutdown trusts them.
                 active.set_unsynced(true);
                 self.dir_unsynced = true;
             }
             self.take_snapshot(true)?;
             self.run_flush_job(true)?;
             if self.epochs.is_checkpoint_stale() {
-                // The flush had no space for the leader epoch checkpoint, which startup after a clean shutdown trusts.
+                // The flush had no space to write the leader epoch checkpoint. Fail, because startup after a clean
+                // shutdown would trust the stale file.
                 return Err(LogError::Disk(io::ErrorKind::StorageFull.into()));
             }
             self.closed_at = Some(self.end);

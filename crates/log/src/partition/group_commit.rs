@@ -100,7 +100,7 @@ impl<S: Storage> PartitionLog<S> {
         let position =
             if self.journal_state.durable.0 == base { self.journal_state.durable.1 } else { 0 };
         let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
-        // Another log directory's journal would not be replayed into this one.
+        // Use the journal only if it is in this log's log directory; otherwise replay would not restore the records.
         let Some(len) = len
             .filter(|len| *len <= max_bytes && journal.contains_partition_dir(&self.location.dir))
         else {

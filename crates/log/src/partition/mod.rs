@@ -93,7 +93,7 @@ pub struct PartitionLog<S: Storage> {
     cursors: ReadCursors,
     /// The current compaction pass.
     compaction: Weak<JobControl>,
-    /// Held by all compaction passes, including aborted ones that have not stopped yet.
+    /// The lease shared by all compaction passes, including aborted ones that have not stopped yet.
     compaction_lease: Weak<Lease>,
     health: LogHealth,
 }
@@ -396,7 +396,8 @@ impl<S: Storage> PartitionLog<S> {
 
     fn check_invariants(&self) {
         assert!(!self.segments.is_empty(), "a log has at least one segment");
-        // Checking the last two is enough: segments are only added or removed at the ends, or replaced range for range.
+        // Checking the last two segments is enough: segments are only added or removed at either end of the log, or
+        // replaced by segments that cover the same offset range.
         let is_ascending =
             |last: &[Segment<S::File>]| last.is_sorted_by(|a, b| a.base() < b.base());
         assert!(

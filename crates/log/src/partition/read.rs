@@ -51,7 +51,8 @@ struct Cursor {
     next_batch: Option<LocatedBatch>,
 }
 
-// A few cursors are enough: consumers rarely read one partition at many different positions at once.
+// Maximum number of read cursors per log. Consumers rarely read one partition at many different positions at once, so a
+// few are enough.
 const MAX_CURSORS: usize = 4;
 // This many bytes at the end of a log are assumed to be in the page cache.
 const CACHED_TAIL_BYTES: usize = 4 << 20;
@@ -359,7 +360,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Returns the range as a file range if the storage supports that, or else reads it into memory.
+/// Converts `range` to a response part: a file range if the storage supports that, or else bytes read into memory.
 fn to_response_part<F: StorageFile>(range: &SegmentRange<F>) -> Result<Part, ReadError> {
     match StorageFile::lend(&range.file) {
         Some(file) => Ok(Part::File(FileRange { file, position: range.position, len: range.len })),

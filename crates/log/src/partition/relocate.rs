@@ -40,8 +40,9 @@ pub struct Relocation<S: Storage> {
     future: Box<PartitionLog<S>>,
     /// Number of truncations of the current log that the future log has applied.
     truncations: u64,
-    /// Corruption found in copied records, with the current log's truncation count when they were selected. The records
-    /// are read without the lock, so the error is reported only if no truncation since then can explain it.
+    /// Corruption found in the copied records, and the current log's truncation count when they were selected. The
+    /// records are read without the lock, so a concurrent truncation can look like corruption. The error is therefore
+    /// reported only if the count is unchanged.
     deferred_error: Option<Box<(u64, BatchError)>>,
 }
 
@@ -98,7 +99,7 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<Self, RelocateError> {
         source.reject_if_failed().map_err(RelocateError::Source)?;
         if source.is_new_dir {
-            // A future log without a current log is treated as complete, so the current log must be durable first.
+            // Make the current log durable first. If a crash lost it, startup would treat the future log as complete.
             source.flush().map_err(RelocateError::Source)?;
         }
         let start = source.first_batch_offset().map_err(source_read_error)?;
@@ -161,8 +162,9 @@ impl<S: Storage> Relocation<S> {
             return Ok(());
         }
         self.truncate_to_divergence(source)?;
-        // Start over if leader epochs cannot reconcile the logs: the current log was emptied (and may have refetched
-        // records that are compacted differently), starts before the future log, or still ends before it.
+        // Restart the copy if leader epochs cannot reconcile the logs. That is the case if the current log was emptied
+        // (it may have refetched records that are compacted differently), starts before the future log, or still ends
+        // before the future log does.
         let was_emptied = self.truncations < source.last_full_truncation;
         if was_emptied || source.log_start < self.future.log_start || source.end < self.future.end {
             let start = source.first_batch_offset().map_err(source_read_error)?;
@@ -243,7 +245,8 @@ impl<S: Storage> Relocation<S> {
         records: Bytes,
         now: WallTime,
     ) -> Result<(), RelocateError> {
-        // The checksum does not cover the base offset. If that is too high, the next job would skip records.
+        // Check the last batch's offsets: the checksum does not cover the base offset, and one that is too high would
+        // make the next job skip records.
         let last = Batches::new(records.clone()).map_while(Result::ok).last();
         if let Some(last) = last.filter(|last| job.limit < last.header().next_offset()) {
             let error = BatchError::BaseOffset(last.header().base_offset.to_wire());
@@ -322,7 +325,8 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<PathBuf, RelocateError> {
         self.follow_truncations(source, now)?;
         while !self.is_caught_up(source) {
-            // Planning alone makes progress if all remaining records have been deleted.
+            // Read the end offset before `prepare_copy`, which itself advances it if all remaining records have been
+            // deleted.
             let before = self.future.end;
             let job = self.prepare_copy(source, COPY_MAX, now)?;
             let records = job.read().map_err(source_read_error)?;
@@ -333,7 +337,7 @@ impl<S: Storage> Relocation<S> {
                 rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
                 self.future.end = source.end;
             }
-            // The next `prepare_copy` reports corrupt records.
+            // Corrupt records make no progress; the next `prepare_copy` reports them.
             assert!(
                 before < self.future.end || self.deferred_error.is_some(),
                 "each copy must make progress"
@@ -453,7 +457,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(next.map_or(segment_end, |next| next.header.base_offset.min(segment_end)))
     }
 
-    /// Fails if a read at `from` skipped the first batch of a later segment: that batch's base offset is corrupt.
+    /// Fails if a read at `from` skipped the first batch of a later segment, which means that the skipped batch has a
+    /// corrupt base offset.
     fn ensure_no_segment_is_skipped(
         &mut self,
         from: Offset,

@@ -152,7 +152,7 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         if segments.len() == self.segments.len() {
-            // The log needs an active segment.
+            // All segments have expired, so roll first: the log needs an active segment.
             self.roll(now).map_err(|error| match error {
                 AppendError::NoSpace { source, .. } | AppendError::Disk { source, .. } => source,
                 other => io::Error::other(other),
@@ -253,8 +253,9 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Deletes the files of a segment below the recovery point, the `.log` file durably first. If a power loss brought
-    /// that file back without its transaction index, recovery would not rebuild the index, exposing aborted records.
+    /// Deletes the files of a segment below the recovery point. If the segment has a transaction index, the `.log` file
+    /// is durably deleted first. Otherwise a power loss could bring it back without the index, which recovery would not
+    /// rebuild, and aborted records would become visible.
     pub(super) fn remove_flushed_segment(&self, segment: &Segment<S::File>) -> io::Result<()> {
         let (base, [_, _, txn_index_bytes]) = (segment.base(), segment.index_bytes());
         if 0 < txn_index_bytes {

@@ -83,7 +83,8 @@ impl<S: Storage> PartitionLog<S> {
         let is_unchanged = |base: Offset| {
             let index_in_job = job.segments.binary_search_by_key(&base, |(base, _)| *base).ok();
             index_in_job.and_then(|at| job.segments.get(at)).map(|(_, len)| len) == current.get(&base)
-                // Compaction may have merged several segments into one of the same length.
+                // Also compare the next base offset: compaction may have merged several segments into one of the same
+                // size.
                 && next(&job.bases, base) == next(&bases, base)
                 && job.truncations == self.truncations
         };
@@ -142,7 +143,7 @@ impl<S: Storage> PartitionLog<S> {
                     .into_iter()
                     .find_map(offset_with)
             })
-            // The index of a corrupt segment cannot be rebuilt from it.
+            // Skip the first corrupt segment and all later ones: an index cannot be rebuilt from a corrupt segment.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
             .collect();
         let mut rebuilt = 0;
@@ -180,7 +181,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Rebuilds the transaction index of the closed segment `segments[at]`, replaying from the last snapshot before it.
     fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
-        // A running compaction pass has a copy of the wrong entries.
+        // Abort any running compaction pass, because it has a copy of the wrong index entries.
         self.abort_compaction();
         let Self { segments, location, snapshots, config, .. } = self;
         let (old, end) = (&segments[at], segments[at + 1].base());

@@ -76,7 +76,8 @@ impl<S: Storage> PartitionLog<S> {
         self.truncate_partially(offset, &kept)
     }
 
-    // Call this before the truncation begins: it needs file descriptors, and an error during truncation fails the log.
+    // Chooses the quarantine paths for the segments from `first_segment` on. Call it before the truncation begins: it
+    // needs file descriptors, and an error during the truncation would fail the log.
     fn quarantine_paths(&self, first_segment: usize) -> io::Result<QuarantinePaths> {
         let (storage, dir) = (&*self.location.storage, &self.location.dir);
         let segments = self.segments.iter().skip(first_segment).filter(|it| !it.is_empty());

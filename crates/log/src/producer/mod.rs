@@ -426,7 +426,8 @@ impl ProducerStateManager {
     }
 }
 
-// `None` if the batch has no producer id; validation has rejected those with an id but no epoch or sequence.
+// The batch's producer id, epoch and base sequence; `None` if it has no producer id. Validation has already rejected
+// batches with an id but no epoch or sequence.
 fn producer_fields(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch, Sequence)> {
     Some((header.producer_id?, header.producer_epoch?, header.base_sequence?))
 }

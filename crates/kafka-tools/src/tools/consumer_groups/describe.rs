@@ -39,7 +39,8 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
-/// Prints a notice if the group is dead, empty or rebalancing. Returns true if it is not dead and `rows` is not 0.
+/// Prints a notice if the group is dead, empty or rebalancing. Returns whether there is a table to print: the group is
+/// not dead and `rows` is not 0.
 fn print_state_notice(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {
