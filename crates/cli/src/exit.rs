@@ -28,7 +28,7 @@ pub enum Exit {
     Conflict = 7,
     /// A check found a problem.
     Unhealthy = 10,
-    /// A load test crossed a threshold. This code and the next five match k6's.
+    /// A load test crossed a threshold. The load test exit codes are the same as those of the k6 load testing tool.
     ThresholdCrossed = 99,
     /// A load test's setup timed out.
     SetupTimeout = 100,

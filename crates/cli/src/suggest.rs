@@ -5,7 +5,7 @@ use ottla_types::ErrorCode;
 
 use crate::exit::Failure;
 
-/// Suggests the most similar existing topic in a failure about an unknown topic.
+/// Adds a "Did you mean" hint to `failure`, naming the existing topic that is most similar to `unknown`.
 pub(crate) async fn with_topic_suggestion(
     client: &Client,
     unknown: &str,

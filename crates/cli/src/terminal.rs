@@ -45,7 +45,7 @@ impl Terminal {
         self.write_raw(render(value, self.format, self.no_header)?.as_bytes())
     }
 
-    /// Prints a table. In text format, an empty table is replaced by `if_empty` on stderr.
+    /// Prints a table. If there are no rows and the format is text, prints the message `if_empty` on stderr instead.
     pub(crate) fn print_rows<R>(&self, rows: Vec<R>, if_empty: &str) -> Result<(), Failure>
     where
         Vec<R>: Render,
@@ -122,7 +122,7 @@ impl Terminal {
         self.confirm_with_warning(yes, None, question)
     }
 
-    /// Like [`Self::confirm`], but unless `yes` is set, first prints `warning`, even if there is no terminal to ask on.
+    /// Like [`Self::confirm`], but prints `warning` first, even without a terminal. Prints nothing if `yes` is set.
     pub(crate) fn confirm_with_warning(
         &self,
         yes: bool,

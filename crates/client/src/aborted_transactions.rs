@@ -10,7 +10,7 @@ use ottla_types::{Offset, ProducerId};
 /// Tracks the aborted transactions in one partition's Fetch response while its batches are read.
 #[derive(Debug)]
 pub(crate) struct AbortedTransactions {
-    /// Transactions that start after the current batch, as first offset and producer id, highest offset first.
+    /// The first offset and producer id of each aborted transaction not reached yet, sorted by descending offset.
     upcoming: Vec<(Offset, ProducerId)>,
     open: BTreeSet<ProducerId>,
 }

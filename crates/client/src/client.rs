@@ -186,8 +186,8 @@ impl Client {
         Ok(cached)
     }
 
-    /// Returns a topic's cached metadata, and whether it has expired. Reporting expiry resets the entry's age, so only
-    /// one caller sees it; that caller must refresh the metadata.
+    /// Returns a topic's cached metadata, and whether it has expired. A caller that gets `true` must refresh the
+    /// metadata: this call resets the entry's age, so other callers get `false`.
     pub(crate) fn cached_topic(&self, name: &str) -> Option<(Arc<TopicMetadata>, bool)> {
         let mut state = self.state();
         let cached = state.topics.get_mut(name).filter(|cached| cached.topic.error.is_none())?;

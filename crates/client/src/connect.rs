@@ -73,7 +73,7 @@ impl Client {
             Err(errors) => errors,
         };
         let tried: Vec<_> = candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
-        // If the only address accepted the connection but the exchange failed, return that error instead of `NoBroker`.
+        // If there was only one address and it failed after connecting, return its error instead of `NoBroker`.
         match <[_; 1]>::try_from(tried) {
             Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
             Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
@@ -249,7 +249,8 @@ where
     Err(errors.into_iter().map(|(_, error)| error).collect())
 }
 
-/// Effectively no time limit: each attempt has its own, shorter timeout.
+/// How long `first_success` waits once all attempts have started. Effectively unlimited, because each attempt has its
+/// own, shorter timeout.
 const FOREVER: Duration = Duration::from_secs(86_400);
 /// Backoff between attempts to connect to a node that is starting.
 const STARTUP_BACKOFF: Duration = Duration::from_millis(100);

@@ -79,8 +79,8 @@ impl Connection {
         wait_registry: WaitRegistry,
     ) -> Result<Self, ClientError> {
         let _wait = wait_registry.register(format!("connecting to {address}"), Instant::now());
-        // Boxed because nearly every request future embeds this one. Boxing keeps those futures small, and their types
-        // from nesting too deeply for the compiler.
+        // Nearly every request future embeds this future. Boxing it keeps them small, and keeps their types within the
+        // compiler's nesting limit.
         let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(Self::connect(address, options, Some(wait_registry.clone())));
         connect.await
@@ -395,7 +395,8 @@ const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
 /// After this time without a response, the next address is tried in parallel (RFC 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
-/// Every broker since Kafka 3.9 supports ApiVersions v4; with older ones, `negotiate` retries in a lower version.
+/// The ApiVersions version to try first, supported since Kafka 3.9. With an older broker, `negotiate_api_versions`
+/// retries in a lower version.
 const PREFERRED_API_VERSIONS_VERSION: i16 = 4;
 
 fn encode_request<M: Message>(

@@ -251,7 +251,7 @@ impl Consumer {
         self.positions.remove(&(Arc::from(topic), partition));
     }
 
-    /// Removes all partitions from the assignment, and stops following topics.
+    /// Removes all partitions from the assignment, and cancels [`Self::auto_assign_new_partitions`] for all topics.
     pub fn unassign_all(&mut self) {
         self.cancel_tasks();
         self.positions.clear();
@@ -288,8 +288,8 @@ impl Consumer {
             .all(|position| position.high_watermark.is_some_and(|end| end <= position.next))
     }
 
-    /// If some partitions cannot be fetched, for example because they have no leader, returns the cause and its start
-    /// time. [`Self::poll`] keeps retrying them.
+    /// Returns why, and since when, some partitions cannot be fetched (for example, they have no leader); `None` if no
+    /// partition is blocked. [`Self::poll`] keeps retrying the blocked partitions.
     pub fn fetch_stall(&self) -> Option<PendingOperation> {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }

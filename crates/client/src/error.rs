@@ -278,7 +278,7 @@ impl ClientError {
                 tried.iter().find_map(|(_, error)| error.tls_hint()).map(str::to_owned)
             }
             _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
-            // An address that accepted the connection says more about the cause than one that is down.
+            // Take the hint from an address that accepted the connection: its error is more informative.
             Self::NoBroker { tried } if tried.iter().any(|(_, error)| error.reached_listener()) => {
                 let errors = tried.iter().map(|(_, error)| error);
                 let reached = errors.filter(|error| error.reached_listener());

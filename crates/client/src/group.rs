@@ -94,7 +94,7 @@ pub struct GroupConsumer {
     reset: OffsetSpec,
     member: Arc<Member>,
     state: MemberState,
-    /// The generation or member epoch of the applied assignment; `member` may already hold a later one.
+    /// The generation or member epoch of the assignment in use. The one in `member` may already be newer.
     generation: i32,
     owned: Partitions,
     /// Owned partitions whose committed offsets have not been fetched yet.

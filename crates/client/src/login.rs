@@ -145,8 +145,8 @@ impl Login {
     }
 }
 
-/// Whether OAUTHBEARER tokens come from an identity provider. `sasl.login.callback.handler.class` decides if it is set;
-/// otherwise this is true if a token endpoint URL is configured.
+/// Whether OAUTHBEARER tokens come from an identity provider. If `sasl.login.callback.handler.class` is set, the result
+/// depends on that class. Otherwise, it is true if a token endpoint URL is configured.
 fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
     let class_of = |key: &'static str| setting(key).map(|class| (key, class));
     let unsupported =

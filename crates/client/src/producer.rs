@@ -77,7 +77,7 @@ struct AccumulatorState {
     /// The indexes of the queues that contain batches.
     active: BTreeSet<usize>,
     send_state: SendState,
-    /// Set while the application waits for the buffer to drain to this many bytes; batches then do not linger.
+    /// The buffer usage, in bytes, that the application is waiting for. While it is set, batches do not linger.
     drain_target: Option<usize>,
     /// Topics whose metadata must be refreshed.
     stale_topics: Vec<Arc<str>>,
@@ -214,7 +214,7 @@ impl Producer {
 
     async fn wait_until_ready(&mut self, topic: &str) -> Result<(), ClientError> {
         if YIELD_BYTES <= self.bytes_since_yield {
-            // Tokio queues the woken sender on this thread, where it cannot run until this task yields.
+            // Yield so that the sender task can run: Tokio schedules it on this thread when this task wakes it.
             tokio::task::yield_now().await;
             self.bytes_since_yield = 0;
         }

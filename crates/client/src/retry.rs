@@ -23,7 +23,7 @@ pub(crate) struct Retrier {
     last_error: Option<Box<ClientError>>,
 }
 
-/// Whether to retry two kinds of error that are transient for some calls and final for others.
+/// Selects which errors a call retries in addition to those that are always transient.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RetryPolicy {
     /// Retry if a topic does not exist, because its creation may be in progress.
@@ -50,7 +50,8 @@ impl Retrier {
         &mut self,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        // Pin the call here so that it outlives the timeout: `timeout_error` reads its entries in the wait registry.
+        // Keep `call` alive after the timeout. Dropping it would remove its wait registry entries, which
+        // `timeout_error` reads.
         let mut call = pin!(call);
         match tokio::time::timeout_at(self.deadline, call.as_mut()).await {
             Ok(result) => result,

@@ -106,7 +106,7 @@ pub struct ShareConsumer {
     received: Vec<SharedRecord>,
     /// Set if a request with acknowledgements has failed since the last commit.
     unconfirmed: Option<ClientError>,
-    /// A permanent fetch error, which the next poll without records returns.
+    /// A permanent fetch error. It is returned by the next poll that has no records to return.
     failure: Option<ClientError>,
 }
 

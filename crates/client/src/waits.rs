@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An operation that a client is waiting for. Its `Display` output can follow the word "still":
+/// An operation that a client is waiting for. Its `Display` output is phrased for a "still ..." progress message:
 /// `finding the coordinator of group billing: The coordinator is not available (COORDINATOR_NOT_AVAILABLE)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -40,8 +40,8 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// Waits until an operation has been pending for `threshold`, and returns it; `None` if the client was dropped. A
-    /// message that was already returned is not repeated until no operation is slow any more. Cancel safe.
+    /// Waits until an operation has been pending for `threshold`, and returns it; `None` if the client was dropped.
+    /// Each distinct message is returned only once for as long as any operation stays slow. Cancel safe.
     pub async fn next(&mut self, threshold: Duration) -> Option<PendingOperation> {
         loop {
             if let Some(waiting) = self.try_next(threshold)? {

@@ -357,7 +357,7 @@ impl Reader {
     }
 }
 
-// Kafka's limit for compact strings too: the non-compact form stores the length in an `int16`.
+// Maximum string length in bytes. It comes from the `int16` length prefix, but Kafka applies it to compact strings too.
 const MAX_STRING_LEN: usize = 0x7fff;
 
 fn truncated_error(field: &'static str, needed: usize, remaining: usize) -> DecodeError {

@@ -19,7 +19,7 @@ pub trait Sink {
     /// Appends bytes. The sink may keep a reference to them instead of copying them.
     fn put_shared(&mut self, bytes: &Bytes);
 
-    /// Appends record data by reference; only a small in-memory buffer may be copied.
+    /// Appends record data without copying it, unless it is a small in-memory buffer.
     fn put_records(&mut self, records: &RecordData);
 
     /// The number of bytes written so far.
@@ -245,7 +245,7 @@ pub struct Writer {
 
 type Block = SmallVec<[u8; BLOCK_LEN]>;
 
-// Most messages fit in this size, excluding their record data.
+// Inline capacity of a `Block`, in bytes. Enough for most messages, excluding their record data.
 const BLOCK_LEN: usize = 256;
 
 /// Counts the occurrences of each error code in a response; 0 is success.

@@ -202,7 +202,7 @@ const BUILT_IN_DEFAULTS: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 
-/// Keys whose value exceeds 1 only in multi-broker clusters.
+/// Replication configs. A value above 1 in any of them implies a multi-broker cluster.
 const REPLICATION_KEYS: [&str; 4] = [
     "default.replication.factor",
     "min.insync.replicas",

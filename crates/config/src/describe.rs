@@ -192,7 +192,8 @@ impl Layers {
         }
     }
 
-    /// The values of a broker key and its synonyms in every layer, by precedence, from the first value of `name` on.
+    /// The values of a broker key and its synonyms in every layer, highest precedence first. Entries that precede the
+    /// first value of `name` itself are omitted, as in Kafka.
     fn synonym_values(&self, name: &str) -> Vec<ConfigSynonym> {
         let names = table::broker_synonyms(name);
         let layers = [

@@ -202,8 +202,8 @@ impl Layers {
         Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
-    /// The reason a security config has no effect on this node, or is overridden for some listeners or mechanisms.
-    /// Returns `None` if it is fully in effect.
+    /// Explains why a security config has no effect on this node, or which listener- or mechanism-specific key
+    /// overrides it. Returns `None` if it is fully in effect.
     pub fn ineffective_reason(&self, name: &str, config: &BrokerConfig) -> Option<String> {
         if security_checks::is_unused(name, self.merged.get(name)?, &config.security) {
             return Some("no listener of this node uses TLS or SASL".to_owned());
@@ -216,8 +216,8 @@ impl Layers {
         })
     }
 
-    /// Whether a security config that has no effect is accepted anyway. It is if it applies only to Java, has no
-    /// listener prefix, or names a listener that is in the protocol map but has not been added yet.
+    /// Whether to accept a security config that has no effect. True if the config applies only to Java, has no listener
+    /// prefix, or names a listener that is in the protocol map but has not been added yet.
     pub fn allows_ineffective_config(name: &str, config: &BrokerConfig) -> bool {
         let Some(base) = table::listener_base(name) else { return true };
         let is_named = |listener: &String| {
@@ -379,7 +379,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
         "These configs require a Java class or a feature that Ottla does not support",
         select(&|name| {
             let text = configs.get(name).map_or("", String::as_str);
-            // `false` skips the keys that only affect TLS or SASL listeners; the cross-key rules check those later.
+            // With `secured = false`, TLS-only and SASL-only keys are skipped; the cross-key rules check them later.
             security_checks::unsupported_feature(name, text, false).is_some()
         }),
     )

@@ -60,8 +60,8 @@ pub(crate) fn derive_jaas_settings(
         else {
             continue;
         };
-        // Custom login modules are unsupported, and their mechanism is unknown. Configure the first one for every
-        // mechanism, so that any SASL listener rejects it rather than ignoring it.
+        // Custom login modules are unsupported and must not be silently ignored. Their mechanism is unknown, so assign
+        // the first custom module to every mechanism; any SASL listener then rejects it.
         let custom = section.modules.iter().find(|module| supported_mechanisms(module).is_empty());
         let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
         let modules = section.modules.iter().map(|module| (module, supported_mechanisms(module)));

@@ -200,7 +200,7 @@ pub(crate) struct Loader {
     pub(crate) problems: Vec<Problem>,
     /// Problems that stop the node only if a listener uses TLS or SASL.
     problems_if_secured: Vec<Problem>,
-    /// Whether there is no file. If so, the error for a missing key names the environment variable to set.
+    /// True if there is no config file. The error for a missing key then names the environment variable to set.
     is_env_only: bool,
 }
 
@@ -332,7 +332,7 @@ impl Loader {
     fn read_java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
-        // The Java option overrides `ottla.ssl.crl.fetch.enable=false`, since Kafka would check revocation here.
+        // Java's `checkRevocation` option overrides `ottla.ssl.crl.fetch.enable=false`, because Kafka would honor it.
         if java.checks_revocation() {
             self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }

@@ -24,7 +24,8 @@ pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
     let base = table::listener_base(name).filter(|base| table::broker_key(base).is_none())?;
     let keys = || table::broker_keys().filter(|key| key.is_tls_or_sasl_only()).map(|key| key.name);
     let without_mechanism = || base.split_once('.').filter(|(_, rest)| rest.starts_with("sasl."));
-    // Retry without the mechanism prefix. An exact match then means a wrong prefix rather than a misspelling.
+    // If no key is similar, retry without the mechanism prefix. Discard an exact match from that retry: it means that
+    // the prefix is wrong, not that the key is misspelled.
     let nearest = suggest::nearest(base, keys());
     nearest.or_else(|| {
         suggest::nearest(without_mechanism()?.1, keys()).filter(|it| !base.ends_with(it))

@@ -39,7 +39,8 @@ impl BugInjector {
         }
     }
 
-    /// Forwards a Produce request, with the bug if it is due, and returns the response. Both have their length prefix.
+    /// Forwards a Produce request and returns the response, injecting the bug when the countdown reaches zero. `frame`
+    /// and the response both include the length prefix.
     pub(crate) fn forward_produce(
         &mut self,
         broker: &str,

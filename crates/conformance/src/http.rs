@@ -1,4 +1,4 @@
-//! HTTP requests whose status is not checked.
+//! An HTTP helper that does not treat an error status as a failure.
 
 use anyhow::Result;
 

@@ -9,7 +9,7 @@ use ottla_testkit::wire::{MessageVersion, Value};
 use ottla_types::Uuid;
 use serde_json::{Map, Value as Json};
 
-/// Prefix that makes a JSON string encode as ISO 8859-1, so that a test can send invalid UTF-8 such as an umlaut.
+/// Prefix that makes a JSON string encode as ISO 8859-1. A test can then send invalid UTF-8 by writing an umlaut.
 const LATIN_1: &str = "latin1:";
 
 /// The schema table of all requests and responses.

@@ -285,7 +285,7 @@ fn value_at<'a>(json: &'a Json, path: &str) -> Option<&'a Json> {
 
 /// Returns the paths at which two responses differ, with both values.
 pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
-    // A closed connection is one difference, not one for each field.
+    // If only one broker closed the connection, report a single difference instead of one per response field.
     if left.is_string() != right.is_string() {
         return vec![("answer".into(), left.to_string(), right.to_string())];
     }
@@ -299,7 +299,7 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
         if value(&left, path) == value(&right, path) {
             continue;
         }
-        // An element that only one side has is one difference, not one for each of its fields.
+        // If one response lacks an array element, report a single difference instead of one per field of the element.
         let element = missing_element(&left, path).or_else(|| missing_element(&right, path));
         let Some(element) = element else {
             diffs.push((path.clone(), value(&left, path), value(&right, path)));
@@ -316,7 +316,8 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     diffs
 }
 
-/// Returns the prefix of `path` up to the first array element, such as `topics[a]`, that the response `side` lacks.
+/// Finds the outermost array element in `path` that is missing from the response `side`, and returns its path, such as
+/// `topics[a]`.
 fn missing_element(side: &BTreeMap<String, String>, path: &str) -> Option<String> {
     let ends = path.match_indices("].").map(|(at, _)| at + 1);
     let mut elements = ends.map(|end| &path[..end]);

@@ -45,8 +45,8 @@ pub fn connect_stalled(bootstrap: &str, topic: &str, count: u32) -> Result<Vec<T
     (0..count).map(connect).collect()
 }
 
-/// Opens `count` connections that never complete a request. A quarter each: send nothing, send half a length prefix,
-/// send part of a large request, or only shut down their write half.
+/// Opens `count` connections that never complete a request. They are split evenly among four behaviors: sending
+/// nothing, sending half a length prefix, sending part of a large request, and only shutting down the write half.
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.

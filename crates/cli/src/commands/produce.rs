@@ -118,7 +118,8 @@ pub(crate) async fn run(
     };
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
-        // Wait over twice `timeout`: a request sent just before the delivery timeout may take another full timeout.
+        // A request sent just before the delivery timeout may take another full `timeout`, so wait more than twice as
+        // long.
         () = sender.await_all(timeout * 2 + timeout / 4) => {
             if matches!(args.acks, AcksArg::Zero) {
                 wait_until_sent(&client, &args.topic).await;
@@ -211,8 +212,8 @@ impl LineProducer {
             if tokio::time::timeout(timeout, self.await_oldest()).await.is_err() {
                 break;
             }
-            // After a connection error, stop waiting: the remaining records have been retried for at least as long as
-            // the failed record, or are queued behind it.
+            // After a connection error, stop waiting. The remaining records are either queued behind the failed record,
+            // or have already been retried for at least as long.
             if self.first_error.as_ref().is_some_and(|(_, error)| error.is_connection_failure()) {
                 timeout = Duration::ZERO;
             }

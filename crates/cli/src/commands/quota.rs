@@ -188,7 +188,7 @@ pub(crate) async fn run(
     Ok(Exit::Ok)
 }
 
-/// Replaces the controller's errors about IP quotas with specific ones; Kafka's wording does not name the mistake.
+/// Rewrites the controller's errors about IP quotas to say which argument is wrong; Kafka's messages do not.
 fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
     const IP_QUOTA: &str = "connection_creation_rate";
     let is_invalid = error.code() == Some(ErrorCode::InvalidRequest);

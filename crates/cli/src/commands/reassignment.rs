@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a broker's metadata may lag behind the controller's after a reassignment completes.
 const MAX_METADATA_LAG: Duration = Duration::from_secs(5);
 
-/// Chooses brokers for replicas: first by a rack that has no replica of the partition yet, then by fewest replicas.
+/// Chooses brokers for new replicas. Prefers racks that have no replica of the partition yet, and then the broker with
+/// the fewest replicas.
 #[derive(Debug)]
 pub(super) struct PlacementPlanner {
     brokers: BTreeMap<NodeId, BrokerLoad>,
@@ -139,7 +140,8 @@ impl TableRow for ReassignmentRow {
             self.partition.to_string(),
             format_list(&self.from),
             format_list(&self.to),
-            // Scripts rely on the values in the JSON output; the table uses Kafka's terms.
+            // Show Kafka's terms in the table. The JSON output keeps the original `state` values, which scripts rely
+            // on.
             match self.state {
                 "begun" => "in progress",
                 "refused" => "rejected",
@@ -172,8 +174,8 @@ pub(super) async fn execute_throttled(
         return execute(admin, plan, mode, terminal).await;
     }
     let exit = execute(admin, plan, mode, terminal).await?;
-    // Clear the topics' throttled replica lists, but keep the brokers' rates while other reassignments may need them. A
-    // rate applies only to replicas on such a list.
+    // Clear these topics' throttled replica lists. Clear the brokers' throttle rates only if no other reassignment is
+    // running; a leftover rate is harmless, because it applies only to listed replicas.
     let topics: BTreeSet<&str> = plan.iter().map(|entry| entry.partition.topic.as_str()).collect();
     throttle::clear_topic_throttles(admin, topics).await?;
     if admin.list_reassignments(None).await?.is_empty() {

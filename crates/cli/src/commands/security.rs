@@ -59,7 +59,7 @@ pub(crate) struct InitArgs {
 
 /// The longest certificate validity that all common clients accept.
 const DEFAULT_CERT_DAYS: u32 = 825;
-/// The CA outlives the node certificates, so that renewing them does not require new client files.
+/// Validity of the CA certificate. It is long so that node certificates can be renewed without new client files.
 const CA_VALIDITY_DAYS: i64 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";

@@ -1,4 +1,4 @@
-//! The `ottla storage` commands that access no directory; the binary implements `format` and `info`.
+//! The `ottla storage` subcommands that need no log directory. `format` and `info` are implemented in the binary.
 
 use ottla_cli_support::random_uuid;
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};

@@ -300,7 +300,7 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
     Ok(if any_hanging { Exit::Unhealthy } else { Exit::Ok })
 }
 
-/// Whether the transaction that started at `from` has completed in the meantime.
+/// Whether the transaction whose first offset is `from` is no longer open in the partition.
 async fn has_completed(
     admin: &Admin,
     partition: &TopicPartition,

@@ -27,7 +27,7 @@ pub struct ClusterDescription {
     pub id: String,
     /// The node to send controller requests to: a broker that forwards them, or the active controller.
     pub controller: Option<NodeId>,
-    /// The brokers, sorted by id; the controllers in the result of [`Admin::describe_controllers`].
+    /// The brokers, sorted by id. [`Admin::describe_controllers`] lists the controllers here instead.
     pub brokers: Vec<Node>,
 }
 

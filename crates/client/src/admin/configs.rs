@@ -300,9 +300,11 @@ impl Admin {
         Ok(resources.collect())
     }
 
-    /// Connects to the node that handles config requests for `resource`. Requests for one broker's configs or loggers
-    /// go to that broker; all others go to any broker, or to the active controller when bootstrapping from controllers
-    /// (KIP-919). In that mode the active controller also alters broker configs, because the broker may be down.
+    /// Connects to the node that handles config requests for `resource`.
+    ///
+    /// Requests for one broker's configs or loggers go to that broker, and all others to any broker. When bootstrapping
+    /// from controllers (KIP-919), the active controller takes the place of "any broker". It then also receives changes
+    /// to one broker's configs, because that broker may be down.
     async fn connection_for_resource(
         &self,
         resource: &ConfigResource,

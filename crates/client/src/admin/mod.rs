@@ -63,9 +63,10 @@ impl Admin {
         &self.client
     }
 
-    /// Retries an idempotent call until the error code that `code` extracts from the response is not transient, or
-    /// until the timeout. Returns the last response and `maybe_applied`, which is true if an earlier attempt timed out
-    /// or lost its response. The caller can then treat an error such as "already exists" as success.
+    /// Retries an idempotent call after transient errors, until the timeout. `code` extracts a response's error code.
+    ///
+    /// Returns the last response and `maybe_applied`, which is true if an earlier attempt timed out or lost its
+    /// response. The caller can then treat an error such as "already exists" as success.
     async fn retry_idempotent<R, F, W>(
         &self,
         what: &str,

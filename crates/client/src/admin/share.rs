@@ -181,8 +181,8 @@ impl Admin {
         Ok(by_partition)
     }
 
-    /// Releases an in-flight record for redelivery, even if a member has acquired it. With `archive`, the record is
-    /// archived as if rejected instead. Only Ottla brokers support this.
+    /// Releases an in-flight record for redelivery, even if a member has acquired it. If `archive` is set, archives the
+    /// record instead, as a Reject acknowledgement does. Only Ottla brokers support this.
     ///
     /// # Errors
     /// See [`Self::records_in_flight`]. Also fails if the record is not in flight.

@@ -64,7 +64,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds a topic's fetchable partitions to `by_leader` and starts offset lookups; true if its metadata is stale.
+    /// Adds a topic's fetchable partitions to `by_leader`, and starts the pending offset lookups. Returns true if the
+    /// topic's metadata must be refreshed.
     fn group_by_broker(
         &mut self,
         topic: &Arc<str>,
@@ -214,7 +215,8 @@ impl Consumer {
                     Err(error) => {
                         let requested: Vec<_> = session.requested.keys().cloned().collect();
                         self.block_partitions(&requested, &error);
-                        // The blocked partitions trigger a metadata refresh, which reports a full outage to the caller.
+                        // Do not return a retriable error: blocking the partitions triggers a metadata refresh, and if
+                        // no broker is reachable, the caller gets that refresh's error.
                         if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
                     }
                 }
@@ -245,7 +247,8 @@ impl Consumer {
         }
     }
 
-    /// Makes a topic's waiting partitions fetchable again after a metadata refresh, or blocks them if it failed.
+    /// Handles the result of a topic's metadata refresh. On success, the partitions that waited for it become
+    /// fetchable. On failure, the topic's partitions are blocked, unless the cached metadata is still usable.
     fn handle_metadata_result(
         &mut self,
         name: &Arc<str>,
@@ -364,7 +367,7 @@ impl Consumer {
                 if let Some(position) = self.positions.get_mut(key) {
                     position.state = FetchState::AwaitingReset(spec);
                 }
-                // Refresh the metadata: if the topic was recreated, it is read from the earliest offset instead.
+                // Also refresh the metadata, to detect a recreated topic, which must be read from its earliest offset.
                 self.client.forget_topic(&key.0);
                 Ok(false)
             }
@@ -412,7 +415,8 @@ impl Consumer {
 
     /// Cancels all tasks; their work is restarted later.
     pub(super) fn cancel_tasks(&mut self) {
-        // `restart_tasks` visits every partition, so calling it on each `assign` would take quadratic time.
+        // Skip `restart_tasks` if there is nothing to cancel. It visits every partition, so calling it on each `assign`
+        // would take quadratic time.
         if !self.tasks.is_empty() || self.hindered.is_some() {
             self.restart_tasks();
         }

@@ -79,7 +79,8 @@ pub(super) async fn join(
     loop {
         let error = match join_once(member, &owned, &mut retrier).await {
             Ok(assigned) => return Ok(assigned),
-            // A fenced member must drop its partitions before it rejoins; the caller does that on this error.
+            // A fenced member must drop its partitions before it rejoins, so return the error and let the caller drop
+            // them.
             Err(error) if is_fenced(&error) && !owned.is_empty() => return Err(error),
             Err(error) => error,
         };
@@ -191,7 +192,8 @@ pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
     Ok(member.coordinator.check_error_code(response.error_code, None)?)
 }
 
-/// Sends LeaveGroup on the shared connection, because a pending JoinGroup may be blocking the member's own.
+/// Sends LeaveGroup. Uses the shared connection, because a pending JoinGroup may be blocking the member's dedicated
+/// connection.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let connection =
         member.coordinator.client.connect_to_coordinator(&member.coordinator.key).await?;

@@ -77,7 +77,7 @@ impl GssapiExchange {
         if offer.first().is_none_or(|layers| layers & 1 == 0) {
             return Err("the broker requires a GSSAPI security layer, which is not supported; use TLS instead".into());
         }
-        // The reply: 1 selects no security layer, three zero bytes are the maximum message size, then the principal.
+        // Reply format: the security layer (1 = none), the maximum message size (three bytes, zero), the principal.
         let choice = [&[1, 0, 0, 0], user.as_bytes()].concat();
         Ok((self.context.wrap(&choice).map_err(to_message)?, None))
     }

@@ -106,7 +106,8 @@ impl ProducerBatch {
         Ok(())
     }
 
-    /// Unseals the batch, so that it gets a new sequence number when it is resent. No broker may have written it.
+    /// Unseals the batch, so that it gets a new sequence number when it is resent. Call this only if it is certain that
+    /// no broker has written the batch.
     pub(super) fn clear_sequence(&mut self) {
         self.sequence_info = None;
         if self.builder.is_none() {

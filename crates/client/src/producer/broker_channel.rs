@@ -24,8 +24,9 @@ type ProduceOutcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
 pub(super) struct BrokerChannel {
     pub(super) connection: Option<Connection>,
     pub(super) is_connecting: bool,
-    /// Indexes of the partition queues that can send now. `is_due` is set if one of their batches must be sent now.
+    /// Indexes of the partition queues that have a batch for the next request, even if that batch is still lingering.
     pub(super) candidates: Vec<usize>,
+    /// Whether a batch in one of the `candidates` must be sent now.
     pub(super) is_due: bool,
     /// The last queue in the previous request. The next request starts after it, so that no partition starves.
     pub(super) last_queue: usize,

@@ -63,14 +63,15 @@ pub(super) struct PartitionQueue {
     last_success: Instant,
     /// The batch size limit; reduced if the broker rejects a batch as too large.
     batch_bytes: usize,
-    /// Bytes and records of the last batch, as a capacity estimate for the next.
+    /// The size in bytes and record count of the last batch, used to preallocate the next batch.
     size_estimate: (usize, usize),
 }
 
 /// The identity and sequence number for the next new batch.
 #[derive(Clone, Copy, Debug)]
 struct SequenceState {
-    /// The producer id and epoch from InitProducerId. `identity` is the one in use, whose epoch may have been bumped.
+    /// The producer id and epoch as InitProducerId returned them. Batches use `identity`, which has the same producer
+    /// id but may have a bumped epoch.
     assigned: ProducerIdentity,
     identity: ProducerIdentity,
     next: Sequence,
@@ -274,8 +275,8 @@ impl PartitionQueue {
         self.complete(at, Ok(base), send_state);
     }
 
-    /// Resets the batches' sequence numbers for a new epoch. A batch that an earlier attempt may have written, or may
-    /// still write, fails instead: with new sequence numbers it could be duplicated.
+    /// Resets the batches' sequence numbers for a new epoch. First fails every batch that an earlier attempt may have
+    /// written or may still write, because resending it with new sequence numbers could duplicate its records.
     fn reset_sequences(&mut self, error: &Arc<ClientError>, send_state: &mut SendState) {
         while let Some(at) = self.batches.iter().position(|batch| batch.is_in_doubt) {
             self.complete(at, Err(Arc::clone(error)), send_state);
@@ -296,8 +297,8 @@ impl PartitionQueue {
         send_state.stats.splits += 1;
     }
 
-    /// Makes a failed batch's sequence numbers available to the next batch, if they were the last assigned and the
-    /// batch was certainly not written. Returns false if they cannot be reused.
+    /// Lets the next batch reuse a failed batch's sequence numbers. This requires that the batch was certainly not
+    /// written and that no later sequence numbers were assigned. Returns false if they cannot be reused.
     fn reclaim_sequences(&mut self, batch: &ProducerBatch) -> bool {
         let (Some(sequence_info), Some(sequences)) = (batch.sequence_info, &mut self.sequences)
         else {

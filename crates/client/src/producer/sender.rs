@@ -57,7 +57,8 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
         let (next_wake, results) =
             sender.step(&mut shared.state(), finished.take(), Instant::now());
         deliver_results(&shared, results);
-        // Move the timer only to an earlier time: an early wake-up costs one loop iteration, a reset a system call.
+        // Do not postpone a running timer: a reset costs a system call, while waking up too early costs only one loop
+        // iteration.
         if let Some(next_wake) =
             next_wake.filter(|next_wake| timer.is_elapsed() || *next_wake < timer.deadline())
         {
@@ -136,7 +137,8 @@ impl Sender {
                 let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
                 let (result, new_leader) = request.batch_result(queue);
                 queue.handle_response(request.id, result, now, &mut state.send_state);
-                // Follow the leader hint (KIP-951) only once: two brokers may name each other as leader.
+                // Follow the leader hint (KIP-951) only after the first failure, because two brokers may name each
+                // other as leader.
                 if new_leader.is_some() && queue.has_failed_once() {
                     (queue.leader, queue.retry_at) = (new_leader, now);
                 }
@@ -234,7 +236,7 @@ impl Sender {
         });
     }
 
-    /// Sends at most one request to each leader that has a due batch. The request also takes lingering batches along.
+    /// Sends at most one request to each leader that has a due batch. The request also includes lingering batches.
     fn send_requests(&mut self, state: &mut AccumulatorState) {
         let SharedProducer { client, options, .. } = &*self.shared;
         for (node, channel) in &mut self.channels {
@@ -303,7 +305,8 @@ impl Sender {
             TaskResult::PartitionsAdded(identity, queues, result) => {
                 self.is_registering = false;
                 match result {
-                    // The transaction that these partitions were added to has since failed and been aborted.
+                    // Ignore a stale result: the transaction was aborted after a failure while the request was in
+                    // flight.
                     _ if state.send_state.identity != Some(identity) => {}
                     Ok(()) => queues
                         .into_iter()

@@ -241,7 +241,7 @@ impl SharedProducer {
             v3_and_below_topics: topics.collect(),
             ..Default::default()
         };
-        // Versions above 3 are sent only by brokers.
+        // Use at most version 3: later versions of AddPartitionsToTxn are for brokers only.
         let added = coordinator.send_with_retries(&request, 3, |response| {
             let all = response
                 .results_by_topic_v3_and_below

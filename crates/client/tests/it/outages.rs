@@ -83,7 +83,8 @@ async fn unresponsive_broker_does_not_exhaust_the_timeout() {
     options.bootstrap.insert(0, HostPort::from(silent.local_addr().unwrap()));
     with_timeout(Client::new(options.clone()).metadata(Some(&[]), false)).await.unwrap();
 
-    // With only this address, the call fails after the request timeout, and the client reports what it was waiting for.
+    // With only the unresponsive address, the call fails after the request timeout, and the client reports what it was
+    // waiting for.
     options.bootstrap.truncate(1);
     options.connection.request_timeout = Duration::from_millis(300);
     let client = Client::new(options);

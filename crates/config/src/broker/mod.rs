@@ -189,7 +189,8 @@ pub struct NetworkConfig {
 pub struct LogConfig {
     /// How often segments are checked for deletion.
     pub retention_check_interval: Duration,
-    /// The number of threads per log directory that load partitions, and a partition's segments, at startup.
+    /// The number of threads per log directory that load partitions at startup. Also the number of threads that load
+    /// the segments of one partition.
     pub recovery_threads: u32,
     /// How often recovery points are written.
     pub recovery_point_checkpoint_interval: Duration,

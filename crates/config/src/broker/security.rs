@@ -20,8 +20,8 @@ use crate::{
 /// The security settings of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecurityConfig {
-    /// The settings of every non-PLAINTEXT listener that this node either opens or connects to on another node, by
-    /// listener name.
+    /// The settings of each non-PLAINTEXT listener, by name. Includes this node's own listeners, and the listeners on
+    /// other nodes that it connects to.
     pub listeners: BTreeMap<String, ListenerSecurity>,
     /// The SASL mechanism this node uses to authenticate to other brokers.
     pub inter_broker_mechanism: String,
@@ -347,8 +347,9 @@ fn read_oauth_login_settings(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret
 }
 
 impl IssuerConfig {
-    /// Returns `None` unless signed tokens are enabled, by Kafka's validator callback handler class or by a key that
-    /// only their validation uses. The unsecured handler class overrides such keys, which may be for other listeners.
+    /// Returns `None` if signed tokens are disabled. Kafka's validator callback handler enables them, and its unsecured
+    /// handler disables them, whatever else is set: the other keys may be meant for other listeners. With neither
+    /// handler, setting a JWKS URL, an issuer, an audience or `BrokerJwtValidator` enables them.
     fn read(keys: &ListenerKeys<'_>) -> Option<Self> {
         let text = |name: &str| match keys.oauth_value(name) {
             Value::Text(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
@@ -416,8 +417,8 @@ impl TokenConfig {
     }
 }
 
-/// The password of a key store. Unlike [`non_empty_secret`], keeps an empty one for a JKS or PKCS12 file, which needs
-/// it.
+/// The password of a key store. Unlike [`non_empty_secret`], keeps an empty password for a JKS or PKCS12 file, because
+/// those formats require a password.
 pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Option<Secret> {
     let is_set = matches!(value, Value::Secret(_));
     non_empty_secret(value).or_else(|| (is_set && has_file && kind != "PEM").then(Secret::default))

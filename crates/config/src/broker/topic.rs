@@ -240,7 +240,7 @@ pub(crate) fn inherited_value(key: &Key, broker: &RawConfigs) -> Option<String> 
     Some(millis.to_string())
 }
 
-/// Converts any negative `log.retention.ms`, which means unlimited, to -1: `retention.ms` accepts no other negative.
+/// Converts a negative `log.retention.ms` (unlimited) to -1, the only negative value that `retention.ms` accepts.
 fn normalize_negative_retention(name: &str, text: &str) -> String {
     match text.trim().parse::<i64>() {
         Ok(number) if number < 0 && name == "retention.ms" => "-1".to_owned(),

@@ -17,8 +17,8 @@ pub struct TransactionConfig {
     pub expiration_check_interval: Duration,
     /// Whether producers may use two-phase commit (KIP-939), whose transactions never time out.
     pub two_phase_commit: bool,
-    /// Whether a partition leader asks the coordinator if the partition was added to the transaction, before accepting
-    /// an older client's first transactional write to it.
+    /// Whether a leader verifies with the coordinator that its partition was added to the transaction. The check runs
+    /// before an older client's first transactional write to the partition is accepted.
     pub verification: bool,
     /// The backoff before retrying to add partitions while the producer's previous transaction is still completing.
     pub add_retry_backoff: Duration,

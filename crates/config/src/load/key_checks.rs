@@ -33,7 +33,8 @@ impl Loader {
                         reason,
                     }));
                 }
-                // The remaining critical keys apply to the whole node, so they do not exist with a listener prefix.
+                // Apart from the TLS and SASL keys above and the principal builder, critical keys apply to the whole
+                // node. With a listener prefix, they are unknown keys.
                 Some(_)
                     if base != name
                         && base != PRINCIPAL_BUILDER
@@ -112,7 +113,7 @@ impl Loader {
         // The key may be an environment variable name pasted into the file.
         let pasted =
             || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
-        // Or it may lack its last word, as in `authorizer.class`.
+        // The key may also be a known key without its last word, such as `authorizer.class`.
         let truncated = || {
             let is_stem = |stem: &str| stem == name && stem.contains('.');
             let mut keys = table::broker_keys().map(|key| key.name);
@@ -123,7 +124,8 @@ impl Loader {
             .or_else(truncated)
             .or_else(|| security_checks::intended_listener_key(name))
             .or_else(|| Some(table::broker_key(table::listener_base(name)?)?.name));
-        // Other programs' keys may name their own authorizers, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
+        // Suggest `authorizer.class.name` for a value that is an authorizer class, unless the setting looks like
+        // another program's, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
         let names_authorizer = is_authorizer_class(&setting.text)
             && (name.contains("authori") || setting.text.contains("kafka."));
         let nearest = names_authorizer.then_some("authorizer.class.name").or(nearest);
@@ -142,11 +144,11 @@ impl Loader {
         self.notices.push(Notice::Unknown { name: name.to_owned(), origin, nearest });
     }
 
-    /// Whether a misspelling of the key `intended` must stop the node. It must if `intended` is critical and not set:
-    /// the node would listen on the wrong address, run unsecured, or store its data in the wrong place.
+    /// Whether `name`, a misspelling of the key `intended`, must stop the node. It is fatal if `intended` is critical
+    /// and not set: the node would listen on the wrong address, run unsecured, or store its data in the wrong place.
     fn is_fatal_misspelling(&self, name: &str, intended: &str, setting: &Setting) -> bool {
         let Some(family) = critical_key_alternatives(intended) else { return false };
-        // A key that was meant for one listener is not replaced by the value for all listeners.
+        // If the misspelled security key has a listener prefix, only a correct key with the same prefix counts as set.
         let prefix = table::listener_base(name)
             .filter(|_| security_checks::is_security_config(intended))
             .and_then(|base| name.strip_suffix(base))
@@ -159,7 +161,8 @@ impl Loader {
         // like a listener, a path or an authorizer class.
         let text = &setting.text;
         if intended == "ssl.client.auth" {
-            // Keys such as `ssl.client.cert` are spelled similarly, and only this value protects anything.
+            // Unrelated keys such as `ssl.client.cert` are spelled similarly, so fail only for the value `required`: no
+            // other value enforces client authentication.
             return text.trim().eq_ignore_ascii_case("required") && !family.iter().any(is_set);
         }
         let is_meant_for_broker = !matches!(setting.origin, Origin::Env { .. })

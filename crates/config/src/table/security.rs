@@ -7,7 +7,7 @@ use crate::key::{Key, boolean, class, double, int, list, long, password, short, 
 /// Why the keys that configure Kafka's Kerberos ticket renewal thread have no effect in Ottla.
 const NO_TICKET_RENEWAL: &str = "the system's Kerberos library obtains tickets on demand";
 
-/// The unsupported feature that a key requires if it names a class other than Kafka's built-in ones.
+/// The feature to report as unsupported when a key names a Java class that is not one of Kafka's built-in classes.
 const JAVA_CLASS_LOADING: &str = "loading Java classes";
 
 #[rustfmt::skip] // keep one entry per key

@@ -8,7 +8,7 @@ use ottla_tls::IssuedCertificate;
 use ottla_types::Secret;
 use serde_json::json;
 
-/// The user that nodes authenticate as with each other.
+/// The user name for authentication between nodes.
 pub(super) const NODE_USER: &str = "node";
 /// Name of the per-node file with the cluster's initial SCRAM credentials.
 pub(super) const INITIAL_USERS_FILE: &str = "first-users";
@@ -60,7 +60,7 @@ fn public_file(name: String, content: &[u8]) -> OutputFile {
     OutputFile { name, content: content.to_vec(), secret: false }
 }
 
-/// Assigns a client port to each node; nodes on the same host get successive port pairs.
+/// Assigns a client port to each node. Ports on the same host are two apart, because the controller uses the next port.
 pub(super) fn assign_ports(hosts: &[String]) -> Vec<(String, u16)> {
     let mut next = BTreeMap::new();
     let port = |host: &String| {
