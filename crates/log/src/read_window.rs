@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 use crate::storage::{StorageFile, read_full};
 
-// The read size while scanning headers. Scans start at an index entry, so the target is rarely further away.
+// Number of bytes read at a time while scanning headers. A scan starts at an index entry, so the batch that it looks
+// for is usually within one read.
 const HEADER_CHUNK: usize = 4 << 10;
 // The read size for one header; it also covers the following headers if batches are small.
 const FIRST_CHUNK: usize = 512;

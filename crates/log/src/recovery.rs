@@ -80,9 +80,9 @@ pub struct RecoveryReport {
     pub rebuilt_segments: usize,
     /// Number of leftover files that were removed.
     pub removed_files: usize,
-    /// The recovery point, if the log ends below it after an unclean shutdown. Flushed records are then missing, which
-    /// a power failure cannot cause. Only set if the log ends on a batch boundary: a partial batch there is reported as
-    /// corruption instead.
+    /// Set to the recovery point if, after an unclean shutdown, the log ends below it on a batch boundary. Flushed
+    /// records are then missing, which a power failure cannot cause. If the log ends below the recovery point in the
+    /// middle of a batch, recovery reports corruption instead.
     pub ends_before: Option<Offset>,
 }
 
@@ -96,12 +96,12 @@ pub struct UnrecoveredLog<S: Storage> {
     discards_torn_tail: bool,
 }
 
-/// Whether a crash left only a prefix of `partition.metadata`. Such a file is treated as missing. It is synced by the
-/// first flush, so the log cannot have had durable records.
+/// Whether a crash left only a prefix of `partition.metadata`. Such a file is treated as missing: the first flush syncs
+/// it, so a partial file means that the log never had durable records.
 fn is_partial_metadata(text: &[u8]) -> bool {
     let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let complete = render_topic_id(TopicId::default());
-    // Compare only the text before the topic id, which may be that of an earlier topic with the same name.
+    // Do not compare the topic id itself: it may belong to an earlier topic with the same name.
     let fixed = complete.len() - TopicId::default().to_string().len();
     written < complete.len()
         && text.iter().zip(complete.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
@@ -193,8 +193,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
         let (parts, report) = plan.apply()?;
         let mut log = PartitionLog::from_parts(parts);
-        // The log reports everything below its start offset as durable, so make that true. A killed process may not
-        // have synced the segment deletions, or the records below that offset in the first segment.
+        // The log reports everything below its start offset as durable, but a killed process may not have synced the
+        // segment deletions, or the first segment's records below that offset. Flush them now.
         if !clean && recovery_point < log.log_start_offset() {
             log.flush().map_err(|error| match error {
                 LogError::Disk(source) => disk_error(log.dir(), source),
@@ -354,7 +354,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
-        // Skip this for a flushed segment that only lacked an index: `assign` would drop the valid later epochs.
+        // Record epochs only for unflushed segments: for an older one, `assign` would drop the valid later epochs.
         for (epoch, offset) in checked.epochs.into_iter().filter(|_| unsynced) {
             epochs.assign(epoch, offset);
         }
@@ -363,7 +363,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         if !checked.has_producers {
             self.without_producers.push(segment.base());
         }
-        // Startup after the next clean shutdown will trust the indexes.
+        // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
         segment.set_unsynced(true);
         self.dir_unsynced = true;
         segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
@@ -390,7 +390,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let Some(base) = self.segments.get(index + 1).map(Segment::base) else { return Ok(()) };
         let compacted = self.may_have_gaps || base <= self.info.recovery_point;
         let fits = if compacted { next <= base } else { next == base };
-        // An interrupted deletion may have left some segments behind.
+        // Allow a gap below the log start offset: an interrupted deletion may have left some segments behind.
         let deleted = base <= self.info.log_start;
         if !unsynced || fits || deleted {
             return Ok(());
@@ -543,8 +543,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(RecoveryPlan { steps, parts, report })
     }
 
-    // After a clean shutdown, the log must reach the recovery point, because everything before it was synced. After an
-    // unclean shutdown, the segment checks have already covered this.
+    // After a clean shutdown, checks that the log reaches the recovery point, because everything before it was synced.
+    // After an unclean shutdown, `check_segments` handles this instead.
     fn check_nothing_is_missing(&self, end: Offset) -> Result<(), OpenError> {
         let Some(active) = self.segments.last().filter(|_| self.info.clean) else { return Ok(()) };
         if self.info.accept_damage || self.info.recovery_point <= end {

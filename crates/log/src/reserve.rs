@@ -1,8 +1,8 @@
 //! A log directory's reserved space: a file that is shrunk when the disk is full, so that the writes needed to free
 //! space still succeed.
 //!
-//! Ordinary records must not consume the released space, so the caller rejects them while the directory is full. It is
-//! considered full from the first failed write until the reserve is restored and there is as much free space again as
+//! Ordinary records must not consume the released space, so the caller rejects them while the directory is full. The
+//! directory counts as full from the first failed write until the reserve is restored and the free space is at least
 //! the reserve's size.
 
 use std::error::Error;
@@ -51,19 +51,21 @@ pub struct Reserve<S> {
     /// The last observed length of the file.
     remaining: AtomicU64,
     full: AtomicBool,
-    /// Whether housekeeping or metadata writes have shrunk the reserve below the half that internal topics must leave.
+    /// Whether housekeeping or metadata writes have shrunk the reserve to less than half its size, which is the limit
+    /// for writes to internal topics.
     scarce: AtomicBool,
     /// Held while the file's length changes.
     resizing: Mutex<()>,
 }
 
-/// The reserve is this fraction of the file system, within the two limits below.
+/// The reserve's size is the file system's size divided by this value, limited by `SIZE_MIN` and `SIZE_MAX`.
 const SIZE_DIVISOR: u64 = 32;
-/// Enough for days of an idle metadata log, and for the checkpoints of 100,000 partitions.
+/// Maximum size of the reserve: enough for days of an idle metadata log, and for the checkpoints of 100,000 partitions.
 const SIZE_MAX: u64 = 32 << 20;
-/// XFS needs a few hundred KiB free to create a file. Very small file systems reserve an eighth instead.
+/// Minimum size of the reserve, because XFS needs a few hundred KiB free to create a file. On very small file systems,
+/// the reserve is an eighth of the file system instead.
 const SIZE_MIN: u64 = 1 << 20;
-/// The first retry of a write releases this fraction of the reserve, and each further retry twice as much as the last.
+/// The first retry of a write releases the reserve's size divided by this value; each further retry doubles the amount.
 /// Small steps limit how much of the released space another program on the same disk can take.
 const FIRST_STEP_DIVISOR: u64 = 128;
 
@@ -184,8 +186,8 @@ impl<S: Storage> Reserve<S> {
         !self.free_space().is_ok_and(|free| free < needed)
     }
 
-    /// Restores the reserve and clears the full state, if there is space for the reserve plus the same amount again.
-    /// Returns whether the disk has space now.
+    /// Restores the reserve and clears the disk-full state, if at least the reserve's size would remain free
+    /// afterwards. Returns whether the disk has space now.
     ///
     /// # Errors
     /// The disk failed.
@@ -243,7 +245,7 @@ impl<S: Storage> Reserve<S> {
         Ok(true)
     }
 
-    // An operator may have deleted the file to reclaim its space.
+    // Reads the reserve file's length. A missing file counts as 0: an operator may have deleted it to reclaim space.
     fn read_remaining(&self) -> io::Result<u64> {
         let len = if_exists(self.storage.open(&self.path()))?.map_or(Ok(0), |file| file.len())?;
         self.remaining.store(len, Ordering::Release);

@@ -444,7 +444,7 @@ impl<F: StorageFile> Segment<F> {
         self.aborted.persist(&*location.storage, &location.dir)
     }
 
-    /// Whether the index files lack entries.
+    /// Whether any index has changes that are not written to its file yet.
     pub(crate) fn has_dirty_indexes(&self) -> bool {
         self.index.is_dirty() || self.time_index.is_dirty() || self.aborted.is_dirty()
     }
@@ -486,8 +486,8 @@ impl<F: StorageFile> Segment<F> {
     }
 }
 
-/// Number of zeros written at once with `preallocate`: small enough for low-traffic partitions, and large enough that
-/// few syncs also have to write the file length.
+/// Number of zero bytes that `preallocate` writes at once: small enough for low-traffic partitions, and large enough
+/// that most syncs do not have to update the file length.
 const PREALLOCATE_BYTES: u64 = ZEROS_LEN as u64;
 const ZEROS_LEN: usize = 1 << 20;
 /// A zero buffer, aligned for direct I/O. The unused atomic places the static in `.bss`, so it adds no binary size.

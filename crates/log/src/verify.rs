@@ -88,7 +88,7 @@ pub enum Problem {
         /// The log end offset without the torn batch.
         end: Offset,
     },
-    /// A batch is corrupt, and it was synced or intact records follow it.
+    /// A corrupt batch that cannot be a torn write, because it was synced or intact records follow it.
     #[error("corrupt batch: {0}")]
     Batch(BatchError),
     /// The segment's offsets overlap those of the previous segment.
@@ -491,7 +491,7 @@ impl IndexVerifier {
             let points_at_batch = at == position && (first..=last).contains(&entry.offset);
             (at <= position).then_some(points_at_batch)
         });
-        // Once this batch reaches a time index entry's offset, no timestamp so far may exceed the entry's.
+        // A time index entry's timestamp must be at least the largest timestamp up to the batch with its offset.
         self.times.check_entries(|entry| {
             (entry.offset <= last).then_some(max_timestamp <= entry.timestamp)
         });
@@ -506,7 +506,7 @@ impl IndexVerifier {
         is_complete: bool,
     ) {
         let (last, before) = (header.last_offset(), self.aborted.next);
-        // Another producer's transactional batch after an abort marker cannot be below that entry's last stable offset.
+        // Another producer's transactional batch must not start below the last stable offset of the preceding abort.
         let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
         let is_below = |txn: AbortedTransaction| {
             header.base_offset < txn.last_stable_offset
@@ -569,7 +569,7 @@ impl<E: IndexEntry> IndexEntries<E> {
         Ok(read)
     }
 
-    /// Consumes entries until `check` returns `None` (entry is for a later batch); `Some(false)` marks a wrong entry.
+    /// Consumes entries while `check` returns `Some(is_valid)`. `None` means that the entry belongs to a later batch.
     fn check_entries(&mut self, check: impl Fn(&E) -> Option<bool>) {
         while let Some(entry) = self.entries.get(self.next) {
             let verdict = match entry {

@@ -73,7 +73,8 @@ impl AbortMarker {
         let latest = self.seen.first.unwrap_or(entry.last_offset);
         entry.producer_id == self.producer_id
             && (self.seen.earliest..=latest).contains(&entry.first_offset)
-            // The last stable offset must not be too high: readers whose range ends before it skip all later entries.
+            // The entry's last stable offset must not be above the start of an open transaction, because a reader whose
+            // range ends before that offset skips all later entries.
             && self.first_open.is_none_or(|first| entry.last_stable_offset <= first)
     }
 }

@@ -37,7 +37,7 @@ fn append_allocates_at_most_twice_and_read_does_not_allocate() {
             let prepared = config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap();
             log.append(&prepared, LeaderEpoch(0), NOW).unwrap();
         });
-        // Exempt appends that roll a segment, which allocates file names but is rare, and the first append.
+        // Exempt the first append, and appends that roll a segment: a roll allocates file names, but is rare.
         let rolled = log.segment_count() > segments || round == 0;
         assert!(rolled || count <= 2, "append {round}: {count} allocations");
     }

@@ -27,7 +27,7 @@ pub struct HeartbeatWithLogReports {
 const LOGS_TAG: u32 = 20_000;
 /// Position of the tagged field count in all versions: after broker id, epoch, metadata offset and two flags.
 const TAG_COUNT_POSITION: usize = 4 + 8 + 8 + 1 + 1;
-/// Encoded size of one log report without its epoch entries, and of one epoch entry.
+/// Encoded sizes in bytes: `LOG_LEN` for a log report without its epoch entries, `EPOCH_LEN` for one epoch entry.
 const LOG_LEN: usize = 16 + 4 + 4 + 16 + 1 + 8 + 1;
 const EPOCH_LEN: usize = 4 + 8;
 /// The log conditions, indexed by wire code.
@@ -57,7 +57,8 @@ impl Message for HeartbeatWithLogReports {
             return self.heartbeat.encode(version, sink);
         }
         let mut encoded = encode_to_bytes(&self.heartbeat, version)?.to_vec();
-        // Count the extra tagged field. Kafka defines only two, so the varint count still fits in one byte.
+        // Increment the tagged field count for the logs field. Kafka defines only two tagged fields, so the varint
+        // still fits in one byte.
         *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += 1;
         sink.put(&encoded);
         let mut size = Counter::default();

@@ -225,8 +225,9 @@ impl LifecycleTask {
         }
     }
 
-    /// Waits one heartbeat interval, or until shutdown, after the operator has unregistered this broker or another
-    /// process has taken its id. As in Kafka, it does not re-register, because that would undo either action.
+    /// Waits one heartbeat interval, or until shutdown. Called after the operator has unregistered this broker or
+    /// another process has taken its id. As in Kafka, the broker does not re-register, because that would undo either
+    /// action.
     async fn wait_while_unregistered(&mut self, is_first_rejection: bool) {
         if is_first_rejection {
             self.node.registration.phase.send_replace(BrokerPhase::Unregistered);
@@ -337,7 +338,8 @@ impl LifecycleTask {
             match self.try_to_register().await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
-                    // Log only a changed reason: retries last for seconds until a killed process's session expires.
+                    // Log only when the error code changes: after a process is killed, registration is rejected for
+                    // seconds, until that process's session expires.
                     if last_logged.replace(code) != Some(code) {
                         tracing::warn!(%code, "the controller rejected the broker registration: {}", rejection_reason(code));
                     }
@@ -362,8 +364,9 @@ impl LifecycleTask {
         }
     }
 
-    /// The online log directories, or when re-registering, the already registered ones. Omitting a failed directory
-    /// here would hide the failure: the controller moves leadership only when a heartbeat reports it.
+    /// The log directories to register: the online ones at first, and the already registered ones when re-registering.
+    /// Omitting a failed directory then would hide the failure, because the controller moves leadership only when a
+    /// heartbeat reports the directory as offline.
     fn directories_to_register(&self) -> Vec<DirectoryId> {
         let (node, image) = (&self.node, self.node.image.load());
         let registration = image

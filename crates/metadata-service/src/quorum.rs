@@ -527,7 +527,7 @@ impl QuorumDriver {
         self.publisher.publish(Arc::new(image.clone()));
         self.controllers.set_committed(committed.end);
         if let Some(controller) = &mut self.controller {
-            // The controller does not count the quorum's control batches, so cap the offset at its next offset.
+            // The controller's next offset may not include the quorum's control batches yet, so do not commit past it.
             let next = controller.next_offset().unwrap_or(committed.end);
             controller.mark_committed(committed.end.min(next));
         }

@@ -133,8 +133,8 @@ impl Bootstrap {
         &self.levels
     }
 
-    /// The records in Kafka's order: metadata.version; the other features above 0, sorted by name,
-    /// without `kraft.version` (a control record); then the added records.
+    /// The records in Kafka's order: metadata.version, the other enabled features sorted by name, and then the records
+    /// added with `push`. `kraft.version` is omitted, because it is stored in a control record.
     pub fn records(&self) -> Vec<Record> {
         let feature = |name: &str, level: i16| {
             Record::new(FeatureLevelRecord { name: name.into(), feature_level: level })

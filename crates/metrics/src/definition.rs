@@ -37,7 +37,7 @@ pub struct Definition {
     pub tags: &'static [&'static str],
     /// The metric type.
     pub shape: MetricType,
-    /// For a counter that is an attribute: the name of the attribute that reports its rate per second.
+    /// Name of the MBean attribute that reports this counter's rate per second. Applies only if `is_attribute` is set.
     pub rate: Option<&'static str>,
     /// Recorded values are multiplied by this when reported; for example, 0.001 converts microseconds to milliseconds.
     pub scale: f64,

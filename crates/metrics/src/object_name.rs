@@ -96,8 +96,8 @@ enum GlobToken {
     Literal(char),
 }
 
-/// Tokenizes a pattern. A backslash escapes the next character but remains a literal token itself, because the names
-/// being matched are not unescaped either.
+/// Tokenizes a pattern. A backslash escapes the next character. It is also kept as a literal token, because the names
+/// being matched still contain their backslashes.
 fn tokenize(pattern: &str) -> Vec<GlobToken> {
     let mut escaped = false;
     let token = |char| {

@@ -105,8 +105,9 @@ impl PendingVerifications {
         self.entries.remove(&producer);
     }
 
-    /// Invalidates the pending verification when a marker with `epoch` ends a transaction. The exception is a producer
-    /// that bumps its epoch with each transaction: a verification with the marker's epoch is already for the next one.
+    /// Invalidates the pending verification when a marker with `epoch` ends a transaction. The verification is kept if
+    /// the producer bumps its epoch with each transaction and the verification has the marker's epoch, because it then
+    /// belongs to the next transaction.
     pub(crate) fn on_transaction_end(
         &mut self,
         producer: ProducerId,

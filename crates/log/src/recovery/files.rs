@@ -71,7 +71,8 @@ pub(super) fn classify_files<S: Storage>(
         }
     }
     if txns.keys().any(|base| !logs.contains_key(base)) {
-        // Sync before removing an orphaned transaction index, so that its `.log` file cannot reappear without it.
+        // Sync the directory before removing an orphaned transaction index. Otherwise a crash could bring back the
+        // deleted `.log` file without its transaction index.
         steps.push(RecoveryStep::SyncDir);
     }
     steps.extend(leftovers.values().map(|entry| RecoveryStep::Remove(entry.path.clone())));
@@ -114,7 +115,7 @@ fn is_swap(entry: &DirEntry) -> bool {
     entry.path.as_os_str().as_encoded_bytes().ends_with(SWAP_SUFFIX.as_bytes())
 }
 
-/// Deletes a segment's files, starting with the log file, because recovery deletes orphaned indexes.
+/// Deletes a segment's files. The log file goes first: if a crash leaves only indexes, recovery deletes them.
 pub(crate) fn remove_segment<S: Storage>(
     location: &LogLocation<S>,
     base: Offset,

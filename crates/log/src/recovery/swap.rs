@@ -1,8 +1,8 @@
 //! Completes a compaction that was interrupted by a crash, as Kafka's `LogLoader` does.
 //!
 //! New segments are named `.cleaned` while they are written, and `.swap` once they are valid. A `.swap` file therefore
-//! replaces all segments in its offset range. The exception is a `.cleaned` file at the same or a lower offset: the
-//! renaming was then interrupted, and the `.swap` file is deleted.
+//! replaces all segments in its offset range. However, if a `.cleaned` file exists at the same or a lower offset, the
+//! renaming was interrupted, and the `.swap` file is deleted instead.
 
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ pub(super) fn finish_swaps<S: Storage>(
     });
     let mut steps: Vec<_> =
         invalid.into_iter().map(|entry| RecoveryStep::Remove(entry.path)).collect();
-    // Sync the removals: without the `.cleaned` files, which are removed next, these `.swap` files would be considered
-    // valid.
+    // Make the removal of the invalid `.swap` files durable before the `.cleaned` files are removed. Otherwise a crash
+    // could leave only the `.swap` files, which would then look valid.
     steps.push(RecoveryStep::SyncDir);
     let mut replaced = None;
     for entry in &valid {

@@ -17,9 +17,11 @@ use crate::index::TimeEntry;
 use crate::read_window::ReadWindow;
 use crate::storage::{Storage, StorageFile};
 
-/// A large segment is not verified if its largest indexed timestamp is at most this far below the cutoff `since`.
+/// How far the largest indexed timestamp of a large segment may be below the cutoff `since` before the time index is
+/// checked against the batches.
 const WRITE_DELAY_TOLERANCE_MS: i64 = 60_000;
-/// A segment is verified if its largest indexed timestamp is more than this after its modification time.
+/// How far the largest indexed timestamp may exceed the modification time before the time index is checked against the
+/// batches.
 const FUTURE_TOLERANCE_MS: i64 = 24 * 3600 * 1000;
 /// Segments up to this size are quick to verify, so [`WRITE_DELAY_TOLERANCE_MS`] does not apply to them.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
@@ -42,8 +44,9 @@ impl<F: StorageFile> Segment<F> {
         Self { times_verified: true, ..self }
     }
 
-    /// Like [`Segment::max_timestamp`], for comparison with the cutoff `since`. First verifies the time index if it
-    /// puts all records before `since` although the file was modified later, or if its timestamp is far in the future.
+    /// Like [`Segment::max_timestamp`], for comparison with the cutoff `since`. First checks the time index against the
+    /// batches if its largest timestamp is implausible: either before `since` although the file was modified at or
+    /// after `since`, or far beyond the modification time.
     pub(crate) fn verified_max_timestamp<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,
@@ -65,7 +68,8 @@ impl<F: StorageFile> Segment<F> {
         self.max_timestamp(location)
     }
 
-    /// Like [`Segment::verified_max_timestamp`], for a timestamp search: also verifies a small segment's time index.
+    /// Like [`Segment::verified_max_timestamp`], for a timestamp search. Also checks the time index of a small segment
+    /// against its batches if the search will read that segment.
     pub(crate) fn max_timestamp_for_search<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

@@ -39,14 +39,14 @@ struct CachedFile {
     _open: Arc<File>,
 }
 
-/// Number of most recently opened index files that stay mapped.
+/// Maximum number of index files that stay mapped; the most recently opened ones are kept.
 const MAX_CACHED_INDEXES: usize = 1024;
 const _: () = assert!(
     MAX_CACHED_INDEXES < ottla_sys::MappedFile::MOST,
     "the index cache must stay below the limit on mapped files"
 );
 
-/// Number of most recently opened closed-segment files that stay open.
+/// Maximum number of closed segments whose files stay open for reads; the most recently opened ones are kept.
 const MAX_CACHED_FILES: usize = 64;
 
 /// Extra delay for each sync, in nanoseconds; applies to the entire process.

@@ -15,7 +15,7 @@ pub enum Shortage {
     Memory,
 }
 
-// The same numbers on Linux, macOS and the BSDs; `io::ErrorKind` has no names for them.
+// `io::ErrorKind` has no variants for these error numbers. They are the same on Linux, macOS and the BSDs.
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 

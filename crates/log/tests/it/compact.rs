@@ -237,7 +237,7 @@ fn aborted_records_are_removed_before_their_markers() {
          aborted 1
          segment 7",
     );
-    // The pass at 2000 removes the transactions' last batches, so the next one sets a delete horizon on their markers.
+    // The pass at time 2000 removes each transaction's last batch; the next pass sets the markers' delete horizon.
     let script = format!("{script}\n#1 y=1\n#2 c=3\nroll\ncompact 2000\nz=1\nroll");
     assert_script_result(
         &format!("{script}\ncompact 2100"),
@@ -467,7 +467,8 @@ fn offset_gaps_stay_valid_after_compaction_is_disabled() {
     assert_eq!(segments, 3, "{}", scripted.dump());
     let delete_only = Arc::new(LogConfig { compact: false, ..**scripted.log.config() });
     let end = scripted.log.end_offset();
-    // With the recovery point above the gaps, as it is after a pass, the log opens. With 0 they look like lost writes.
+    // The log opens if the recovery point is above the gaps, as it is after a cleaner pass. With a recovery point of 0,
+    // the gaps look like lost writes.
     let (log, _) = reopen(&scripted.storage, &delete_only, false, end.0);
     assert_eq!(log.end_offset(), end);
     let rejected = try_open(&scripted.storage, &delete_only, false, 0, false).unwrap_err();

@@ -183,7 +183,7 @@ fn indexes_of_a_segment_ending_at_the_recovery_point_are_rebuilt() {
     let (storage, mut log) = create(config());
     append_aborted_transaction(&mut log);
     assert_eq!(log.flush().unwrap(), Offset(2));
-    // The roll writes the indexes only after the recovery point has reached the end of the segment.
+    // The recovery point is already at the end of the segment when the roll writes the segment's indexes.
     log.roll(wall_time(5)).unwrap();
     append_each(&mut log, &["a"]);
     let (mut log, _) = reopen(&storage.crash(CrashMode::Names), log.config(), false, 2);
@@ -226,7 +226,7 @@ fn snapshot_below_the_log_start_is_ignored() {
     assert!(file_names(&storage).contains(&"00000000000000000001.snapshot".to_owned()));
     log.delete_records(Offset(2), Offset(3)).unwrap();
     drop(apply_retention(&mut log, 5, Offset(3)));
-    // The segment with the batches after the snapshot is deleted, and the newer snapshots are lost.
+    // The segment after the snapshot at offset 1 has been deleted. Simulate a crash that loses the newer snapshots.
     let found = storage.crash(CrashMode::Everything);
     let name = |offset| Path::new(DIR).join(format!("{offset:020}.snapshot"));
     for offset in [2, 3] {

@@ -1,4 +1,4 @@
-//! Creating or opening a log destroys no data, and a deleted log's job never writes to a recreated directory.
+//! Creating or opening a log destroys no data, and a late flush of a deleted log never writes to a recreated directory.
 #![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::path::Path;

@@ -164,8 +164,8 @@ fn clean_shutdown_leaves_only_kafka_compatible_files() {
     assert_eq!(read_checkpoint(&disk.storage), "0\n1\nt 0 1\n");
     logs.iter_mut().for_each(|log| append(log, "second"));
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-    // Kafka rejects the journal directory, and earlier Ottla releases reject checkpoint version 1. Rewriting the
-    // checkpoint keeps that version.
+    // Using the journal raises the checkpoint to version 1, so that earlier Ottla releases reject it; Kafka rejects the
+    // journal directory. Rewriting the checkpoint keeps version 1.
     assert_eq!(read_checkpoint(&disk.crash()), "1\n1\nt 0 1\n");
     disk.directory.write_checkpoint(Checkpoint::RecoveryPoints, &points).unwrap();
     assert_eq!(read_checkpoint(&disk.storage), "1\n1\nt 0 1\n");

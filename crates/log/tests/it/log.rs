@@ -438,7 +438,7 @@ fn disk_full_during_roll_loses_no_records() {
         for text in &expected {
             log.append(&client_batch(&log, &[text]), LeaderEpoch(0), wall_time(1)).unwrap();
         }
-        // This batch does not fit into the rest of the segment, but the next one does.
+        // The large batch needs a new segment; the small batch after it would still fit into the current one.
         storage.inject(Fault::any().disk_full().nth(call));
         let rolled =
             log.append(&client_batch(&log, &[&large]), LeaderEpoch(0), wall_time(1)).is_ok();

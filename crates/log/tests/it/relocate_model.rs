@@ -99,7 +99,7 @@ impl MoveRunner {
         let start = self.log.log_start_offset().0;
         let to = start + (self.model.end() - start) * fraction / 255;
         self.model.before_truncation = Some(self.model.numbers.clone());
-        // Require no record to survive: the whole batch is removed, and it may begin below the log start offset.
+        // No record has to survive: truncation removes whole batches, and one may begin below the log start offset.
         self.model.durable = 0;
         let end = self.log.truncate_to(Offset(to)).ok()?.0;
         self.model.before_truncation = None;

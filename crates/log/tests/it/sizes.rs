@@ -1,4 +1,4 @@
-//! An entry of `ottla-log-sizes` is valid until its log is opened or another program has used the directory.
+//! A log's size in the `ottla-log-sizes` file is valid until the log is opened or another program uses the directory.
 #![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 use std::path::Path;

@@ -316,8 +316,8 @@ impl MetadataDisk {
         self.replace_file(&self.directory.join(QUORUM_STATE_FILE), text)
     }
 
-    /// Truncates the log to where it diverges from the leader's log, in which `agreed.epoch` ends at `agreed.end`, and
-    /// rebuilds the image. Returns the control state at the new log end offset.
+    /// Truncates the log to where it diverges from the leader's log, and rebuilds the image. `agreed` is an epoch and
+    /// its end offset in the leader's log. Returns the control state at the new log end offset.
     pub(super) fn truncate(
         &mut self,
         agreed: OffsetAndEpoch,

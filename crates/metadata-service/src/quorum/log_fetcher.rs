@@ -113,7 +113,7 @@ fn parse_response(response: FetchResponse) -> Result<FetchResult, FetchError> {
     let endpoints = endpoints.collect();
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or(FetchError::Malformed)?;
-    // Only leadership errors are sure to include the leader epoch; without one, return the response's error.
+    // A response with an error other than a leadership error may lack the leader epoch; return that error if it does.
     let epoch = LeaderEpoch::from_wire(partition.current_leader.leader_epoch);
     let epoch = epoch.ok_or_else(|| error_from_code(partition.error_code))?;
     let parsed = MetadataFetchResponse {

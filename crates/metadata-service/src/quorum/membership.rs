@@ -25,7 +25,8 @@ use super::{QuorumHandle, QuorumStatus};
 use crate::peers::send_hello;
 
 const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
-/// Number of checks for which a leaderless voter waits for an election before it asks others for the leader.
+/// How many periodic checks a voter without a leader waits for an election before it asks other controllers who the
+/// leader is.
 const ELECTION_WAIT_CHECKS: usize = 16;
 
 /// Arguments for starting the membership task.
@@ -75,7 +76,7 @@ impl MembershipTask {
         loop {
             tokio::time::sleep(fetch_timeout / CHECKS_PER_FETCH_TIMEOUT).await;
             let status = self.args.quorum.status();
-            // Require the leader's address too: this node may receive the leader's messages before it learns that.
+            // Treat the leader as unknown until its address is known; its messages may arrive before its address does.
             let has_address = |leader: &NodeId| {
                 *leader == self.local_voter.key.node
                     || self.args.controllers.remote_address(&self.args.node, *leader).is_some()
@@ -156,8 +157,8 @@ impl MembershipTask {
         }
     }
 
-    /// Asks to add this node as a voter. If `predecessor`, a voter with this node's id and an old directory id, is set,
-    /// only removes that voter; the next check then adds this node.
+    /// Asks the leader to add this node as a voter. `predecessor` is a voter with this node's id and an old directory
+    /// id. If there is one, this call only removes it, and the next check adds this node.
     async fn add_self_as_voter(&self, predecessor: Option<ReplicaKey>) -> bool {
         let cluster_id = Some(Str::from(self.args.node.cluster_id()));
         if let Some(old) = predecessor {

@@ -179,7 +179,8 @@ impl ControllerOperation<'_> {
         forwarded: bool,
     ) -> Outcome {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidConfig, text);
-        // Use Kafka's code for broker configs: there the broker validates them, not the controller (KAFKA-13609).
+        // Reject invalid broker configs with INVALID_REQUEST, as Kafka does: it validates them on the broker, not on
+        // the controller (KAFKA-13609).
         let map_error = |error: ApiError| match resource.kind {
             ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
             _ => error,
@@ -212,7 +213,8 @@ impl ControllerOperation<'_> {
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 
-    /// Returns why a change to a broker's `min.insync.replicas` or `cordoned.log.dirs` is not allowed, if it is not.
+    /// Returns the reason to reject a change to a broker's `min.insync.replicas` or `cordoned.log.dirs`; `None` if the
+    /// change is allowed.
     fn disallowed_reason(
         &self,
         resource: &ConfigResource,

@@ -58,7 +58,7 @@ pub(super) fn split_policy(request: &Request) -> SplitPolicy {
         | Request::AlterPartition(_)
         | Request::AssignReplicasToDirs(_)
         | Request::ElectLeaders(_) => SplitPolicy::Allowed,
-        // The limit of 10,000 partitions fits one batch, but the topic and config records may overflow it.
+        // The records of 10,000 partitions, the most allowed, fill a batch; topic and config records may overflow it.
         Request::CreateTopics(_) => SplitPolicy::Transaction,
         Request::RegisterController(_)
         | Request::DeleteTopics(_)

@@ -43,7 +43,7 @@ pub(super) struct ControllerOperation<'a> {
     pub(super) static_voters: &'a [NodeId],
     /// How many partitions the client may still create and delete.
     pub(super) allowance: Allowance,
-    /// Cached values that topics inherit for configs they do not override, to avoid a slow lookup per partition.
+    /// Caches the value that each config has for topics that do not override it, to avoid a slow lookup per partition.
     pub(super) inherited_configs: RefCell<BTreeMap<&'static str, Option<String>>>,
 }
 

@@ -181,8 +181,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             .collect();
     }
 
-    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. Returns the leader, and
-    /// whether the election is unclean, so that the leader may lack committed records.
+    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. Returns the leader and
+    /// whether the election is unclean, meaning that the leader may lack committed records.
     fn elect(
         &self,
         use_last_known: bool,

@@ -82,7 +82,7 @@ impl ControllerOperation<'_> {
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let (leader_epoch, epoch) = (state.leader_epoch.to_wire(), state.partition_epoch.to_wire());
         if requested.leader_epoch > leader_epoch || requested.partition_epoch > epoch {
-            // The leader has seen a newer state, so this controller has been replaced.
+            // The partition leader has a newer epoch than this controller knows, so another controller has taken over.
             return Err(ErrorCode::NotController);
         }
         if requested.leader_epoch < leader_epoch {
@@ -193,7 +193,7 @@ impl ControllerOperation<'_> {
                 let text = "The preferred leader was not available.";
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
-            // The attempts above may skip incomplete logs; fall back to them if live brokers have no others.
+            // As a last resort, elect the longest reported log, which may be an incomplete one.
             (None, Election::Unclean) if self.elect_longest_log((topic.id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";

@@ -65,7 +65,8 @@ impl ControllerOperation<'_> {
             let mut keys: Vec<&String> = change.ops.iter().map(|(key, _)| key).collect();
             keys.sort_unstable();
             let has_duplicate_key = keys.windows(2).any(|pair| pair[0] == pair[1]);
-            // Kafka builds a specific message for a duplicate key but then overwrites it, so clients see this one.
+            // A duplicate key gets the "duplicate entity" message too, because Kafka overwrites its more specific
+            // message.
             let outcome = if results.contains_key(&entity) || has_duplicate_key {
                 invalid(format!("Ignoring duplicate entity {entity}"))
             } else {

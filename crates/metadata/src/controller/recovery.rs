@@ -224,8 +224,8 @@ impl ControllerOperation<'_> {
         self.longest_log(key, state, |_| true).filter(|_| may_elect)
     }
 
-    /// The active replica with the longest acceptable log. Ties go to an intact log, then to the first replica in the
-    /// assignment.
+    /// The active replica with the longest log that passes `accept`. Ties go to an intact log, then to the first
+    /// replica in the assignment.
     fn longest_log(
         &self,
         key: PartitionKey,
@@ -237,7 +237,8 @@ impl ControllerOperation<'_> {
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
-        // If an active replica has not reported (Apache Kafka brokers never do), prefer it to an incomplete log.
+        // Skip incomplete logs if an active replica has not reported (Apache Kafka brokers never do), because that
+        // replica is the better choice.
         let is_unreported = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
             self.recoveries.reported_log(&self.image, (key, state), *node).is_none()
@@ -252,8 +253,8 @@ impl ControllerOperation<'_> {
         };
         let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
-        // A log whose records were all deleted has no epochs, but everything below its end offset was committed. Skip
-        // logs with records that end at or before that offset.
+        // A log whose records were all deleted has no epochs, but everything below its end offset was committed. A
+        // non-empty log that does not extend past that offset has nothing newer, so skip it.
         let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
         let deleted_to = emptied.map(|(_, log)| log.end).max().unwrap_or_default();
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;

@@ -132,7 +132,7 @@ fn entries_of_broker(
     set.range(first..).take_while(move |(node, _, _)| *node == broker)
 }
 
-/// The name with underscores in place of periods; `None` if it has neither.
+/// Replaces `.` with `_`, to detect topic name collisions. Returns `None` if `name` contains neither character.
 fn normalize_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -148,9 +148,9 @@ impl ClusterImage {
         self.brokers.get(&id).is_some_and(|broker| broker.is_active())
     }
 
-    /// Whether this incarnation of the broker is registered. Until it is, the image describes an earlier incarnation
-    /// and the broker must not act on it: its partitions may have had other leaders since, and it may have lost records
-    /// from its last leader epoch that other replicas have.
+    /// Whether this incarnation of the broker is registered. Until then, the broker must not act on the image, which
+    /// describes an earlier incarnation: the broker's partitions may have had other leaders since, and the broker may
+    /// have lost records from its last leader epoch that other replicas still have.
     pub fn is_registered(&self, id: NodeId, incarnation: IncarnationId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| broker.incarnation == incarnation)
     }

@@ -260,7 +260,8 @@ pub(crate) fn nodes_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|id| id.to_wire()).collect()
 }
 
-/// Converts the replicas' directory ids; `None` if the count is wrong. An empty or all-zero list means not known yet.
+/// Converts the replicas' directory ids. An empty or all-zero list means that the directories are not known yet.
+/// Returns `None` for any other list that does not have one id per replica.
 fn directories_from_wire(raw: &[Uuid], replicas: usize) -> Option<Vec<DirectoryId>> {
     if raw.iter().all(|dir| dir.is_zero()) {
         return Some(vec![DirectoryId::MIGRATING; replicas]);

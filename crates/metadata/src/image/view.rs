@@ -12,7 +12,7 @@ use super::broker::{BrokerRegistration, Endpoint};
 use super::resource::ConfigResource;
 use super::topic::PartitionState;
 
-/// Why a client of a listener cannot reach a leader.
+/// Why a client cannot reach a partition's leader through the client's listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaProblem {
     /// There is no leader, or its broker is not registered: LEADER_NOT_AVAILABLE.

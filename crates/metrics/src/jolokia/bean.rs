@@ -22,7 +22,7 @@ pub(super) struct Beans<'a> {
 
 pub(super) struct Bean {
     pub(super) name: ObjectName,
-    /// Usually one series; several if their definitions are attributes of the same MBean.
+    /// The series behind this MBean: usually one, but several if each is defined as an attribute of a shared MBean.
     series: Vec<Series>,
 }
 

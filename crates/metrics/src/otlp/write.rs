@@ -22,7 +22,7 @@ const POINT_OVERHEAD: usize = 8;
 const CUMULATIVE: i32 = 2;
 
 /// Encodes the body of a request to `/v1/metrics`. `resource_attributes` identify the sender. `now` is measured from
-/// any fixed origin; `times` is when counting started and the current time, both since the Unix epoch.
+/// any fixed origin. `times` is (start of counting, current time), both measured from the Unix epoch.
 pub fn write_otlp(
     registry: &Registry,
     resource_attributes: &[(&str, &str)],

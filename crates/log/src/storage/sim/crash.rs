@@ -56,7 +56,8 @@ struct CrashSimulator<'a> {
     disk: &'a Disk,
     mode: CrashMode,
     random: Random,
-    // Old to new node ids. A file can be reached under two names, if a rename survived and earlier changes did not.
+    // Maps old node ids to new ones, so that each node is copied once. A file can have two names if a rename survived
+    // the crash and earlier changes did not.
     copied: HashMap<NodeId, NodeId>,
 }
 

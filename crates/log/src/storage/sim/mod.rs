@@ -131,7 +131,8 @@ impl SimStorage {
         lock_disk(&self.disk)
     }
 
-    // Starts a call, or returns its injected failure. After a failed directory sync, later ones make nothing durable.
+    // Starts a call, or returns its injected failure. Once a directory's sync has failed, later syncs of that directory
+    // make nothing durable.
     #[track_caller]
     fn begin_call(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, Disk>> {
         let mut disk = self.lock_disk();

@@ -262,7 +262,8 @@ fn compare_producers(recovered: &RecoveredState, history: &[Batch], model: &Mode
             }
         }
     }
-    // A full truncation may remove the producer snapshots last, if the crash loses directory changes in random order.
+    // Allow for producers from before an interrupted full truncation: if the crash loses directory changes in random
+    // order, the producer snapshots may survive although the segments are gone.
     let was_truncated = model
         .before_truncation
         .as_ref()

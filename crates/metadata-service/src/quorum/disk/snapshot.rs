@@ -18,7 +18,7 @@ use super::{MetadataDiskError, batch_records, io_error};
 
 /// Number of bytes read or written at a time. A larger batch is read in full.
 const CHUNK_SIZE: usize = 4 << 20;
-/// Maximum record count and approximate maximum value bytes per snapshot batch.
+/// Limits for one snapshot batch: `BATCH_RECORDS` records, and about `BATCH_BYTES` bytes of record values.
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -86,7 +86,7 @@ fn load_in_chunks(
     Ok(LoadedSnapshot { image: loader.finish(), control, last_timestamp })
 }
 
-/// Reads the append time of a snapshot's newest record from its header only.
+/// Returns the append time of a snapshot's newest record. Reads only the snapshot's header.
 pub(super) fn read_last_timestamp(
     storage: &FsStorage,
     directory: &Path,

@@ -22,7 +22,7 @@ pub struct DelegationToken {
     pub renewers: Vec<String>,
     /// When the token was issued.
     pub issued: WallTime,
-    /// When the token expires even if it is renewed.
+    /// The end of the token's maximum lifetime; renewals cannot extend it past this time.
     pub max: WallTime,
     /// When the token expires unless it is renewed.
     pub expires: WallTime,
