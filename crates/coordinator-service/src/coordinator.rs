@@ -113,7 +113,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
                 _ => lost.push((topic, index)),
             }
         }
-        // Resign first, because a recreated topic appears in both lists.
+        // Resign before electing: if the topic was recreated, the same partition index is in both `lost` and `led`.
         for (topic, index) in lost {
             self.on_resignation(topic, index);
         }

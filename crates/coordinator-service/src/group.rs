@@ -223,8 +223,8 @@ impl GroupHandle {
         self.shards.submit(partition, request)
     }
 
-    /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the verification result
-    /// that the transaction's first write to this partition needs.
+    /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the transaction
+    /// verification result, which is required for the transaction's first write to this partition.
     pub fn submit_transactional(
         &self,
         partition: PartitionIndex,

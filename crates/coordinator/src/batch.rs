@@ -27,7 +27,7 @@ impl Record {
     }
 }
 
-/// Who writes a batch, which determines the batch's type.
+/// The origin of a batch, which determines whether it is a plain, transactional or control batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// The coordinator itself.

@@ -185,7 +185,8 @@ impl<M: Machine, C> Driver<M, C> {
                     Step::Effect(effect) => return Some(Output::Effect(effect)),
                 }
             }
-            // An append that needs neither an fsync nor replication has already advanced the high watermark.
+            // Check the high watermark now: an append that needs neither an fsync nor replication is committed
+            // immediately.
             if !self.report_high_watermark(now, log) {
                 return None;
             }
@@ -207,7 +208,7 @@ impl<M: Machine, C> Driver<M, C> {
         }
     }
 
-    /// Reports the high watermark to the state machine and returns true, if it has reached [`Self::next_uncommitted`].
+    /// If the high watermark has reached [`Self::next_uncommitted`], reports it to the state machine and returns true.
     fn report_high_watermark(&mut self, now: Now, log: &impl Log) -> bool {
         let Some(next) = self.next_uncommitted() else { return false };
         let high_watermark = log.high_watermark();

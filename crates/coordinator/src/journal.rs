@@ -52,7 +52,7 @@ pub struct Journal<C, W> {
     queued: VecDeque<QueuedAppend>,
     outstanding: Option<(AppendId, ItemCount)>,
     appended: VecDeque<WrittenAppend>,
-    /// The items of the last committed append that [`Self::next_committed`] has not returned yet.
+    /// How many items of the last committed append [`Self::next_committed`] has yet to return.
     committed: ItemCount,
     changes: VecDeque<C>,
     waiting: VecDeque<W>,

@@ -36,9 +36,9 @@ pub trait Machine: Sized + Send + 'static {
     /// Fails if the batch cannot be decoded.
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), BatchError>;
 
-    /// Activates the state machine once the log is replayed and committed up to `end`. `before` is the placeholder that
-    /// rejected requests during the load; it holds what [`Driver::deliver_event`](crate::Driver::deliver_event)
-    /// delivered in the meantime.
+    /// Activates the state machine once the log is replayed and committed up to `end`. `before` is the placeholder
+    /// state machine that rejected requests during the load. Events from
+    /// [`Driver::deliver_event`](crate::Driver::deliver_event) went to `before` during that time.
     fn begin(&mut self, before: Self, now: Now, end: Offset);
 
     /// Handles a request; [`Machine::poll`] returns the response, immediately or later.

@@ -170,7 +170,7 @@ impl Cluster {
         let faulty: Vec<_> = self.network.faulty_routes().into_keys().collect();
         self.network.change_routes(&faulty, |route| *route = Route::default());
         for node in &mut self.nodes {
-            // Fails for nodes that are not running, which need no signal.
+            // Ignore errors: signalling fails for a node that is not running, which is already stopped.
             let _ = node
                 .send_signal(ProcessSignal::Continue)
                 .and_then(|()| node.send_signal(ProcessSignal::Terminate));

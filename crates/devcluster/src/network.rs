@@ -69,8 +69,9 @@ impl Network {
         Ok(port)
     }
 
-    /// Starts a node and records its process ID. `processes` stays locked throughout: on a loaded machine, the node may
-    /// connect to others before `start` returns, and its connections would then be mistaken for a client's.
+    /// Starts a node and records its process ID. On a loaded machine the node may connect to other nodes before `start`
+    /// returns, so `processes` stays locked until the ID is recorded. Otherwise those connections would be mistaken for
+    /// client connections.
     pub(crate) fn start_node(
         &self,
         node: NodeId,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_types::NodeId;
 
-/// Maximum replication factor for internal and new topics, matching Kafka's default for internal topics.
+/// The replication factor of internal and new topics, if there are enough brokers. Kafka's default for internal topics.
 const MAX_REPLICATION_FACTOR: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]

@@ -66,7 +66,7 @@ impl NodeProcess {
         }
         // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops the nodes.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        // The fsync delay is sent over standard input.
+        // Pipe standard input, over which `set_sync_delay` sends the fsync delay to the node.
         let child = command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).spawn()?;
         let pid = child.id();
         self.child = Some(child);

@@ -263,7 +263,7 @@ pub struct JoinGroup {
     pub random: Uuid,
     /// Whether a new member must rejoin with its assigned member id (version 4 and up, KIP-394).
     pub member_id_required: bool,
-    /// Whether the client supports being told to skip the assignment as leader (version 9, KIP-814).
+    /// Whether the client supports `SkipAssignment` in the response (version 9, KIP-814).
     pub skip_assignment: bool,
     /// The client's reason for joining (version 8, KIP-800).
     pub reason: Option<String>,

@@ -72,8 +72,9 @@ impl Member {
         }
     }
 
-    /// Whether session expiry is ignored because the member cannot heartbeat while its request is parked. It is never
-    /// ignored for a new member, because only `new_member_join_timeout` can detect that such a member is dead.
+    /// Whether to ignore the member's session timeout: a member cannot heartbeat while its request is parked. A new
+    /// member is the exception, because its timeout (`new_member_join_timeout`) is the only way to detect that it has
+    /// died.
     fn ignores_session_timeout(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

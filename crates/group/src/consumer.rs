@@ -101,7 +101,8 @@ pub(crate) struct ConsumerGroup {
     /// The member epoch of each partition's current owner. A partition has an owner until its revocation completes.
     partition_epochs: HashMap<TopicId, PartitionMap<Epoch>>,
     has_legacy_metadata: bool,
-    /// The time of the next topic metadata refresh, and the group epoch of the last one. `None` forces a refresh.
+    /// When the next topic metadata refresh is due, and the group epoch at the previous refresh. `None` forces a
+    /// refresh.
     metadata_refresh_deadline: Option<(MonoTime, Epoch)>,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
@@ -321,7 +322,8 @@ impl ConsumerGroup {
             let mut released = partitions.keys().peekable();
             held.retain(|index, since| {
                 while released.next_if(|released| *released < index).is_some() {}
-                // Keep an entry with a different epoch: while a compacted log is replayed, another member may own it.
+                // Release a partition only if its epoch is this member's. During replay of a compacted log, another
+                // member may already own the partition.
                 released.peek() != Some(&index) || since != current.epoch
             });
             if held.is_empty() {

@@ -7,7 +7,7 @@ use crate::api::{
 use crate::types::{GroupId, ProtocolName, ProtocolType};
 
 impl Request {
-    /// Builds the error response for the entire request, for a caller that has no shard to pass the request to.
+    /// Builds the response that rejects the entire request. For callers that have no shard to handle the request.
     pub fn into_rejection_response(self, error: GroupError) -> Response {
         reject(self, error)
     }
@@ -24,7 +24,7 @@ pub(crate) fn reject(request: Request, error: GroupError) -> Response {
     match request {
         Request::JoinGroup(_) => Response::JoinGroup(join_error(error)),
         Request::SyncGroup(_) => Response::SyncGroup(sync_error(error)),
-        // The member cannot be validated while the groups are loading; Kafka responds without an error.
+        // As in Kafka, a heartbeat succeeds while the groups are loading, since the member cannot be validated yet.
         Request::Heartbeat(_) if error == GroupError::CoordinatorLoadInProgress => {
             Response::Heartbeat(Ok(()))
         }

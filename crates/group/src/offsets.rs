@@ -14,8 +14,9 @@ use crate::types::{GroupId, Topic};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) value: OffsetValue,
-    /// The record's position in write order, continuing from the last replayed log offset. If several transactions
-    /// write the same offset, the highest position wins, regardless of the order of their markers.
+    /// The record's sequence number in write order: its log offset if it was replayed, and counting up from there for
+    /// new writes. If several transactions commit an offset for the same partition, the highest position wins,
+    /// regardless of the order of their markers.
     pub(crate) position: Offset,
 }
 
@@ -32,8 +33,8 @@ pub(crate) enum ReadIsolation {
 #[derive(Debug, Default)]
 struct OffsetVersions {
     committed: Option<OffsetEntry>,
-    /// The uncommitted writes with their positions, oldest first; `None` is a tombstone. The last one is the newest
-    /// view. `Versions` is dropped when this queue becomes empty.
+    /// The uncommitted writes with their positions, oldest first; `None` is a tombstone. The newest view shows the last
+    /// entry. This `OffsetVersions` is dropped when the queue becomes empty.
     uncommitted: VecDeque<(Offset, Option<OffsetEntry>)>,
 }
 

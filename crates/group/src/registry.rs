@@ -99,7 +99,7 @@ impl GroupRegistry {
         slot.committed.then_some(&slot.group)
     }
 
-    /// The group with this id if clients can see it, which they still can while its removal is uncommitted.
+    /// The group with this id, if clients can see it. A removed group stays visible until its removal is committed.
     pub(crate) fn get_visible(&self, id: &str) -> Option<&Group> {
         let newest = self.newest.get(id).filter(|slot| slot.is_visible());
         let removed =

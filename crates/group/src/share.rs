@@ -41,10 +41,11 @@ pub(crate) struct ShareGroup {
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Target>,
     current_assignments: BTreeMap<MemberId, Current>,
-    /// The topic metadata version at which a heartbeat last found nothing to assign or initialize; cleared on a change.
+    /// The topic metadata version at which a heartbeat last found nothing to assign or initialize. Later heartbeats
+    /// skip that check until the version or the group changes.
     up_to_date_version: Option<u64>,
-    /// Heartbeats start no initialization before this time, because earlier `ShareStatePartitions` may still be in
-    /// flight.
+    /// The earliest time at which a heartbeat may start another initialization. Until then, the previous request to the
+    /// share coordinators may still be in flight.
     work_retry_deadline: Option<MonoTime>,
     /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,
@@ -114,7 +115,8 @@ impl EditableGroup for ShareGroup {
             self.start_session(fx, now, member);
         }
         self.apply(undo);
-        // The failed request never delivered its `ShareStatePartitions`, so the next heartbeat may issue it again.
+        // The failed request's `ShareStatePartitions` never reached the caller, so let the next heartbeat retry
+        // immediately.
         self.work_retry_deadline = None;
     }
 

@@ -26,10 +26,10 @@ pub enum ShareRequest {
     /// Starts resetting the start offsets of these partitions. The group must be empty, and is created if it does not
     /// exist.
     Reset(PartitionSet),
-    /// Reports the result of the [`ShareStatePartitions`] from a heartbeat or reset. Prefer
-    /// [`Self::CompleteInitialization`], which is also correct if later work covers the same partitions.
+    /// Reports the result of the initialization that a heartbeat or reset requested. Prefer
+    /// [`Self::CompleteInitialization`], which also handles overlapping initializations of the same partitions.
     Initialized {
-        /// All partitions that the work covered.
+        /// All partitions whose initialization was requested.
         asked: PartitionSet,
         /// The partitions that were initialized successfully.
         done: PartitionSet,
@@ -38,8 +38,8 @@ pub enum ShareRequest {
     Delete(Option<Vec<TopicId>>),
     /// Completes a deletion: the state of these topics has been deleted.
     Deleted(Vec<TopicId>),
-    /// Reports the result of the [`ShareStatePartitions`] from a heartbeat or reset. The response lists the partitions
-    /// in `done` that remain uninitialized, because work with a later epoch may still replace their state.
+    /// Reports the result of the initialization that a heartbeat or reset requested. The response lists the partitions
+    /// in `done` that stay uninitialized, because an initialization with a later epoch may still replace their state.
     CompleteInitialization {
         /// The work being completed.
         work: ShareStatePartitions,

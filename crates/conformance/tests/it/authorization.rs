@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 
 use table::Request;
 
-/// Allowed differences: a prefix of [`OutcomeCell::name`] (`@` marks a request to the controller), and the reason.
+/// Allowed differences, as (cell name prefix, reason). In an [`OutcomeCell::name`], `@` marks a controller request.
 const REASONS: &[(&str, &str)] = &[
     ("@Vote", QUORUM_REASON),
     ("@BeginQuorumEpoch", QUORUM_REASON),
@@ -220,7 +220,8 @@ fn node_options(rows: usize) -> NodeOptions {
         .with_property("group.share.session.timeout.ms", "600000")
 }
 
-/// Returns the ACLs of all rows and of the broker. The last, for user `ready`, shows when all of them are in effect.
+/// Returns the ACLs of all rows and of the broker. The last ACL is a sentinel for user `ready`: once it is in effect,
+/// all earlier ACLs are too.
 fn acls(rows: &[RequestRow]) -> Vec<Json> {
     let acl = |user: &str, (operation, kind, name): table::Permission, permission: i8| {
         json!({

@@ -229,7 +229,8 @@ fn voters_change_and_brokers_unregister() -> Result<()> {
     wait_until("every voter to report its endpoints", TIMEOUT, || fixture.run(upgrade).is_ok())?;
     let leader = fixture.cluster.quorum_leader(1).context("no quorum leader")?;
     let follower = ids.iter().copied().find(|id| *id != leader).context("no follower")?;
-    // Remove and re-add a follower, then the leader, each time through a controller that is neither of the two.
+    // Remove and re-add a follower, then the leader. Send the requests to a controller that is neither the leader nor
+    // the one being removed.
     for removed in [follower, leader] {
         let controller =
             ids.iter().copied().find(|id| *id != removed && *id != leader).context("no voter")?;

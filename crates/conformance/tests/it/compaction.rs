@@ -17,7 +17,7 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, Random, TempDir, wait_until};
 use ottla_types::Timestamp;
 use serde_json::{Value, json};
 
-/// A topic whose compacted files depend neither on a codec's implementation nor on the time of compaction.
+/// A topic whose compacted files can be compared byte for byte: neither a codec nor the compaction time affects them.
 const PLAIN: &str = "plain";
 /// A topic with every codec, tombstones and transactions.
 const MIXED: &str = "mixed";

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "read-by-groups";
 
-/// COORDINATOR_LOAD_IN_PROGRESS and the two other errors after which a client finds the coordinator again and retries.
+/// Error codes after which a client rediscovers the coordinator and retries. 14 is COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING: i16 = 14;
 const NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;

@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Queries that contain one of these fragments are skipped, because they return no data here for the given reason.
+/// Queries that return no data in this test and are skipped, as (substring of the query, reason).
 const EMPTY_QUERIES: &[(&str, &str)] = &[
     ("kafka_server_fetcherlagmetrics_consumerlag", "a single node has no follower replicas"),
     ("failedfetchrequests_total", "no fetch request fails"),

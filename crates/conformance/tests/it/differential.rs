@@ -117,8 +117,8 @@ fn responses_match_kafka() -> Result<()> {
 }
 
 /// Returns whether a difference may be transient. Kafka updates a group's state after responding, so an early request
-/// may see an intermediate state. A group list filtered by state also differs while a session has expired on only one
-/// broker.
+/// may see an intermediate state. Also, a session may expire on one broker before the other, so ListGroups with a state
+/// filter may briefly return different groups.
 fn is_transient(step: &Step, diffs: &[(String, String, String)]) -> bool {
     let is_list_groups = step.api.name() == "ListGroups";
     diffs

@@ -80,7 +80,7 @@ fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
         before >> 10,
         after >> 10
     );
-    // If nearly every frame were rejected immediately, only the first validation steps would be tested.
+    // Require that some frames get a response. Otherwise the fuzzing would exercise only the first validation steps.
     ensure!(response_count > sent / 10, "only {response_count} of {sent} frames got a response");
     ensure!(
         after.saturating_sub(before) <= MAX_MEMORY_GROWTH,

@@ -26,7 +26,7 @@ struct MixedCluster {
 }
 
 impl MixedCluster {
-    /// Starts the nodes. Both partitions of topic `t` are on both brokers, and partition 0 has [`RECORDS`].
+    /// Starts the nodes. Topic `t` has two partitions, each replicated on both brokers; partition 0 holds [`RECORDS`].
     fn start(min_isr: u32) -> Result<Self> {
         // Use a short session timeout: even after a clean shutdown, Kafka waits for it before re-registering a broker.
         Self::with_session_timeout(min_isr, "2500")
@@ -179,7 +179,8 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     cluster.check_records()
 }
 
-/// With `min.insync.replicas=1` the first broker is not in the ELR, but it is the first replica in the assignment.
+/// The first broker has lost its log. With `min.insync.replicas=1` it is not in the ELR, but an unclean election could
+/// still choose it, because it is the first replica in the assignment.
 #[test]
 fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     ensure_java!();
@@ -234,7 +235,8 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     cluster.check_records()
 }
 
-/// When both disks fill up, each broker hands its leadership to the other before it learns that both are full.
+/// Both disks fill up at once, so each broker hands its leadership to the other without knowing that the other's disk
+/// is full too.
 #[test]
 fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     ensure_java!();

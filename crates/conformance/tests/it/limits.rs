@@ -174,7 +174,7 @@ fn huge_frames_allocate_only_received_bytes_within_the_budget() -> Result<()> {
             fixture.check_serving()?;
         }
     }
-    // Then each client sends as much of its frame as the node reads. In total, that would be ten times the budget.
+    // Each client now sends part of its frame, until the node stops reading. The parts add up to ten times the budget.
     let part = vec![0; 320 << 10];
     for (round, stream) in open.iter_mut().enumerate() {
         write_until_blocked(stream, &part)?;
@@ -359,7 +359,8 @@ fn connection_creation_rate_is_limited() -> Result<()> {
         stream.write_all(&request)?;
         stream.set_read_timeout(Some(Duration::from_millis(20)))?;
     }
-    // As in Kafka, the rate is averaged over ten seconds: a first burst is accepted at once, then one per second.
+    // As in Kafka, the connection rate is averaged over ten seconds, so an initial burst is accepted without delay.
+    // After that, one connection per second is accepted.
     let first_throttled =
         open.iter_mut().position(|stream| !receives_response(stream).unwrap_or(false));
     let unthrottled = first_throttled.context("no connection was throttled")?;

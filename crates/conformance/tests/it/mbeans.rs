@@ -156,8 +156,8 @@ impl DocumentedDifference {
     }
 }
 
-/// Returns the MBeans and attributes that only `left` has and that no row lists, then the rows that match no
-/// difference.
+/// Returns the mismatches with docs/mbeans.md: undocumented MBeans and attributes that `left` has and `right` lacks,
+/// followed by the `rows` that match no actual difference.
 fn undocumented_differences(
     left: &BTreeMap<String, BTreeSet<String>>,
     right: &BTreeMap<String, BTreeSet<String>>,

@@ -184,8 +184,8 @@ fn clients_push_their_metrics() -> Result<()> {
         found.peek().is_some() && found.all(|(series, value)| *value == 3.0 && java(series))
     };
     std::thread::scope(|scope| {
-        // The consumer closes after a fourth record, which is produced only once the consumer's metrics have arrived.
-        // Java clients may lose metrics that they push while closing.
+        // Java clients may lose metrics that they push while closing. Keep the consumer open by making it wait for a
+        // fourth record, which is produced only after its metrics have arrived.
         let config = json!({"group.id": "g", "isolation.level": "read_committed"});
         let read = json!({
             "do": "consume", "topic": "t", "count": 4, "timeout_ms": 90_000, "config": config,

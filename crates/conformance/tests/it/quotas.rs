@@ -130,7 +130,8 @@ fn throttle_times_match_kafka() -> Result<()> {
         println!("{label}: {kafka} ms with Kafka, {ottla} ms with Ottla");
     }
     for ((label, kafka), (_, ottla)) in kafka.iter().zip(&ottla) {
-        // Allow more where Kafka also counts response headers, or where quota is replenished during topic creation.
+        // Use a wider tolerance for fetches, where Kafka also counts the response headers, and for topic creation,
+        // during which the quota is replenished.
         let tolerance = if *label == "bytes sent" || *label == "requests" { 5.0 } else { 400.0 };
         ensure!(
             (kafka - ottla).abs() <= tolerance,
@@ -175,7 +176,7 @@ fn java_clients_are_throttled_without_losing_records() -> Result<()> {
 #[test]
 fn batch_larger_than_the_quota_is_still_fetched() -> Result<()> {
     if NodeKind::under_test() == NodeKind::Kafka {
-        // Kafka never returns a batch that is larger than the quota.
+        // Skip Kafka, which never returns a batch that is larger than the quota.
         return Ok(());
     }
     let (_node, mut client) = QuotaClient::start(NodeKind::Ottla)?;

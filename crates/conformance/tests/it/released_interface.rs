@@ -92,7 +92,7 @@ struct InterfaceCollector {
 impl InterfaceCollector {
     fn collect(binary: PathBuf) -> Result<BTreeSet<String>> {
         let http = format!("127.0.0.1:{}", free_port()?);
-        // A key that has no effect makes `config check` print a notice.
+        // Set a config key that has no effect, so that the output of `config check` includes a notice.
         let options = NodeOptions::default().with_property("share.coordinator.threads", "2");
         let mut node = Node::prepare(options.with_property("ottla.http.listener", &http))?;
         node.use_program(Some(binary.clone()));
@@ -103,7 +103,7 @@ impl InterfaceCollector {
         SETUP_COMMANDS.split("; ").try_for_each(|args| surface.run(args).map(drop))?;
         surface.collect_commands("", &BTreeSet::new())?;
         for probe in PROBE_COMMANDS.split("; ") {
-            // A release that lacks the command prints nothing.
+            // An older release may lack the command. Its empty output is treated as JSON null.
             let response = serde_json::from_str(&surface.run(&format!("{probe} -o json"))?)
                 .unwrap_or_default();
             surface.collect_json_fields(

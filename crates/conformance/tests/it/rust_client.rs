@@ -201,7 +201,8 @@ async fn check_pattern_subscription(
         settings.group,
     );
     cluster.create_topic(&format!("{name}-11"), 1).await?;
-    // The coordinator matches patterns against new topics only every ten seconds.
+    // With the consumer protocol, create only one topic: the coordinator matches patterns against new topics only every
+    // ten seconds.
     for count in 1..=if name == "consumer" { 1 } else { 2 } {
         cluster.create_topic(&format!("{name}-{count}"), 1).await?;
         while member.positions().count() != count {

@@ -1,5 +1,5 @@
 //! Security across restarts, delayed requests and config changes. With `OTTLA_CONFORMANCE_TARGET=kafka`, the tests run
-//! against Apache Kafka as a control. Tests of behaviour that only Ottla has, such as those named `ottla_*`, do not.
+//! against Apache Kafka as a control, except for tests of Ottla-only behaviour, such as those named `ottla_*`.
 
 mod auditing;
 mod certificates;

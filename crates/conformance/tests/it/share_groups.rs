@@ -72,7 +72,7 @@ fn check_group_commands(node: &Node) -> Result<()> {
     wait_until("an empty group", TIMEOUT, || {
         described().is_ok_and(|it| it.contains("state Empty"))
     })?;
-    // The start offset is not checked, because Kafka persists it one acknowledgement late.
+    // Do not check the start offset: the value that Kafka has persisted lags by one acknowledgement.
     let description = described()?;
     ensure!(
         description.contains("lag 0 TOPIC PARTITION START END LAG types 0 ")

@@ -14,7 +14,7 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, count_system_calls};
 use ottla_types::Timestamp;
 
 const REQUESTS: u64 = 500;
-/// One call each to poll the socket, receive the request, access the file and send the response.
+/// The system call budget per request: poll the socket, receive the request, access the file and send the response.
 const MAX_CALLS: f64 = 4.0;
 /// The allowance for other calls, averaged per request: timers and occasional contention between two threads.
 const BACKGROUND_CALLS: f64 = 0.25;

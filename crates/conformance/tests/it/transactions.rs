@@ -170,7 +170,8 @@ fn kafka_transactions_tool_lists_and_aborts_open_transactions() -> Result<()> {
     Ok(())
 }
 
-/// Begins a hanging transaction: one that no coordinator knows. Kafka before 3.6 did not verify this on produce.
+/// Begins a hanging transaction, which no coordinator knows about. Kafka before 3.6 accepted such a write, because it
+/// did not verify the transaction with the coordinator.
 fn begin_hanging_transaction(setup: &NodeFixture, topic: &str) -> Result<()> {
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(ProducerId(777), ProducerEpoch(0), Sequence::ZERO)

@@ -214,7 +214,7 @@ impl Terminal {
                 actual = self.run(command).unwrap_or_else(|error| error.to_string());
                 actual == expected
             };
-            // On a timeout, the comparison with the page fails later.
+            // Ignore a timeout here: the caller's comparison with the page will report the wrong output.
             let _ = wait_until("the expected cluster health", HEALTH_TIMEOUT, retry);
         }
         Ok(actual)
@@ -227,7 +227,7 @@ impl Terminal {
         }
         let mut line = self.to_real_ports(command);
         if command.contains("--config") {
-            // A reader of the page has no `OTTLA_BROKERS` set, so the doctor must take the address from the config
+            // Unset `OTTLA_BROKERS`, as in a reader's shell, so that `ottla doctor` takes the address from the config
             // file.
             line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
         }

@@ -31,7 +31,8 @@ enum LoadError {
 }
 
 impl LoadError {
-    /// Who is at fault. Losing the partition during the load is normal, so it maps to `Client`, which logs no error.
+    /// Classifies the error for logging. Losing the partition during a load is normal, so that case maps to
+    /// [`ErrorOrigin::Client`], which is not logged as an error.
     fn blame(&self) -> ErrorOrigin {
         match self {
             Self::PartitionRemoved | Self::Unavailable(_) => ErrorOrigin::Client,

@@ -79,7 +79,8 @@ impl<K: CoordinatorKind> Shard<K> {
         (driver.phase() != Phase::Closed).then_some(driver.epoch())
     }
 
-    /// Handles a request. `admission` is the verification result that its append needs to begin a transaction.
+    /// Handles a request. `admission` is the transaction verification result, which the log requires if the request's
+    /// append begins a transaction.
     pub(super) fn submit(
         self: &Arc<Self>,
         request: Request<K>,
@@ -165,7 +166,8 @@ impl<K: CoordinatorKind> Shard<K> {
         }
     }
 
-    /// The next offset to wait for. If there is none, marks the watcher task as stopped, and that task must exit.
+    /// Returns the next offset that the high watermark must reach. On `None`, this clears `has_watcher`, so the calling
+    /// watcher task must exit.
     fn next_uncommitted_or_stop_watching(&self) -> Option<Offset> {
         let mut state = self.state.lock();
         let next = state.driver.next_uncommitted();

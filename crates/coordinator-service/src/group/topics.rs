@@ -57,7 +57,7 @@ pub(super) fn changed_topics(delta: &ImageDelta) -> (Vec<Topic>, bool) {
     (names.into_iter().map(Topic::from).collect(), !delta.topics_created.is_empty())
 }
 
-/// The timeouts and intervals of groups that override them, clamped to the broker's bounds.
+/// Returns the consumer timeouts and intervals of each group that has config overrides, clamped to the broker's bounds.
 pub(super) fn consumer_time_overrides(
     image: &ClusterImage,
     broker: &ConsumerGroups,

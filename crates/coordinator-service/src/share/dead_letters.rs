@@ -40,8 +40,9 @@ struct Destination {
     copy_records: bool,
 }
 
-/// Writes one batch of the oldest pending dead letters. Returns the offset below which all are handled, or `None` if
-/// the write must be retried. `is_enabled` is false once the group no longer has a dead-letter topic.
+/// Writes one batch of the oldest pending dead letters. Returns the offset below which no dead letter is pending any
+/// more, or `None` if the write must be retried. If the group no longer has a dead-letter topic (`is_enabled` is
+/// false), all of `pending` is skipped.
 pub(super) async fn write(
     manager: &SharePartitionManager,
     handle: &Arc<SharePartitionHandle>,
@@ -142,7 +143,8 @@ async fn resolve_destination(
     })
 }
 
-/// Requests the topic's creation. Even success returns `Retriable`, because the write must wait for the new metadata.
+/// Asks the controller to create the dead-letter topic. Returns `Retriable` on success too, because the write must be
+/// retried once the topic appears in the metadata.
 async fn create_topic(manager: &SharePartitionManager, name: &str) -> WriteFailure {
     let enabled = CreatableTopicConfig {
         name: Str::from_static(ENABLE_CONFIG),

@@ -172,7 +172,8 @@ impl SharePartitionManager {
         Ok(handle)
     }
 
-    /// Closes a member's session and releases its records. Returns the revision to wait for in each share-partition.
+    /// Closes a member's session and releases its acquired records. Returns each affected share-partition with the
+    /// revision that must be persisted for the release to be durable.
     pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<SharePartitionHandle>, Revision)> {
         self.sessions.lock().remove(id);
         let (group, member) = id;

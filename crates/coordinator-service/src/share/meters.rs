@@ -62,7 +62,7 @@ impl SharePartitionMeters {
         self.fetches.iter().for_each(|meter| meter.mark(1));
     }
 
-    /// Counts an acknowledge request, and by type the records whose acknowledgements were applied.
+    /// Counts one acknowledge request, and counts the `accepted` records per acknowledgement type.
     pub(super) fn record_acknowledge(&self, accepted: &[(Range<Offset>, Ack)]) {
         self.acknowledges.iter().for_each(|meter| meter.mark(1));
         for (offsets, ack) in accepted {

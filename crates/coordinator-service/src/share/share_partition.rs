@@ -56,7 +56,7 @@ pub struct AcquireRequest<'a> {
     pub mode: AcquireMode,
     /// Number of records requested.
     pub max_records: u32,
-    /// Nothing is delivered until the requested record count or this many bytes are available.
+    /// Minimum number of bytes to deliver; ignored once the requested number of records is available.
     pub min_bytes: usize,
     /// Maximum number of bytes, unless the first batch is larger.
     pub max_bytes: usize,
@@ -119,7 +119,8 @@ impl SharePartitionHandle {
         self.partition.wake_on_next_change(wait);
     }
 
-    /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
+    /// Records a fetch in the metrics. Returns the file range, if any, that must be loaded into the page cache before
+    /// the next records can be delivered.
     pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
         self.meters.record_fetch();
         let next = self.with_active_partition(|core| {
@@ -152,7 +153,8 @@ impl SharePartitionHandle {
             )
         };
         let mut delivery = Delivery::default();
-        // If every round only skips offsets, nothing is delivered. The task wakes the fetch after persisting them.
+        // A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
+        // empty; the background task wakes the fetch once it has persisted the skipped offsets.
         for _ in 0..MAX_READ_ROUNDS {
             let Some(range) = core.range_to_read(&rules, request.max_records) else { break };
             let slice = read(range.clone())?;
@@ -170,7 +172,8 @@ impl SharePartitionHandle {
                 );
             }
             if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
-                // Repeated redelivery makes `acquire` take fewer records than were read; reread only their batches.
+                // `acquire` may take fewer records than were read, if they have been redelivered repeatedly. In that
+                // case, reread only the batches that contain the acquired records.
                 let acquired_fewer = last.offsets.end < slice.end.min(range.end);
                 let reread = acquired_fewer
                     .then(|| read(first.offsets.start..last.offsets.end).ok())

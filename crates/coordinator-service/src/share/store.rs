@@ -164,7 +164,7 @@ impl ShareStore {
         partitions: &PartitionSet,
         make_operation: impl Fn(TopicId, PartitionIndex) -> StateRequest,
     ) -> Vec<(ShareKey, Result<PersistedState, Rejection>)> {
-        // Stop retrying before the group coordinator's retry interval ends and it requests the same work again.
+        // Stop retrying before the group coordinator requests the same work again, after `initialize_retry_interval`.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
         let (mut calls, mut results) = (JoinSet::new(), Vec::new());
         for (topic, indexes) in partitions {

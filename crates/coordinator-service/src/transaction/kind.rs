@@ -28,7 +28,8 @@ impl TransactionContext {
         marker_sender: &Arc<MarkerSender>,
         producer_ids: ProducerIds,
     ) -> Self {
-        // Unbounded, but limited by the number of completing transactions, which are in memory anyway.
+        // The channel needs no bound: its length is limited by the number of completing transactions, which are in
+        // memory anyway.
         let (markers, receiver) = mpsc::unbounded_channel();
         let without_leader = Arc::new(AtomicUsize::new(0));
         tokio::spawn(markers::run(Arc::downgrade(marker_sender), receiver, without_leader.clone()));
@@ -64,7 +65,7 @@ impl CoordinatorKind for TransactionContext {
     fn execute_effect(shard: &Arc<Shard<Self>>, effect: Effect) {
         match effect {
             Effect::Mark(markers) => {
-                // Fails only if the node has stopped; the next coordinator then writes the markers.
+                // The send below fails only if the node has stopped; the next coordinator then writes the markers.
                 let pending = PendingMarkers { shard: Arc::downgrade(shard), markers };
                 let _ = shard.context().markers.send(pending);
             }

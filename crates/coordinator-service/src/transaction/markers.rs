@@ -129,8 +129,8 @@ fn group_by_leader(
     }
 }
 
-/// One broker's results, by producer id. A transaction has two results if the broker became the leader of another of
-/// its partitions in the meantime.
+/// The results of one WriteTxnMarkers request, by producer id. A producer can have two results: if another partition of
+/// its transaction moves to this leader while the markers are queued, the request has two entries for it.
 type ResultsByProducer = HashMap<i64, Vec<WritableTxnMarkerResult>>;
 
 impl MarkerSender {

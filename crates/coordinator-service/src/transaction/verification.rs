@@ -153,7 +153,7 @@ impl PartitionVerification {
         let code = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         match code(response.error_code) {
             ErrorCode::None => {}
-            // This broker lacks the permission, not the client, so the client must not get an authorization error.
+            // Do not pass this error on to the client: it is this broker that lacks the permission.
             ErrorCode::ClusterAuthorizationFailed => {
                 return self.error_for_all_partitions(ErrorCode::InvalidTxnState);
             }
@@ -266,7 +266,7 @@ impl ProducerQueueTicket {
     /// Waits until all earlier requests have finished.
     pub async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
-            // Nothing is ever sent: the sender is dropped when the earlier turn ends.
+            // No value is ever sent: the receiver completes when the previous ticket is dropped.
             let _ = previous.await;
         }
     }

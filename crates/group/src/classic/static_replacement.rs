@@ -108,7 +108,8 @@ impl ClassicGroup {
             // The leader receives the member list and is instructed to skip the assignment.
             response.skip_assignment = self.leader.as_ref() == Some(new);
         } else {
-            // Report the old leader id: a client before KIP-814 would compute an assignment if it saw its own id.
+            // A client before KIP-814 computes an assignment if it sees itself as the leader, so report the old leader
+            // id.
             response.leader = replacement.old_leader.clone().unwrap_or_default();
             response.members = Vec::new();
         }

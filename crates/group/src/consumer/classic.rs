@@ -162,9 +162,9 @@ impl ConsumerGroup {
             self.find_and_check_classic_member(id, request.instance.as_ref(), request.generation)?;
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let current = &member.current;
-        // Unlike in Kafka, a group of only classic members also rejoins when the member epoch is behind the group
-        // epoch. Otherwise nothing would compute a new target, and a departed member's partitions would stay
-        // unassigned.
+        // If all members are classic, also request a rejoin when the member epoch is behind the group epoch; Kafka does
+        // not. Without the rejoin, nothing would compute a new target assignment, and a departed member's partitions
+        // would stay unassigned.
         let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
             || current.epoch < self.epoch && all_are_classic()
@@ -289,9 +289,9 @@ impl GroupEditor<'_, ConsumerGroup> {
         }
     }
 
-    /// Bumps the group epoch if the classic group was rebalancing when it was upgraded. The upgrading join usually
-    /// bumps it already, but not if it comes from a static member with an unchanged subscription. In that case Kafka
-    /// leaves the partitions of removed members unassigned.
+    /// Bumps the group epoch if the classic group was rebalancing when it was upgraded. The join that triggers the
+    /// upgrade usually bumps the epoch itself, unless it comes from a static member with an unchanged subscription. (In
+    /// that case, Kafka leaves the partitions of removed members unassigned.)
     pub(crate) fn resume_classic_rebalance(&mut self, classic: &ConvertedGroup) {
         if classic.rebalancing && self.group.epoch == classic.epoch {
             self.refresh_topic_metadata(true);

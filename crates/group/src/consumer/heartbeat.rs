@@ -223,7 +223,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             assignment: None,
         };
         match heartbeat.beat {
-            // Only respond here: the shard removes the member, because the removal may downgrade the group.
+            // Only build the response. The shard removes the member, because the removal may downgrade the group.
             HeartbeatKind::Leave => leave_response(Epoch::LEFT),
             HeartbeatKind::LeaveForNow => {
                 if let Some(member) = self.group.member(&heartbeat.member) {

@@ -115,7 +115,8 @@ impl Default for CurrentAssignment {
 }
 
 impl CurrentAssignment {
-    /// The placeholder for a member whose current assignment is tombstoned but whose subscription is not yet.
+    /// The assignment of a member that is being removed: its assignment record is already tombstoned, but its
+    /// subscription record still exists.
     pub(crate) fn departed_placeholder() -> Self {
         Self { epoch: Epoch::LEFT, previous_epoch: Epoch::LEFT, ..Self::default() }
     }

@@ -98,7 +98,8 @@ impl Reconciliation<'_> {
             let mut taken = PartitionCursor::new(self.partition_epochs.get(topic));
             let mut free = Vec::new();
             for index in target.iter().filter(|index| !held.seek(*index)) {
-                // Wait for another owner to release the partition. One that this member is revoking needs no wait.
+                // If another member still owns the partition, wait for its release. A partition that this member itself
+                // is revoking can be reassigned to it immediately.
                 if taken.seek(index) && !pending_revocation.seek(index) {
                     unreleased = true;
                 } else {

@@ -90,7 +90,8 @@ impl GroupShard {
 
     fn commit(&mut self, op: JournalOp) {
         match op {
-            // These changes are already applied, and there is no committed view to update: responses wait instead.
+            // Nothing to do: these group types have no separate committed view. Instead, their responses are delayed
+            // until the changes are committed.
             JournalOp::Consumer { .. } | JournalOp::Share { .. } | JournalOp::Streams { .. } => {}
             JournalOp::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);

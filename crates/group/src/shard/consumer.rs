@@ -159,8 +159,8 @@ impl GroupShard {
         self.record_rebalance_progress(now, group, epoch);
     }
 
-    /// Adds history events: a rebalance start if the epoch is no longer `before`, and an end if the group is stable or
-    /// empty.
+    /// Updates the group's history: records a rebalance start if the group epoch differs from `before`, and a rebalance
+    /// end once the group is stable or empty.
     pub(super) fn record_rebalance_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
         let (epoch, members, group) = match self.groups.get(id) {
             Some(any_group @ Group::Consumer(group)) => {

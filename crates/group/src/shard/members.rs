@@ -68,7 +68,8 @@ impl GroupShard {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
         let (mut records, mut ops) = (Vec::new(), Vec::new());
-        // Remove an empty group of another type before the join, or its removal would cancel the new group's timers.
+        // If an empty group of another type has this id, remove it first. Removing it after the join would cancel the
+        // new group's timers.
         self.remove_group(&id, &mut records, &mut ops);
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);

@@ -22,7 +22,7 @@ use crate::types::{GroupId, Now, Token, Topic};
 /// A deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// The topic name, which a new topic may reuse.
+    /// The topic name. A newer topic may have the same name, but has a different id.
     pub topic: Topic,
     /// The topic id.
     pub topic_id: TopicId,
@@ -73,7 +73,7 @@ impl GroupShard {
         }
         let response = Response::OffsetCommit(results);
         if records.is_empty() {
-            // No offset was stored, so the new group would have no record and would not survive a restart.
+            // No offset was stored, so undo the group's creation: without a record, it would not survive a restart.
             if create {
                 self.groups.undo_create(&request.group);
             }

@@ -11,7 +11,8 @@ use crate::share::{ShareGroup, check_heartbeat};
 use crate::types::{Epoch, GroupId, MemberId, Now, Token};
 
 impl GroupShard {
-    /// Whether `id` is a share group, whose share-partition state must be deleted before the group itself.
+    /// Whether `id` is a share group. If so, the caller must delete its share-partition state before deleting the
+    /// group.
     pub fn is_share_group(&self, id: &GroupId) -> bool {
         matches!(self.groups.get(id), Some(Group::Share(_)))
     }
@@ -73,7 +74,7 @@ impl GroupShard {
         edit.finish(Some((token, Response::Share(Ok(response)))));
     }
 
-    /// Validates a request. If the group does not exist, the request must be one that creates it.
+    /// Validates a request. Only a joining heartbeat or a reset may target a group that does not exist yet.
     fn check_share_request(
         &self,
         id: &GroupId,

@@ -49,7 +49,7 @@ impl ShareGroup {
         self.state_partitions() != StatePartitions::default()
     }
 
-    /// The subset of `partitions` for which an initialization with a state epoch above `epoch` may still be in flight.
+    /// Returns those `partitions` for which a newer initialization (state epoch above `epoch`) may still be in flight.
     fn superseded_partitions(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
         let mut superseded = PartitionSet::new();
         for key in flatten(partitions) {
@@ -125,7 +125,8 @@ impl GroupEditor<'_, ShareGroup> {
         self.begin_initializing(partitions)
     }
 
-    /// Marks `done` as initialized, except for the partitions that a later initialization supersedes. Returns those.
+    /// Marks the partitions in `done` as initialized, unless a later initialization supersedes this one. Returns the
+    /// superseded partitions.
     pub(crate) fn complete_initialization(
         &mut self,
         work: ShareStatePartitions,

@@ -169,7 +169,8 @@ fn verify_and_extend_state(
     credentials.push(format!("username=\"{id}\" password=\"{key}\" tokenauth=\"true\""));
     for (at, jaas) in credentials.iter().enumerate() {
         let jaas = format!("sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={SCRAM} {jaas};");
-        // Each turn adds two credentials: a user who may see that turn's topic, and a token of `root`, who sees all.
+        // Each turn adds two credentials, and both may list that turn's topic: a SCRAM user, and a delegation token of
+        // the super user `root`.
         let topic = format!("t{}", at / 2);
         let mut last = None;
         let seen = wait_until("a topic that the user may see", TIMEOUT, || {

@@ -20,7 +20,7 @@ fn every_documented_test_exists() -> Result<()> {
         let rows: Vec<&str> = rows.collect();
         ensure!(min_rows <= rows.len(), "{heading} has {} rows", rows.len());
         for row in rows {
-            // The last cell; the text after the last `|` is empty.
+            // Take the last cell. The row ends with `|`, so skip the empty string that follows it.
             let cell = row.rsplit('|').nth(1).context("columns")?.trim();
             let names: Vec<&str> = cell.split('`').skip(1).step_by(2).collect();
             ensure!(!names.is_empty() || cell.starts_with(NOT_OFFERED), "{row}");

@@ -120,7 +120,8 @@ fn lagging_fetch_does_not_wait_for_min_bytes() -> Result<()> {
         ))?;
         Ok(hex_bytes(&response["responses"][0]["partitions"][0]["records"]).len())
     };
-    // Only one 400 kB batch fits in a 500 kB limit (first the partition's, then the response's): less than `minBytes`.
+    // Only one 400 kB batch fits in 500 kB, so both fetches return less than `minBytes`. The first fetch hits the
+    // partition limit, the second the response limit.
     ensure!((400_000..500_000).contains(&fetch(500_000, 9_000_000, 500_000)?));
     ensure!((400_000..500_000).contains(&fetch(9_000_000, 500_000, 9_000_000)?));
     // A fetch reads from one segment only, so it returns two batches. The third is in the next segment.
@@ -432,7 +433,8 @@ fn high_watermark_covers_acknowledged_records() -> Result<()> {
     Ok(())
 }
 
-/// In DeleteRecords, offset -1 means the high watermark when the request arrives, however long the fsync takes.
+/// In DeleteRecords, offset -1 means the high watermark at the time the request arrives. Records produced after the
+/// request must survive, however long the fsync takes.
 #[test]
 fn delete_records_keeps_records_pipelined_after_it() -> Result<()> {
     let mut fixture = Fixture::start()?;

@@ -82,7 +82,8 @@ fn max_timestamp_is_computed_from_the_records() -> Result<()> {
             );
         }
     }
-    // Wait until retention has deleted from topic `old` twice. By then, it has also checked topic `t` at least once.
+    // Wait for two retention passes, detected by deletions from topic `old`. This guarantees that retention has checked
+    // topic `t` at least once.
     for expected_start in [2, 4] {
         produce(&mut fixture, "old", now - HOUR, now - HOUR + 1, "")?;
         let start = || {

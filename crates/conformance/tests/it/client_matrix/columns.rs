@@ -294,7 +294,7 @@ impl LibraryFixture<'_> {
         Ok(names.as_array().context("the result is not an array")?.contains(&json!(name)))
     }
 
-    /// Returns the driver's response, or `Err(Cell::Unsupported)` if the library lacks the feature.
+    /// Returns the driver's response, or `Err(CapabilityResult::Unsupported)` if the library lacks the feature.
     fn call_if_supported(
         &mut self,
         command: &Value,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{TIMEOUT, create_topic, start_cluster};
 
-/// `transaction.timeout.ms`, and the extra time within which the coordinator must have aborted the transaction.
+/// The job's `transaction.timeout.ms`. The coordinator must abort a timed-out transaction within [`ABORT_GRACE`].
 pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) const ABORT_GRACE: Duration = Duration::from_secs(30);
 const COORDINATOR_PARTITIONS: usize = 3;

@@ -142,7 +142,7 @@ fn other_users_cannot_read_the_metadata() -> Result<()> {
     node.start_as(NodeKind::Ottla)?;
     node.stop()?;
     ensure!(4 < files()?.len() && readable()?.is_none(), "after a run: {:?}", readable());
-    // The permissions that Kafka and release 0.1.1 leave behind.
+    // Simulate an upgrade: Kafka and Ottla 0.1.1 leave these files world-readable.
     for file in files()? {
         std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))?;
     }

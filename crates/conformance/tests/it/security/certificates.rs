@@ -79,7 +79,7 @@ fn client_certificate_validation_matches_kafka() -> Result<()> {
 fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let stores = [
         ("BER", "server-ber.p12", "secret", ""),
-        // A space stands for the empty password: the testkit drops empty properties, and the parser trims the space.
+        // Write the empty password as a space, which the config parser trims. The testkit would drop an empty value.
         ("EMPTY", "server-empty.p12", " ", ""),
         ("KEY", "server-key-password.p12", "secret", "key-secret"),
     ];

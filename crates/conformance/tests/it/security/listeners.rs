@@ -121,7 +121,8 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&address).is_err())
 }
 
-/// The dynamic key store is accepted despite its different DN, because the listener never served the static one.
+/// At startup, the dynamic key store is accepted even though its distinguished name (DN) differs from that of the
+/// static key store, because the listener never served the static certificate.
 #[test]
 fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listeners() -> Result<()>
 {

@@ -111,7 +111,8 @@ fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Re
     Ok(())
 }
 
-/// At startup, the static key store is for the wrong host and the dynamic one is missing. Only the latter may be used.
+/// At startup, the static key store has a certificate for the wrong host, and the dynamic key store's file is missing.
+/// The broker must wait for that file instead of falling back to the static key store.
 #[test]
 fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<()> {
     let folder = TempDir::new("stores")?;
@@ -160,7 +161,7 @@ fn ottla_uses_the_listeners_dynamic_stores_for_outgoing_connections() -> Result<
     wait_until("the rejection", TIMEOUT, || is_logged("security settings to outgoing connections"))
 }
 
-/// The test triggers the reload with an unrelated config change, which reloads the stores as the periodic check does.
+/// An unrelated config change triggers the reload here. It reloads the stores in the same way as the periodic check.
 #[test]
 fn ottla_does_not_reload_an_inter_broker_certificate_that_brokers_would_reject() -> Result<()> {
     let dir = TempDir::new("stores")?;
@@ -202,7 +203,7 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
             "{error:?}"
         );
     }
-    // The config provider reference is accepted for now, because its listener does not exist yet. Adding it then fails.
+    // A config provider reference is accepted for a listener that does not exist yet. Adding that listener then fails.
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INNER:SSL,EXTRA:SSL";
     let stored = [
         ("listener.security.protocol.map", map),
@@ -220,7 +221,8 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     Ok(())
 }
 
-/// The controller listener's dynamic key store is missing at startup. Replication must still use its dynamic stores.
+/// The controller listener's dynamic key store is missing at startup. The inter-broker listener's dynamic stores must
+/// be applied anyway, so that replication works.
 #[test]
 fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -> Result<()> {
     let dir = TempDir::new("stores")?;

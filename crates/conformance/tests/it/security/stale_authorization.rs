@@ -134,7 +134,7 @@ fn ottla_denies_a_waiting_fetch_whose_acl_was_deleted() -> Result<()> {
     let mut eve = connect_as_user(&node, "eve")?;
     wait_until("the ACL", TIMEOUT, || fetch_error(&mut eve, 0, 0).is_ok_and(|error| error == 0))?;
     let error = std::thread::scope(|scope| {
-        // If the ACL is deleted first, the fetch is denied immediately.
+        // This fetch races with the ACL deletion. It must be denied whether it arrives before or after the deletion.
         let waiting = scope.spawn(|| fetch_error(&mut eve, 1, 20_000));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = connect_as_user(&node, "eve")?;
@@ -180,7 +180,7 @@ ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "me
         ),
     )?;
     let response = std::thread::scope(|scope| {
-        // If the ACL is deleted first, the fetch is denied immediately.
+        // This fetch races with the ACL deletion. It must be denied whether it arrives before or after the deletion.
         let waiting = scope.spawn(|| run_script(&mut eve, &share_fetch(1, 20_000)));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = connect_as_user(&node, "eve")?;

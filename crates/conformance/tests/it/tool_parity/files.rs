@@ -6,8 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-/// Each node config's name, its lines on top of [`BASE`] (a line that starts with `-` removes that key), and its
-/// directories.
+/// The node configs, as (name, lines added to [`BASE`], directories). A line `-key` removes that key instead.
 const NODES: &[(&str, &[&str], &[&str])] = &[
     ("static", &[VOTERS], &["a"]),
     ("more", &[VOTERS], &["a", "b"]),

@@ -130,7 +130,8 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
         );
         check_refuses_to_start("__cluster_metadata-0/00000000000000000000.log", &message, |log| {
             let last = Batches::new(log.clone().into()).last().context("no batch")??;
-            // Append a FeatureLevelRecord. The checksum does not cover the base offset and leader epoch set below.
+            // Append a FeatureLevelRecord. The base offset and leader epoch are patched below, which keeps the batch
+            // valid because the checksum does not cover them.
             let record =
                 [&[1, 12, 0, u8::try_from(feature.len() + 1)?], feature.as_bytes(), &[0, level, 0]]
                     .concat();
@@ -147,7 +148,7 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
 #[test]
 fn messages_of_a_newer_controller_are_rejected() -> Result<()> {
     let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
-    // Length, API 20000, version 2, correlation id, an empty client id.
+    // A request header without a body: length 10, API key 20000, version 2, correlation id 1, empty client id.
     RawClient::connect(node.controller_address())?
         .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], TIMEOUT);
     let message = "a controller sent a Raft message of version 2, but this release supports only versions up to 1";

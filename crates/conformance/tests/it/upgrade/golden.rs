@@ -71,7 +71,7 @@ fn check_archive_opens(archive: &Path) -> Result<()> {
         found == expected
     });
     assert_eq!(found, expected, "{}", nodes.log_tails());
-    // Only a coordinator that has restored the open transaction can abort it, which unblocks consumers.
+    // Check that the coordinator has restored the open transaction: fencing must abort it and unblock consumers.
     nodes.ottla("txn fence mixed --yes")?;
     run_ottla_at(&nodes.bootstrap_servers(), &["produce", "mixed"], "later\n")?;
     wait_until("the end of the open transaction", TIMEOUT, || {

@@ -27,7 +27,7 @@ fn records(round: usize) -> impl Iterator<Item = String> {
 #[test]
 fn journals_of_every_release_are_replayed() -> Result<()> {
     if let Some((binary, dir)) = recording_target() {
-        // Try up to 20 times, because it depends on timing whether the last records go through the journal.
+        // Try up to 20 times, because the last records go through the journal only if the timing is right.
         let archive = dir.join(ARCHIVE);
         let attempt = || {
             record_journal_archive(binary.clone(), &archive)

@@ -68,7 +68,8 @@ fn check_roll_under_load(mut nodes: UpgradeCluster, previous: &NodeProgram) -> R
     }
     let state = workload.finish(&nodes)?;
     eprintln!("{state}");
-    // Before 4.3 (KIP-1251), Kafka rejects offset commits from a member whose epoch it has just bumped.
+    // No transaction may abort, unless the roll started from an earlier Kafka release: before 4.3 (KIP-1251), Kafka
+    // rejects offset commits from a member whose epoch it has just bumped.
     ensure!(state["others"]["aborted"] == 0 || is_from_kafka && previous.1.is_some(), "{state}");
     let gap = state["longest_gap_ms"].as_u64().context("gap")?;
     ensure!(

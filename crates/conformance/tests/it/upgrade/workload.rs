@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::nodes::{TIMEOUT, UpgradeCluster};
 
-/// The output topics. Each must receive every number exactly once, as a key with the value 1.
+/// The output topics. For every input number, each must receive exactly one record, with that number as key and value
+/// 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
 
 pub(super) struct Workload(pub(super) Driver);

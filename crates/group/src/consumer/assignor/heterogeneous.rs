@@ -102,8 +102,8 @@ impl<'a> AssignmentBuilder<'a> {
     fn balance(&mut self) {
         let shared = self.subscribers.iter().filter(|(_, members)| 2 <= members.len());
         let topics = self.sort_topics(shared.map(|(topic, _)| *topic));
-        // The position of the last topic in which a partition moved. Balancing ends when a full pass since that topic
-        // moves nothing.
+        // `last` is the position of the last topic in which a partition moved. Stop when the loop comes back to that
+        // topic without another move.
         let mut last = None;
         for _ in 0..ROUNDS_MAX {
             for (position, topic) in topics.iter().enumerate() {

@@ -44,7 +44,8 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
             }
         }
         let mut takes_extra = may_have_extra;
-        // Pass on the extra slot if enough members follow: one of them may fill it with a partition it already owns.
+        // The member has not filled its extra slot (one partition above `min_quota`). If enough members remain to take
+        // all extra slots, leave it to them: one of them may be able to keep a partition that it already owns.
         if 0 < quota && may_have_extra && extra < count - position {
             quota -= 1;
             takes_extra = false;
