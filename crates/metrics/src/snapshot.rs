@@ -21,8 +21,8 @@ use crate::{
 /// One object's labels and its value for each metric definition. NaN values are omitted from the output.
 pub type Row = (Labels, Vec<f64>);
 
-/// The labels of a series, in the order of the definition's tags, as returned by `pairs` of a [`label`](crate::label)
-/// set.
+/// The label names and values of a series, in the order of the definition's tags. The `pairs` method of a
+/// [`label`](crate::label) set returns them in this order.
 pub type Labels = Vec<(&'static str, Arc<str>)>;
 
 /// The value of a series in the snapshot.

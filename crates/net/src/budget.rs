@@ -42,7 +42,8 @@ impl MemoryBudget {
         self.common.used() + self.small.used()
     }
 
-    /// Acquires `bytes` if they are available now. The charge is capped at the common reserve, 7/8 of the budget.
+    /// Acquires `bytes` if they are available now. A request larger than the common pool (7/8 of the budget) is charged
+    /// only that pool's size.
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         let small = (bytes <= SMALL_REQUEST_MAX.min(self.small.total)).then_some(&self.small);
         small
@@ -50,12 +51,13 @@ impl MemoryBudget {
             .or_else(|| self.try_acquire_common(bytes))
     }
 
-    /// Like [`Self::try_acquire`], but never uses the small-request reserve: only permits of one reserve can be merged.
+    /// Like [`Self::try_acquire`], but uses only the common pool, never the reserve for small requests. Use it for
+    /// permits that will be merged, because those must come from the same pool.
     pub(crate) fn try_acquire_common(&self, bytes: usize) -> Option<MemoryPermit> {
         self.common.try_acquire(bytes)
     }
 
-    /// Acquires `bytes` for an optional buffer, but only if at least half of the common reserve stays free.
+    /// Acquires `bytes` for an optional buffer, but only if at least half of the common pool stays free.
     pub(crate) fn try_acquire_if_half_free(&self, bytes: usize) -> Option<MemoryPermit> {
         let free = self.common.permits.available_permits();
         (self.common.total / 2 + bytes <= free).then(|| self.common.try_acquire(bytes))?

@@ -103,7 +103,7 @@ pub(crate) const CHUNK_LEN: usize = 32 << 10;
 const CHUNKS_MAX: usize = 32;
 /// Size of a scratch buffer for file data: eight maximum-size TLS records.
 pub(crate) const SCRATCH_LEN: usize = 128 << 10;
-/// Each thread uses at most one scratch buffer at a time.
+/// Maximum number of idle scratch buffers in the pool. A thread uses only one at a time, so a few are enough.
 const SCRATCH_BUFFERS_MAX: usize = 16;
 const POOLED_BYTES_MAX: usize = 16 << 20;
 const POOLED_BUFFERS_MAX: usize = 64;

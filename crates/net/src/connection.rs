@@ -102,7 +102,8 @@ pub(crate) struct Connection<S: Service> {
     drain: Option<DrainSignal>,
     last_progress: Instant,
     activity: Arc<LastActivity>,
-    /// For an incomplete frame that holds budget: when it began to hold it, and how many bytes have arrived since.
+    /// Set while an incomplete frame holds memory from the budget: the time at which that began, and the number of
+    /// bytes received since.
     partial_frame: Option<(Instant, usize)>,
     timer: Pin<Box<Sleep>>,
     /// The connection is muted until this timer fires, because the client is throttled.
@@ -455,7 +456,8 @@ impl<S: Service> Connection<S> {
         close_reason
     }
 
-    /// Checks the idle and stall timeouts. To avoid a timer reset per transfer, it is postponed only when it fires.
+    /// Checks the idle and stall timeouts. The timer is not reset on every read or write; instead, when it fires before
+    /// the current deadline, it is set again.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
             let holds_memory = self.throttle.is_none()

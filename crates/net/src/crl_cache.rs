@@ -22,10 +22,10 @@ const FRESH_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum time that a handshake waits. A slower fetch continues, for later handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The download timeout is twice the duration of the last fetch, clamped between [`WAIT_MAX`] and this value. So a
-/// hanging request is retried soon, while the timeout grows with each attempt until a large CRL can be downloaded.
+/// Upper limit of the download timeout, which is twice the duration of the last fetch but at least [`WAIT_MAX`]. A
+/// hanging request is thus retried soon, and the timeout grows with each attempt until a large CRL can be downloaded.
 const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// The maximum number of cached CRLs per URL that are kept because the latest fetch did not supersede them.
+/// Maximum number of previously cached CRLs to keep per URL when a fetch does not supersede them.
 const RETAINED_CRLS_MAX: usize = 4;
 const CRL_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of cached URLs; the least recently fetched is evicted.

@@ -262,7 +262,7 @@ impl FrameReader {
         }
     }
 
-    /// The largest frame, including its size field, that is received in the read buffer.
+    /// The largest frame, including its size field, that fits in the read buffer.
     fn max_buffered_frame_size(&self) -> usize {
         if self.wide_permit.is_some() { WIDE_CHUNK_LEN } else { CHUNK_LEN }
     }

@@ -171,7 +171,8 @@ impl ConnectionQuotas {
         }
     }
 
-    /// The throttle time under the per-IP creation rate. The connection counts towards that rate only if this is zero.
+    /// The throttle time that the per-IP creation rate imposes on a new connection. A throttled connection does not
+    /// count towards that rate.
     fn ip_throttle_time(&mut self, ip: IpAddr, now: Duration) -> Duration {
         let Some(rate_max) = self.limits.ip_rates.get(&ip).copied().or(self.limits.ip_rate_default)
         else {

@@ -82,7 +82,7 @@ pub(crate) fn split(
     mut session: rustls::Connection,
     pool: &Arc<BufferPool>,
 ) -> (TlsReader, TlsWriter) {
-    // Disable rustls's buffer limit, because `Output` already limits how much is encrypted at a time.
+    // Disable rustls's buffer limit, because `OutputQueue` already limits how much is encrypted at a time.
     session.set_buffer_limit(None);
     let session = Arc::new(Mutex::new(session));
     let (read, write) = stream.into_split();

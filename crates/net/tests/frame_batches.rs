@@ -16,7 +16,8 @@ use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Responds to each frame with `position/count` within its call; the frame `x` closes the connection.
+/// Responds to each frame with `position/count`: its position among the frames passed in the same call, and their
+/// number. The frame `x` closes the connection.
 struct PositionService;
 
 impl Service for PositionService {

@@ -77,7 +77,7 @@ impl Downgrade for AlterPartitionRequest {
 
 impl Downgrade for FetchRequest {
     fn downgrade(&self, version: i16) -> Option<Self> {
-        // Before version 15, a follower has no epoch and its id is in a different field.
+        // Before version 15, the request has no broker epoch, and the replica id is a top-level field.
         (version < 15).then(|| {
             let mut older = self.clone();
             older.replica_id = std::mem::take(&mut older.replica_state).replica_id;

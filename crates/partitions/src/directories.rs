@@ -55,7 +55,8 @@ pub struct HostInfo {
     pub boot_id: Option<Vec<u8>>,
     /// Maximum number of partitions that may keep a file open.
     pub open_partitions_max: usize,
-    /// Limit on partitions with open files, including those that cannot close them because a sync is pending.
+    /// Hard limit on partitions with open files. Partitions with a pending sync cannot close their files, so the count
+    /// may exceed `open_partitions_max`, up to this limit.
     pub open_partitions_hard_max: usize,
     /// Maximum size of each directory's journal in bytes.
     pub journal_bytes: usize,
@@ -358,7 +359,8 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
-        // A log with a pending deletion was never closed, and the next startup finds it under its original name.
+        // A log whose deletion still fails was never closed, and the next startup will find it under its original name.
+        // So its directory gets no marker.
         for dir_index in self.finish_deletions() {
             clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
         }
@@ -385,8 +387,8 @@ impl<S: Storage> LogDirectories<S> {
     }
 }
 
-/// Maximum size of a directory's journal in bytes. It must absorb new writes while the partitions in its full files are
-/// synced, which takes 1.5 s for 2,000 partitions on a disk with 3 ms per sync.
+/// Maximum size of a directory's journal in bytes. A full journal file is reused only after its partitions are synced,
+/// and the journal must hold all new writes until then: 1.5 s for 2,000 partitions on a disk with 3 ms per sync.
 const JOURNAL_BYTES: usize = 128 << 20;
 /// The journal may use at most `1 / JOURNAL_FRACTION` of its file system.
 const JOURNAL_FRACTION: u64 = 8;

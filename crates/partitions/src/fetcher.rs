@@ -203,7 +203,8 @@ impl<S: Storage> FetcherTask<S> {
             // Sync newly followed partitions first: a fetch offset implies that all earlier records are durable, but
             // those from an earlier leader or from before a crash may not be.
             wait_until_durable(&self.apply_changes()).await;
-            // Read the clock once, so that no pause expires between the quota check and planning the fetch.
+            // Read the clock once, so that a partition's pause cannot expire between the quota check and planning the
+            // fetch.
             let now = self.node.clock.now();
             self.pause_throttled_partitions(now);
             let (leader, partitions) = (self.leader, &self.partitions);

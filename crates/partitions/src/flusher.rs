@@ -299,7 +299,8 @@ impl<S: Storage> FlushWorker<S> {
     }
 }
 
-/// The size up to which writing a partition's records to the journal as well is faster than syncing it separately.
+/// The most bytes of one partition to write to the journal. Up to this size, writing the records a second time is
+/// faster than a separate sync of the partition.
 fn max_journaled_bytes(sync_time: Duration) -> usize {
     let bytes = sync_time.as_micros() * MIN_BYTES_PER_MICROSECOND;
     usize::try_from(bytes).unwrap_or(usize::MAX).clamp(16 << 10, 1 << 20)
@@ -307,7 +308,7 @@ fn max_journaled_bytes(sync_time: Duration) -> usize {
 
 /// Minimum expected disk throughput: 200 MB/s.
 const MIN_BYTES_PER_MICROSECOND: u128 = 200;
-/// A sync of up to this many bytes takes as long as a sync of a single byte.
+/// Largest journal commit that counts as a small sync, which takes about as long as syncing a single byte.
 const SMALL_SYNC_BYTES: usize = 64 << 10;
 /// Maximum number of bytes per journal commit, so that the first partitions do not wait for too many others.
 const MAX_COMMIT_BYTES: usize = 1 << 20;

@@ -114,7 +114,7 @@ impl Schedule {
             high_watermarks: now.after(config.replication.high_watermark_checkpoint_interval),
             idle_files: first,
             compaction: now,
-            // Capped, because otherwise a broker that is restarted daily would never scrub.
+            // Cap the delay before the first scrub, or a broker that is restarted daily would never scrub.
             scrub: first.after(config.scrub.interval.min(MAX_FIRST_SCRUB_DELAY)),
             followers: now,
         }

@@ -36,7 +36,7 @@ impl Throttle {
     fn allowed_bytes(&mut self, now: MonoTime, per_second: u64) -> u64 {
         let nanos = u128::from(per_second) * now.since(self.last_refill).as_nanos();
         let refill = u64::try_from(nanos / 1_000_000_000).unwrap_or(u64::MAX);
-        // An interval too short to earn a whole byte carries over to the next call.
+        // If the elapsed time is too short to add a whole byte, keep `last_refill`, so that the time accumulates.
         if refill > 0 || per_second == 0 {
             self.last_refill = now;
         }

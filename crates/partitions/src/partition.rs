@@ -116,9 +116,10 @@ struct PartitionInner<S: Storage> {
     /// Whether the log failed because of a resource shortage, in which case it can be recovered safely without a
     /// restart.
     needs_recovery: bool,
-    /// Whether the log failed because its last batch does not match the end offset of the clean shutdown.
+    /// Whether the log failed because its last batch does not match the end offset recorded at the clean shutdown.
     has_wrong_end: bool,
-    /// Start of the current `flush.ms` interval: when the log was last seen fully synced, or an interval ended.
+    /// Start of the current `flush.ms` interval. Reset when the log is found fully synced, and when the interval
+    /// expires.
     flush_age_start: MonoTime,
     files: FileState,
 }

@@ -104,8 +104,8 @@ fn parse_control_record(record: &Record) -> Result<Control, ControlError> {
     })
 }
 
-// A control record's value starts with its version. Like Kafka, this decodes a newer version as the latest known one,
-// because later fields are tagged.
+// Decodes a control record's value, which starts with its version. As in Kafka, an unknown newer version is decoded as
+// the latest known one; this works because fields added later are tagged.
 fn decode_versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
     let version = value.first_chunk().map_or(0, |raw| i16::from_be_bytes(*raw));
     decode_exact(value, version.clamp(M::VERSIONS.0, M::VERSIONS.1))

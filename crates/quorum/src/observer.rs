@@ -89,8 +89,9 @@ pub enum ObserverAction {
         /// The snapshot.
         id: SnapshotId,
     },
-    /// The log on disk has batches that were never committed. Truncate it to where it diverges from the leader's log,
-    /// in which `epoch` ends at `end`; then call [`Observer::continue_at`] with the new log end.
+    /// The log on disk has batches that were never committed. The value is the diverging epoch and its end offset in
+    /// the leader's log. Truncate the log to where it diverges, then call [`Observer::continue_at`] with the new log
+    /// end.
     Truncate(OffsetAndEpoch),
     /// There is no leader, or none is known: pause before the next request.
     Pause,

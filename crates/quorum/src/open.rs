@@ -198,8 +198,8 @@ pub(crate) fn open(
     Ok(opened)
 }
 
-// Returns `disk` with the log's last epoch taken from the snapshot, if the log is empty and the snapshot ends at its
-// end offset, as is the case after a full truncation.
+// Returns a copy of `disk` in which an empty log takes its last epoch from the snapshot, provided that the snapshot
+// ends at the log end offset. That is the case after a full truncation.
 fn with_snapshot_epoch(disk: &DiskContents) -> DiskContents {
     let mut disk = disk.clone();
     let covers = disk.snapshot.filter(|id| id.end > Offset::ZERO && id.end == disk.log.end);
@@ -304,7 +304,8 @@ fn resume_from_state_file(
     quorum_epoch: Option<LeaderEpoch>,
 ) -> Result<Result<OpenedState, String>, OpenError> {
     let trimmed = state.trimmed;
-    // A crash after the state file was written, but before the new write-ahead log, leaves an obsolete log or none.
+    // Ignore a write-ahead log of another generation. A crash between writing the state file and writing the new
+    // write-ahead log leaves the obsolete one, or none.
     let valid = wal.filter(|wal| wal.generation == state.generation);
     let missing = valid.is_none();
     let WalContents { mut entries, last_write, torn, .. } = valid.unwrap_or_default();

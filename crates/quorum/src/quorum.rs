@@ -28,8 +28,9 @@ use crate::store::RaftStore;
 use crate::transfer::SnapshotTransfer;
 use crate::voters::{Voter, VoterSet};
 
-// Minimum number of ticks per fetch timeout and per election timeout; the tick is the shorter of the two results. With
-// longer ticks, a node that gets a vote request just before its tick would soon become a candidate too.
+// Minimum number of ticks per fetch timeout and per election timeout. The tick length is the smaller of
+// `fetch_timeout / FETCH_TIMEOUT_TICKS` and `election_timeout / ELECTION_TICKS`. With longer ticks, a node that gets a
+// vote request just before its tick would soon become a candidate too.
 const FETCH_TIMEOUT_TICKS: u32 = 20;
 const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: usize = 2;

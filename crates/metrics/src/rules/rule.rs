@@ -48,7 +48,8 @@ impl Rule {
         if rule.pattern.is_none() && (rule.name.is_some() || rule.value.is_some()) {
             return Err("a name or value requires a pattern".to_owned());
         }
-        // Drop a catch-all `.*` pattern: it would make the result depend on the value, which prevents caching.
+        // Ignore a `.*` pattern in a rule without a name or value. It matches everything anyway, but would count as
+        // depending on the attribute's value, which prevents caching.
         let is_default = rule.name.is_none() && rule.value.is_none();
         let pattern = rule.pattern.filter(|pattern| !(is_default && pattern == ".*"));
         let pattern = Pattern::new(pattern.as_deref().unwrap_or_default())?;

@@ -68,8 +68,8 @@ pub(crate) fn write_blocked_replicas(
     state.replicas.iter().zip(&state.directories).filter(is_write_blocked).map(|it| *it.0).collect()
 }
 
-/// The replicas assigned to `DirectoryId::LOST`, which may not join the ISR until they report a real directory. Those
-/// that Kafka's controller has left in the ELR are excluded, because they report a directory only after joining.
+/// The replicas assigned to `DirectoryId::LOST`, which may not join the ISR until they report a real directory. Omits
+/// lost replicas that Kafka's controller has left in the ELR: they report a directory only after joining the ISR.
 pub(crate) fn lost_replicas(state: &PartitionState) -> impl Iterator<Item = NodeId> {
     let is_lost = |node: &NodeId| {
         state.directory(*node) == Some(DirectoryId::LOST) && !state.elr.contains(node)
@@ -114,8 +114,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Reconciles the directory assignments of the replicas that the metadata marks as unable to write, because a
-    /// shortage may have ended just before that mark took effect.
+    /// Rechecks the directory assignment of each replica that the metadata marks as write-blocked. Its shortage may
+    /// have ended just before the metadata was updated.
     pub(super) fn reconcile_write_blocked_replicas(&self) {
         if self.shortages().is_empty() && !self.has_full_symlink_targets() {
             self.assignments.replicated_since.lock().clear();
@@ -185,8 +185,9 @@ impl<S: Storage> LogDirectories<S> {
             && !self.assignments.restored.lock().contains(&id)
     }
 
-    /// Whether [`Self::is_lost_but_in_elr`] holds for any served replica. The next startup would take its log for
-    /// intact, so the broker must register as after an unclean shutdown, which removes the replica from the ELR.
+    /// Whether [`Self::is_lost_but_in_elr`] holds for any served replica. If so, the next startup would mistake that
+    /// replica's log for intact. The broker must then register as if it had shut down uncleanly, which removes the
+    /// replica from the ELR.
     pub(super) fn has_lost_replicas_in_elr(&self) -> bool {
         let image = self.node.image.load();
         self.partitions.all().iter().any(|partition| {
@@ -196,8 +197,9 @@ impl<S: Storage> LogDirectories<S> {
         })
     }
 
-    /// Whether a leader that cannot write may hand over leadership: its followers must have all records. If the ISR
-    /// would fall below min ISR, the successor cannot advance the high watermark, so it first gets time to fetch it.
+    /// Whether a leader that cannot write may hand over leadership. Its in-sync followers must have all records. If the
+    /// ISR would then fall below min ISR, the new leader could not advance the high watermark, so the followers are
+    /// first given time to fetch the current high watermark.
     fn may_hand_over_leadership(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.end_if_fully_replicated() else { return false };
         let (now, fetch_wait) =

@@ -46,7 +46,7 @@ impl Checkpoints {
         for (file, which) in read.files.iter_mut().zip(ALL) {
             let is_hint = matches!(which, Checkpoint::HighWatermarks | Checkpoint::CleanerOffsets);
             match log.read_checkpoint(which) {
-                // Both can be rebuilt: the high watermark through replication, the cleaner offset by compacting again.
+                // These two checkpoints can be rebuilt: high watermarks by replication, cleaner offsets by compaction.
                 Err(error @ DirectoryError::Malformed { .. }) if is_hint => {
                     tracing::warn!(%error, "ignoring a corrupt checkpoint");
                     file.uncertain = true;
@@ -82,7 +82,8 @@ impl Checkpoints {
         self.preserved.retain(|partition| retained.contains(partition));
     }
 
-    /// Whether the offset on disk may exceed `limit`. If `limit` is `None`, whether the file may have any entry for it.
+    /// Whether the partition's offset in the checkpoint file may exceed `limit`. If `limit` is `None`, whether the file
+    /// may have any entry for the partition.
     fn may_exceed_on_disk(
         &self,
         which: Checkpoint,
@@ -178,7 +179,7 @@ impl<S: Storage> LogDirectories<S> {
         limit: impl Fn(Checkpoint) -> Option<Offset>,
     ) -> Result<(), DirectoryError> {
         let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
-        // A write in progress may have collected the entry before it became stale.
+        // Wait for any checkpoint write in progress: it may have collected the entry before the entry became stale.
         let _writing = self.checkpointing.lock();
         dir.checkpoints.lock().stop_preserving(partition);
         for which in ALL {

@@ -30,8 +30,8 @@ pub(super) enum RepairStage {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync. That
-    /// needs directory assignments (metadata.version 3.7-IV2).
+    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync. A repair
+    /// requires directory assignments (metadata.version 3.7-IV2).
     pub fn start_repair(&self, partition: &Partition<S>, from: Offset) {
         let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
         let image = self.node.image.load();
@@ -71,7 +71,7 @@ impl<S: Storage> LogDirectories<S> {
         self.corrupt.lock().values().any(|repair| matches!(repair, RepairStage::Refetching { .. }))
     }
 
-    /// Whether a log directory move must wait for the repair. Completing it would report the replica as online and
+    /// Whether a log directory move must wait for a repair. Completing the move would report the replica as online and
     /// delete its `.quarantine` files, which may hold the only copy of some records until the replica is in sync.
     pub(super) fn repair_blocks_move(&self, partition: &Partition<S>) -> bool {
         let (image, id) = (self.node.image.load(), partition.id());

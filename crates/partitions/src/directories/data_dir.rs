@@ -255,8 +255,9 @@ impl<S: Storage> DataDir<S> {
             return false;
         };
         let has_file = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
-        // Two kinds of crash legitimately leave no segment: during retention, which leaves a checkpointed log start
-        // offset, and during a follower's full truncation, which leaves no leader epoch file.
+        // A crash can legitimately leave no segment in two cases. After a crash during retention, there is a
+        // checkpointed log start offset. After a crash during a follower's full truncation, there is no leader epoch
+        // file.
         let had_records = has_file(EPOCHS_FILE) && !has_start;
         !has_file(LOG_SUFFIX)
             && !has_file(SWAP_SUFFIX)
@@ -284,7 +285,8 @@ impl<S: Storage> DataDir<S> {
             log.recover_with(|checks| check_segments(checks, threads)).map(Some)
         };
         let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
-            // Retry without saving the torn tail: until the partition is open, retention cannot free its space.
+            // The disk is full, so retry without quarantining the torn tail. Waiting for space may not help: retention
+            // cannot delete this partition's segments until the partition is open.
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
                 recover(false).inspect(|_| {
                     tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \

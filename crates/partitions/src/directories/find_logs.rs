@@ -111,7 +111,8 @@ impl<S: Storage> LogDirectories<S> {
         dir_index: usize,
         path: &Path,
     ) -> Result<PartitionLog<S>, String> {
-        // Compaction is paused during a move, but not while the future log sits in an offline directory.
+        // Do not resume the move of a compacted log. Compaction is paused during a move, but may have run while the
+        // future log's directory was offline.
         if partition.is_or_was_compacted() {
             return Err(
                 "the topic is compacted, so the future log may contain keys that have since been deleted".into()
@@ -130,8 +131,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
-        // Recover as after a power loss, even if the last shutdown was clean: one may have occurred several restarts
-        // ago, while the partition was offline.
+        // Use power-loss recovery even if the last shutdown was clean: power may have been lost several restarts ago,
+        // while the partition was offline.
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {

@@ -18,7 +18,7 @@ use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
     /// Checks a partition's log (`None` if missing) for lost records, and records its condition. Returns true if the
-    /// replica must stay offline: another replica may still have the records, and would truncate them to follow it.
+    /// replica must stay offline: if it became leader, another replica that still has the records would truncate them.
     pub(super) fn check_for_lost_records(
         &self,
         request: &OpenRequest<'_>,
@@ -38,8 +38,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
             None => was_trusted || is_short && state.leader.is_none(),
         };
-        // A lost replica need not wait if another broker is already leader. It would wait forever: Kafka's controller
-        // leaves it in the ELR, so no further metadata change follows.
+        // A lost replica need not stay offline if another broker is already leader. It would never come back online:
+        // Kafka's controller leaves it in the ELR, so no further metadata change would trigger a retry.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_replaced = is_lost && can_refetch_from_leader(state, node);
         if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
@@ -117,7 +117,8 @@ impl<S: Storage> LogDirectories<S> {
             let mut report =
                 ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
             let dir_index = match self.partitions.by_id(id) {
-                // No comparison is needed. The last leader still reports, or it could later be elected unchecked.
+                // An eligible replica exists, so the controller need not compare logs. The last known leader reports
+                // its log anyway, or it could later be elected without a check.
                 Some(_)
                     if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
                 {
@@ -194,8 +195,8 @@ impl<S: Storage> LogDirectories<S> {
     }
 }
 
-/// Whether this broker was elected although another replica may have more committed records. The last leader has all of
-/// them, regardless of how it shut down.
+/// Whether this broker was elected although another replica may have more committed records. False if this broker was
+/// the last leader, which has all committed records regardless of how it shut down.
 fn others_may_have_more_records(
     old: Option<&PartitionState>,
     new: &PartitionState,

@@ -46,8 +46,9 @@ pub(super) struct LeaderChecks {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Consumes the leader's confirmation and returns its log end offset, in which case the corrupt replica may
-    /// truncate. If only the confirmation is missing, queues a check, after which the partition is retried.
+    /// Consumes the leader's confirmation and returns the leader's log end offset. The corrupt replica may truncate
+    /// only if this returns `Some`. If the replica could refetch from the leader but has no confirmation yet, queues a
+    /// leader check; the partition is retried after that check.
     pub(super) fn take_confirmed_leader_end(
         &self,
         id: PartitionId,

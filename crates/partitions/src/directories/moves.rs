@@ -229,7 +229,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             self.cancel_move(&earlier, &mut state);
         }
-        // The order of these checks matters: a finishing move changes the directory before it is unregistered.
+        // Check for a move first, then the directory: a finishing move changes the directory before it is unregistered.
         if self.move_of(partition).is_some() || partition.dir_index() == target {
             return Ok(());
         }
@@ -384,7 +384,7 @@ impl<S: Storage> LogDirectories<S> {
             relocation.append(&job, records, now)?;
             state.stalled = false;
         }
-        // The stage advances only once a step reaches the log end, when just the latest appends remain to be copied.
+        // Advance the stage only when a step reaches the log end, so that only the latest appends remain to be copied.
         match state.stage {
             _ if !job.reaches_end() => {}
             _ if self.repair_blocks_move(&entry.partition) => {

@@ -78,7 +78,8 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
         self.recover_all(&mut on_disk);
-        // Assess all logs before creating any, so that a single checkpoint rewrite removes all their entries.
+        // Decide for all partitions which log to serve before creating any log. A single checkpoint rewrite then
+        // removes the stale entries of all logs that must be created.
         let assessed = requests.into_iter().zip(on_disk).filter_map(|(request, found)| {
             let log = self.log_to_serve(&request, found)?;
             Some((request, log))
@@ -108,7 +109,8 @@ impl<S: Storage> LogDirectories<S> {
         opened
     }
 
-    /// Returns `None` if the partition is offline. Otherwise the inner value is its log, or `None` to create one.
+    /// Chooses the log to serve: `Some(Some(log))` for an existing log, `Some(None)` if a new log must be created, and
+    /// `None` if the partition is offline.
     fn log_to_serve(
         &self,
         request: &OpenRequest<'_>,
@@ -161,7 +163,8 @@ impl<S: Storage> LogDirectories<S> {
     ) {
         let (partition, source) = (&request.name, std::error::Error::source(error));
         let remedy = match OfflineReason::<S>::from_error(error) {
-            // It is retried every second, and `open_partitions` logs all such partitions in one line.
+            // Log nothing here: opening is retried every second, and `open_partitions` logs one line for all such
+            // partitions.
             OfflineReason::Shortage => None,
             OfflineReason::Unreachable => Some(
                 "its path is a file or a dangling symbolic link; restore the directory and restart the broker",

@@ -1,5 +1,5 @@
-//! Stores the size of each log at a clean shutdown and keeps it until the log is served again, so that changes are
-//! detected even across another restart.
+//! Stores the size of each log at a clean shutdown. The size is kept until the log is served again, so that a change to
+//! the log is detected even if the broker restarts once more before then.
 
 use std::collections::BTreeSet;
 

@@ -17,8 +17,8 @@ pub enum Truncation {
     To(Offset),
     /// Truncates the log fully and restarts it at this offset.
     FullyAndStartAt(Offset),
-    /// Keeps the records and rebuilds the leader epoch cache. The leader has the fetch offset but rejects the last
-    /// record's epoch, so the local cache must be wrong.
+    /// Keeps the records and rebuilds the leader epoch cache. Used when the fetch offset is within the leader's log but
+    /// the leader rejects the last record's epoch, which means that the local cache is wrong.
     RebuildEpochs,
 }
 

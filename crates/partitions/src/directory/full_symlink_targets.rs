@@ -24,11 +24,13 @@ pub(super) struct FullSymlinkTargets {
     ever_full: AtomicBool,
 }
 
-/// A link target has space again once `1 / RESUME_FRACTION` of its file system, or [`RESUME_BYTES_MAX`], is free.
+/// A full link target accepts writes again once `1 / RESUME_FRACTION` of its file system is free, or
+/// [`RESUME_BYTES_MAX`] bytes if that is less.
 const RESUME_FRACTION: u64 = 16;
 const RESUME_BYTES_MAX: u64 = 64 << 20;
 
-/// Recovery removes a leftover probe file because of its `.tmp` suffix.
+/// Temporary file that is allocated to test for free space. If one is left behind, recovery removes it because of its
+/// `.tmp` suffix.
 const PROBE_FILE: &str = "ottla-probe.tmp";
 
 impl<S: Storage> DirectoryHandle<S> {

@@ -48,8 +48,8 @@ impl<S> Default for Shortages<S> {
     }
 }
 
-/// Number of files that must open simultaneously for descriptors to count as available: a segment roll and a sync need
-/// several.
+/// Number of files that the probe must be able to open at once before file descriptors count as available. A segment
+/// roll and a sync need several.
 const PROBE_DESCRIPTORS: usize = 4;
 
 impl<S: Storage> DirectoryHandle<S> {
@@ -73,7 +73,7 @@ impl<S: Storage> DirectoryHandle<S> {
         full.then_some(Shortage::Space).or_else(|| exhausted.then_some(Shortage::Descriptors))
     }
 
-    /// Whether the disk is full, or optional work would fill it.
+    /// Whether the disk is full, or so nearly full that optional work such as compaction would fill it.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.disk_reserve().is_some_and(Reserve::is_low)
     }

@@ -6,17 +6,17 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use super::Partition;
 
-/// Number of leader epochs in a report. Replicas that differ in all of these latest epochs are compared by log length
-/// alone.
+/// Maximum number of leader epochs in a log report; the latest ones are sent. Replicas that have none of these epochs
+/// in common are compared by log length alone.
 const MAX_REPORTED_EPOCHS: usize = 4;
 
 /// Upper bounds on the checkpoint entries of a log that is about to be truncated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckpointLimits {
     end: Offset,
-    /// An offset that the log still reaches after a crash during the truncation: the base offset of the segment that
-    /// contains `end`, since `end` may be inside a batch. A lower value would make recovery mistake compaction gaps
-    /// after the recovery point for lost writes.
+    /// The log is guaranteed to reach this offset even after a crash during the truncation. It is the base offset of
+    /// the segment that contains `end`, because `end` may be inside a batch. It must not be lower, or recovery would
+    /// mistake compaction gaps after the recovery point for lost writes.
     guaranteed_end: Offset,
 }
 
@@ -46,9 +46,9 @@ impl<S: Storage> Partition<S> {
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
-    /// First step of a truncation to `to` (of the entire log if `empties`): from now on
-    /// [`Partition::checkpoint_offset`] stays within the returned limits. The caller must then write the checkpoints
-    /// before truncating, or a crash could leave a checkpoint that refers to the removed records.
+    /// Prepares a truncation to `to`; `empties` means that the entire log will be removed. From now on,
+    /// [`Partition::checkpoint_offset`] stays within the returned limits. The caller must write the checkpoints before
+    /// truncating, or a crash could leave a checkpoint that refers to the removed records.
     pub(crate) fn prepare_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));

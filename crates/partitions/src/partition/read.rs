@@ -176,7 +176,8 @@ impl<S: Storage> Partition<S> {
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
-            // An error would lose `needs_isr_change`, which is set only once. Let the next fetch report the error.
+            // If `needs_isr_change` is set, ignore a read error and let the next fetch report it. The flag is set only
+            // once, and returning the error would lose it.
             read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
         }
         Ok(outcome)

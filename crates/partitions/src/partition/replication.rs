@@ -33,7 +33,8 @@ impl<S: Storage> Partition<S> {
         match transition {
             RoleChange::LeadsOn => {}
             RoleChange::Leads => waiting.wake_fetches(),
-            // A sole replica's pending sync still commits its last records, so their producers keep waiting for it.
+            // This broker is no longer the leader, but as the sole replica it still commits its last records with the
+            // pending sync. So their producers keep waiting.
             RoleChange::Follows { .. } if replica.may_commit() => {
                 waiting.wake_fetches();
                 drop(state);

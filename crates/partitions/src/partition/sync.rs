@@ -24,7 +24,8 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
 
     fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool {
         if let Some(error) = append.read_error() {
-            // Do not fail the directory: a truncation causes the same error. The sync detects a real disk failure.
+            // Do not take the directory offline: a concurrent truncation causes the same error. If the disk has really
+            // failed, the segment sync will detect that.
             tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");
         }
         let mut state = self.state.lock();
