@@ -69,9 +69,10 @@ impl Quorum {
         true
     }
 
-    // Queues the writes for all changed files; their order matters. Ottla's state file comes first: after a crash, a
-    // newer `quorum-state` would look as if a Java node had written it. `quorum-state` precedes any entry of its epoch.
-    // A new write-ahead log follows the state file that records its generation and trim point.
+    // Queues the writes for all changed files. Their order matters after a crash:
+    // * Ottla's state file precedes `quorum-state`, or a newer `quorum-state` would look like a Java node's write.
+    // * `quorum-state` precedes any entry of its epoch.
+    // * A new write-ahead log follows the state file that records its generation and trim point.
     fn queue_file_writes(
         &mut self,
         ready: Option<u64>,

@@ -89,7 +89,8 @@ impl Quorum {
         }
     }
 
-    // Checks that the local log has the index that a peer acknowledged or committed, unless the peer's term is stale.
+    // Rejects a peer's acknowledged or committed `index` if it is beyond the local log. A message with a stale term is
+    // not checked.
     fn check_index(&self, term: u64, index: u64) -> Result<(), PeerError> {
         let last = self.raw.raft.raft_log.last_index();
         if term < self.raw.raft.term || index <= last {
@@ -106,7 +107,7 @@ impl Quorum {
         }
         let mut index = message.index;
         let mut term = message.log_term;
-        // End of the log before the first new entry; unknown if raft will reject the entries anyway.
+        // The base offset of the next entry in the message; `None` if raft will reject the entries anyway.
         let mut end = self.end_offset_of(message.index, message.log_term);
         for entry in &message.entries {
             if entry.index != index + 1 || entry.term < term || entry.term > message.term {

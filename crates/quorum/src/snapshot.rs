@@ -189,7 +189,7 @@ pub struct SnapshotReader {
     control: ControlState,
 }
 
-/// How far the snapshot has been read, with its header's timestamp.
+/// How far the snapshot has been read. The timestamp is the one from the snapshot header.
 #[derive(Clone, Copy, Debug)]
 enum ReadState {
     BeforeHeader,

@@ -57,7 +57,7 @@ pub enum StateFileError {
     /// A field failed to decode.
     #[error("ottla-quorum.state")]
     Field(#[from] DecodeError),
-    /// A newer release wrote the file, in this format version.
+    /// A newer release wrote the file. Holds the file's format version.
     #[error(
         "ottla-quorum.state has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
     )]

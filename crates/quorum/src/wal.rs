@@ -73,7 +73,7 @@ pub enum WalError {
         #[source]
         source: EntryError,
     },
-    /// A newer release wrote the file, in this format version.
+    /// A newer release wrote the file. Holds the file's format version.
     #[error(
         "ottla-quorum.wal has version {0}, and this release reads up to {FORMAT}: start the newer release that wrote it"
     )]

@@ -47,9 +47,9 @@ impl CheckRules {
         earliest <= timestamp.0 && timestamp.0 <= latest
     }
 
-    /// Whether a compressed batch can be accepted on its header's maximum timestamp, without reading the records. The
-    /// value must be close to the current time, so that a wrong one does no harm, and the topic must have no custom
-    /// timestamp limits that a wrong header could evade.
+    /// Whether the maximum timestamp in a compressed batch's header can be trusted without reading the records. It must
+    /// be close to the current time, so that a wrong value does no harm. The topic must also have no custom timestamp
+    /// limits, which a wrong header could evade.
     fn trusts_header_timestamp(&self, header: &BatchHeader, now: WallTime) -> bool {
         let defaults = Self::default();
         let (before, after) = (self.timestamp_before_max, self.timestamp_after_max);
@@ -64,7 +64,7 @@ impl CheckRules {
     }
 }
 
-/// Maximum difference from the current time at which a header's maximum timestamp is trusted.
+/// How far a header's maximum timestamp may be from the current time and still be trusted.
 const TRUSTED_TIMESTAMP_WINDOW: Duration = Duration::from_secs(3600);
 
 /// Checks the header of a client's batch, whose checksum must have been verified.
@@ -189,9 +189,9 @@ pub fn check_records(
     }
 }
 
-/// Checks the header of a client's batch, whose checksum must have been verified, and its record timestamps.
-/// Uncompressed records are skipped using their sizes; compressed records are read only if the header's maximum
-/// timestamp may be wrong.
+/// Checks the header and the record timestamps of a client's batch, whose checksum must have been verified. In an
+/// uncompressed batch, keys and values are skipped using the record sizes. A compressed batch is decompressed only if
+/// its header's maximum timestamp may be wrong.
 ///
 /// # Errors
 /// Fails like [`check_records`], except that keys and offsets are not checked.

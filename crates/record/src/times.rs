@@ -16,7 +16,7 @@ use crate::rewrite::{
     negative_length_error, raw_body, read_varint, read_varlong, take_bytes, timestamp_of,
 };
 
-/// A header's maximum timestamp is implausible if it is more than this after the base timestamp.
+/// How far a header's maximum timestamp may exceed its base timestamp and still be plausible.
 const MAX_PLAUSIBLE_SPAN: Duration = Duration::from_secs(24 * 3600);
 
 /// Range of the timestamps in a batch.
@@ -91,8 +91,8 @@ fn next_timestamp_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
 }
 
 impl BatchHeader {
-    /// Whether the header's maximum timestamp is plausible. It is not if it is missing, before the base timestamp, or
-    /// more than a day after it. In those rare cases the records must be read.
+    /// Whether the header's maximum timestamp is plausible. A producer's value is plausible if it is present and lies
+    /// between the base timestamp and one day later. In the rare case that it is not, the records must be read.
     pub fn is_time_plausible(&self) -> bool {
         // Trust headers that a broker wrote: on append (`LogAppendTime`) or in compaction (delete horizon, empty).
         let set_by_broker = self.attributes.timestamp_type() == TimestampType::LogAppendTime

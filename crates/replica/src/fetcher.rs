@@ -177,7 +177,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Plans the next request, or returns `None` if there is nothing to fetch. `position` returns a partition's
-    /// position; a partition without one is omitted until [`Self::apply_metadata`] is called again.
+    /// position; a partition without one is omitted until [`Self::follow`] is called for it again.
     pub fn plan(
         &mut self,
         now: MonoTime,
@@ -246,7 +246,8 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 }
 
-/// Short, because the usual error is that a new leader learns of its election slightly later than its followers.
+/// The backoff after a partition's first fetch error. It is short, because the usual cause is that a new leader learns
+/// of its election slightly later than its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_FAILURE_COUNT: u32 = 16;
 

@@ -33,11 +33,12 @@ pub fn truncation_offset(
     to.min(end)
 }
 
-/// Whether the follower's log is from before `epoch` and ends exactly at the leader's log start offset, so that the
-/// leader has deleted all of its offsets. The follower's log must then restart at that offset.
+/// Whether the leader has deleted every offset in the follower's log: that log ends exactly at the leader's log start
+/// offset, and its last epoch is older than `epoch`. The follower must then empty its log and restart it at that
+/// offset.
 ///
-/// Without the epochs below that offset, the leader cannot tell whether the follower's records were ever committed. If
-/// they were kept, a crash that loses the follower's new log start offset would make them visible again.
+/// The leader no longer has the epochs below that offset, so it cannot tell whether the follower's records were ever
+/// committed. If the follower kept those records, a crash that loses its new log start offset would expose them again.
 pub fn ends_at_leader_log_start(
     log: &LogBounds,
     epoch: LeaderEpoch,

@@ -139,7 +139,7 @@ impl Follower {
         }
     }
 
-    /// How long the follower has been behind; zero if it is caught up or never has been.
+    /// How long the follower has been behind; zero if it is caught up now, or has never caught up.
     fn lag_duration(&self, log_end: Offset, now: MonoTime) -> Duration {
         let since = self.last_caught_up.filter(|_| self.end != Some(log_end));
         since.map_or(Duration::ZERO, |since| now.since(since))
@@ -326,8 +326,8 @@ impl Leader {
         self.on_follower_fetch(fetched, log_end, now)
     }
 
-    /// Records that a follower was caught up at `when`, the time of its last fetch, if it had reached `log_end`. Call
-    /// it on each append, with the previous log end offset: incremental fetches omit partitions that are idle.
+    /// If the follower has reached `log_end`, records that it was caught up at `when`, the time of its last fetch.
+    /// Incremental fetches omit idle partitions, so call this on each append, with the previous log end offset.
     pub fn record_caught_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
         let follower = self.followers.iter_mut().find(|follower| follower.node == node);
         if let Some(follower) = follower.filter(|follower| follower.end == Some(log_end)) {
@@ -341,8 +341,8 @@ impl Leader {
         self.record_caught_up(node, log_end, when)
     }
 
-    /// Whether a caught-up follower may stop fetching this partition until it changes: the follower is in the ISR, and
-    /// no change is pending.
+    /// Whether the follower is in the ISR, no ISR change is pending, and the leader is not recovering. Once caught up,
+    /// such a follower need not fetch this partition until the partition changes.
     pub fn is_stable_isr_member(&self, node: NodeId) -> bool {
         self.isr.contains(&node) && self.pending.is_none() && !self.recovering
     }
@@ -460,8 +460,8 @@ impl Leader {
         shrinks
     }
 
-    /// The position of a follower that has not advanced since the last call, although it is still fetching and is
-    /// behind. The records sent to it may be corrupt. Called periodically.
+    /// Finds a follower that is behind and still fetching, but has not advanced since the last call, and returns its
+    /// fetch offset. The records sent to that follower may be corrupt. Called periodically.
     pub fn detect_stuck_follower(
         &mut self,
         log_end: Offset,

@@ -53,7 +53,8 @@ pub struct Changes {
 pub enum PositionCheck {
     /// The position is valid: the log continues from the reader's last record.
     Within,
-    /// The reader has records that the log lacks. Holds the log's largest epoch up to the reader's last, with its end.
+    /// The reader has records that the log lacks. Holds the log's largest epoch at or below the reader's last epoch,
+    /// and that epoch's end offset.
     Diverging(EpochEnd),
     /// The log does not contain the offset, or no longer has the reader's last epoch.
     Outside,
@@ -309,8 +310,8 @@ impl<S: Storage> Replica<S> {
         Ok(self.advance_high_watermark())
     }
 
-    /// Handles a journal commit of the records in `share`. Returns `None` if it did not make them durable, for example
-    /// because the log was truncated or moved; the log's files must then be synced.
+    /// Handles the journal's commit of the append `share`. Returns `None` if the commit did not make its records
+    /// durable, for example because the log was truncated or moved; the log's files must then be synced.
     pub fn complete_journal_append(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
         let durable = self.log.complete_journal_append(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance_high_watermark())
@@ -345,8 +346,8 @@ impl<S: Storage> Replica<S> {
         self.advance_high_watermark()
     }
 
-    /// The log end offset, if this broker is the leader and only a local sync is needed to commit all records. Kafka,
-    /// which does not sync, would have committed them by now.
+    /// Returns the log end offset if this broker is the leader and only its own sync keeps the high watermark below
+    /// that offset. Kafka, which does not wait for a sync, would already have committed these records.
     pub fn unsynced_end(&self) -> Option<Offset> {
         let end = self.log.end_offset();
         let with_sync = self.leader()?.high_watermark(end, &self.settings.rules);

@@ -296,7 +296,7 @@ struct InfoOutput {
 impl Render for InfoOutput {
     fn text(&self, text: &mut Text) {
         for directory in &self.directories {
-            // Show a locked directory as "in use". Only the JSON output reports it as `unusable`.
+            // The text output shows a locked directory as "in use"; only the JSON output reports it as `unusable`.
             let locked = DirectoryError::Locked(directory.path.clone().into()).to_string();
             if directory.problem.as_ref() == Some(&locked) {
                 text.line(format!("{}: in use", directory.path));

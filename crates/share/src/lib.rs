@@ -42,7 +42,7 @@ pub use PersistedState as Stored;
 #[doc(hidden)]
 pub use StateRequest as Ask;
 
-// `Redundant` was released under this name. A type alias would break its use as a constructor, so it is a re-export.
+// The former name of `PruneOffset`. It is a re-export, because a type alias cannot be used as a constructor.
 #[deprecated(since = "0.1.2", note = "renamed to `PruneOffset`")]
 #[doc(hidden)]
 pub use PruneOffset as Redundant;

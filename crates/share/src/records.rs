@@ -20,7 +20,7 @@ const UPDATE: i16 = 1;
 pub(crate) struct Snapshot {
     pub(crate) stored: PersistedState,
     pub(crate) epoch: i32,
-    /// When the snapshot was taken. `written` is later if pruning has since rewritten it at the end of the log.
+    /// When the snapshot was first taken. If pruning rewrites it at the end of the log, `written` is the later time.
     pub(crate) created: WallTime,
     pub(crate) written: WallTime,
 }

@@ -58,8 +58,8 @@ struct StateEntry {
 struct PendingChange {
     key: ShareKey,
     before: Option<StateEntry>,
-    /// The update to `snapshots` on commit: `(min_offset, true)` for a snapshot, `(_, false)` for a tombstone, `None`
-    /// for an update record.
+    /// How `snapshots` changes when the record is committed. A snapshot has `(min_offset, true)`, which sets the key's
+    /// offset; a tombstone has `(_, false)`, which removes the key; an update record has `None`.
     replaces: Option<(Offset, bool)>,
 }
 
@@ -240,7 +240,7 @@ impl ShareShard {
     fn prune(&mut self, now: Now) {
         let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
         self.steps.push_back(Step::Effect(PruneOffset(oldest)));
-        // If every snapshot is already a rewrite without later updates, the log is idle and rewriting gains nothing.
+        // Rewrite nothing if the log is idle: every snapshot has been rewritten before and has had no update since.
         let has_changed =
             |it: &StateEntry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
         if !self.entries.values().any(has_changed) {

@@ -21,7 +21,8 @@ pub(crate) struct Span {
     /// The member that has acquired these records, and the lock's expiry. `state` remains `Available` meanwhile.
     pub(crate) lock: Option<(Member, MonoTime)>,
     pub(crate) deliveries: u16,
-    /// The size of the offset range in which these records were first delivered; redeliveries use a fraction of it.
+    /// The size of the offset range in which these records were first delivered. After repeated redeliveries, only a
+    /// fraction of this size is delivered at a time.
     pub(crate) first_delivery_size: u64,
     /// Whether a member rejected the records. Not persisted.
     pub(crate) is_rejected: bool,

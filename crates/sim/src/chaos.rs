@@ -164,7 +164,7 @@ impl World {
         let leader_end = self.log_end(leader);
         let voters = self.voters_at(leader).unwrap_or_default();
         for node in (0..self.len()).filter(|node| voters.is_voter(self.replica_key(*node))) {
-            // Records that the leader has just committed may still be in flight.
+            // Allow some lag: records that the leader has just committed may still be in flight.
             if self.log_end(node) + 200 < leader_end {
                 let (name, log_end) = (node + 1, self.log_end(node));
                 return Err(self.violation(format!(

@@ -65,7 +65,7 @@ pub struct ClusterSettings {
     pub groups: Option<GroupSettings>,
 }
 
-/// A scheduled action of a broker or client. It is dropped if `generation` is not the broker's current process.
+/// A scheduled action of a broker or client. It is dropped if its `generation` is from an earlier broker process.
 #[derive(Debug)]
 pub(crate) enum Step {
     Deliver {
@@ -472,7 +472,7 @@ impl World {
                     .as_ref()
                     .is_some_and(|running| running.leader_epoch.is_some())
             };
-            // There may be several: a deposed controller stays active until it learns of its successor.
+            // Several controllers may be active: a deposed one stays active until it learns of its successor.
             let controllers: Vec<usize> =
                 (0..self.nodes.len()).filter(is_active_controller).collect();
             if !controllers.is_empty() {

@@ -180,7 +180,8 @@ impl StateMachine for ControllerMachine {
             });
         }
         if let Some(next) = self.controller.next_offset() {
-            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
+            // Cap at the controller's next offset: the committed range includes the quorum's control batches, which may
+            // end beyond it.
             self.controller.mark_committed(committed.end.min(next));
             self.drain_outputs();
         }

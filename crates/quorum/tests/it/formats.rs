@@ -52,7 +52,7 @@ fn documented_examples_match_files_of_new_node() {
     check_example("quorum.md", "wal", &hex_dump(&wal, &fields));
 }
 
-/// Bytes as release 0.1.0 sends them; each field's value is its tag number.
+/// `sent` is a message as release 0.1.0 encodes it. Each field's value is its tag number.
 #[test]
 fn version_1_messages_stay_wire_compatible() {
     let sent: &[u8] = b"\x0a\x011\x10\x02\x18\x03\x22\x014\x28\x05\x30\x06\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x0b\x60\x01\x68\x0d\

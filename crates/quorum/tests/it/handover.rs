@@ -108,7 +108,7 @@ fn a_write_ahead_log_without_its_state_is_rejected() {
     check(&mut node, "start", expected);
 }
 
-/// The metadata log is empty but a snapshot covers its former records, so it restarts at the snapshot's end offset.
+/// The metadata log is empty, but a snapshot covers its former records. The log restarts at the snapshot's end offset.
 #[test]
 fn adopts_empty_log_covered_by_snapshot() {
     let mut node = TestNode::new(static_voters(&[1]));

@@ -9,7 +9,7 @@ use snap::raw::{Decoder, Encoder, decompress_len};
 use super::DecompressError;
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-// The first half of the magic. Where a block length is expected, it marks the start of another stream.
+// The first half of the magic. If these bytes appear in place of a block length, a concatenated stream starts there.
 const MAGIC_HEAD: [u8; 4] = [0x82, b'S', b'N', b'A'];
 // Written twice in the header: as the framing version, and as the minimum compatible version.
 const VERSION: u32 = 1;

@@ -156,8 +156,8 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     ensure_replicas_equal(cluster)
 }
 
-/// The last fetch that a follower sent before its repair makes it look caught up. If the leader re-added it to the ISR
-/// for that fetch, it could be elected with a truncated log. Many partitions make the race likely.
+/// A follower's last fetch before its repair makes it look caught up. If the leader re-added the follower to the ISR
+/// based on that fetch, the follower could be elected with a truncated log. Many partitions make the race likely.
 #[test]
 fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<()> {
     const PARTITIONS: usize = 40;
@@ -238,7 +238,7 @@ fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
         cluster.stop_node(node)?;
         let log = data_dir(&cluster, node).join(format!("{TOPIC}-0/00000000000000000000.log"));
         let mut content = std::fs::read(&log)?;
-        // The batches have the same size.
+        // All batches have the same size, so the position of the last one follows from the file size.
         let position = content.len() / (last_batch + 1) * last_batch;
         content[position + 7] = 100;
         std::fs::write(&log, content)?;

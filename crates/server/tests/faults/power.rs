@@ -88,8 +88,9 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
     cluster.stop()
 }
 
-/// Without fsync, the checkpointed high watermark may be ahead of the data on disk. A log that ends before it is
-/// reported as data loss after a kill (node 2), but is expected after a power cut (node 1, whose boot id changes).
+/// Without fsync, the checkpointed high watermark may be ahead of the data on disk. A log that ends below the
+/// checkpoint is reported as data loss after a kill (node 2), but not after a power cut (node 1, whose boot id
+/// changes).
 #[test]
 fn without_fsync_a_short_log_is_reported_as_loss_unless_power_was_cut() -> Result<()> {
     crate::select_binary();

@@ -14,7 +14,7 @@ use crate::{TOPIC, create_topic, ensure_no_anomalies};
 /// Maximum number of records between two faults.
 const MAX_RECORDS_BETWEEN_FAULTS: u64 = 200;
 
-/// A fault is healed after this time even if too few records were acknowledged meanwhile.
+/// Maximum time that a fault lasts while the test waits for records to be acknowledged.
 const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
 
 /// Maximum extra fsync latency of a slow disk, in milliseconds.
@@ -36,7 +36,7 @@ enum Fault {
     Move,
 }
 
-/// For each fault: the `cargo xtask faults` option and the environment variable that set its count, and the default
+/// Each entry is a fault, the `cargo xtask faults` option and the environment variable for its count, and its default
 /// count.
 const FAULTS: [(Fault, &str, &str, u64); 6] = [
     (Fault::Kill, "kills", "OTTLA_KILLS", 1),

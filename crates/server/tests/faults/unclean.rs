@@ -108,7 +108,7 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
 }
 
 /// All nodes are killed at once, twice; the second time the leader's partition directory is also removed. The other
-/// replicas keep their records. Possible data loss may be reported only after the removal.
+/// replicas keep their records. In the first round, no node may report possible data loss.
 #[test]
 fn replica_with_complete_log_leads_after_all_nodes_are_killed() -> Result<()> {
     let cluster = crate::three_nodes_with_topic(3)?;

@@ -61,7 +61,7 @@ fn three_nodes_agree_on_metadata_after_leader_kills() -> Result<()> {
 #[test]
 fn all_nodes_have_the_same_metadata_at_an_offset() -> Result<()> {
     binary();
-    // Without the periodic no-op records, so that the offsets do not change.
+    // Disable the periodic no-op records, so that the offsets do not change.
     let cluster = Cluster::start_with_separate_roles(2, 1, &["metadata.max.idle.interval.ms=0"])?;
     cluster.run_ottla(&["topic", "create", "t", "--partitions", "6", "-r", "2"], "")?;
     let offset = "kafka_server_brokermetadatametrics_last_applied_record_offset";

@@ -201,7 +201,7 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
         run_ottla(&[&servers[..], &["quorum", "add", &cluster.properties_path(2)]].concat())?;
     ensure!(again.stderr.contains("is already part of the set of voters"), "{}", again.stderr);
 
-    // Three voters tolerate one failure: the first, which is the leader, is killed.
+    // Three voters tolerate one failure. Kill the first voter, which is the leader.
     cluster.nodes[0].kill9()?;
     wait_until("another leader", TIMEOUT, || {
         quorum_leader(&observer).is_some_and(|current| current != 1)

@@ -223,7 +223,8 @@ fn share_partition_on_a_full_disk_confirms_only_persisted_acknowledgements() {
         ShareConsumer::new(client, "workers", vec!["jobs".to_owned()], options)
     };
     let (mut first, mut confirmed) = (member(1), 0);
-    // Fill the disk after the first commit, and continue until one fails: a few still fit in the file's last page.
+    // Fill the disk after the first commit. A few more commits still fit in the file's last page, so continue until a
+    // commit fails.
     while runtime.block_on(async {
         let records = first.poll(TIMEOUT).await.unwrap();
         first.acknowledge(&records[0], Acknowledgement::Accept);

@@ -216,8 +216,8 @@ fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<(
     Ok(())
 }
 
-/// There is no other copy of the records, so the log is not modified, however often the broker restarts, until an
-/// operator intervenes.
+/// A corrupt sole replica is the only copy of its records. The broker therefore leaves the log unmodified across
+/// restarts, until an operator intervenes.
 #[test]
 fn corrupt_sole_replica_is_not_modified() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;

@@ -165,7 +165,7 @@ impl Broker {
         let Some(mut process) = self.process.take() else { return };
         self.generation += 1;
         if process.image.end() == Offset::ZERO {
-            // No logs were opened or recovered yet, so a clean-shutdown marker could wrongly skip their recovery.
+            // Write no clean-shutdown marker: it could make the next start skip recovery, which has not run yet.
             return;
         }
         for replica in process.replicas.values_mut() {
@@ -506,7 +506,7 @@ impl Process {
                 UnrecoveredLog::open(Arc::clone(&storage), path.clone(), info)
                     .and_then(UnrecoveredLog::recover)
             };
-            // A power loss may leave holes before intact batches; an operator must then accept the corruption.
+            // A power loss may leave holes before intact batches. Then accept the corruption, as an operator would.
             recover(false).or_else(|_| recover(true)).expect("a log survives a crash").0
         } else {
             let parent = self.directory.path();
@@ -520,8 +520,8 @@ impl Process {
         Replica::new(log, replication, settings, checkpoint, now.mono)
     }
 
-    /// Marks as stray the logs of partitions that were reassigned away while this broker was down. They are never
-    /// recovered, so the next clean-shutdown marker would wrongly cover them.
+    /// Marks logs as stray if their partitions were reassigned away while this broker was down. These logs are never
+    /// recovered, so otherwise the next clean-shutdown marker would wrongly declare them clean.
     fn mark_stray_logs(&self, node: NodeId, image: &ClusterImage) {
         for found in self.directory.partitions().expect("the disk can be read") {
             let PartitionDirKind::Live(name) = &found.kind else { continue };

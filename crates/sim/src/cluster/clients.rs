@@ -109,7 +109,8 @@ impl Clients {
         let pause = match client {
             0 => {
                 create_topics(committed_image, settings, out);
-                // With share groups, deletions end with the faults, or they could unblock a stuck share-partition.
+                // With share groups, stop deleting records once the faults stop: a deletion could unblock a stuck
+                // share-partition and so hide a bug.
                 let deletes =
                     settings.groups.is_none_or(|it| it.deletes_records && !self.faults_stopped);
                 if deletes && random.once_in(20) {

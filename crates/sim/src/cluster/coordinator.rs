@@ -116,7 +116,7 @@ impl<M: SimCoordinator> Coordinator<M> {
         self.handle_admitted_request(from, request_id, request, Admission::default(), now);
     }
 
-    /// Handles a request whose records may begin a transaction if `admission` holds a valid verification guard.
+    /// Handles a request. Its records may begin a transaction only if `admission` holds a valid verification guard.
     pub(super) fn handle_admitted_request(
         &mut self,
         from: usize,

@@ -30,9 +30,10 @@ use crate::event::{CopiedRecord, Partition};
 
 /// A request that gets no response within this time is retried on a new connection.
 const REQUEST_TIMEOUT_MS: u128 = 2_000;
-/// Each number is its own batch and all are sent at once, so this is the limit on batches in flight per partition.
+/// Maximum count of numbers that one transaction copies. Each number is its own batch and all are sent at once, so this
+/// must not exceed the limit on batches in flight per partition.
 const MAX_NUMBERS_PER_TRANSACTION: u64 = 5;
-/// Input positions are committed as offsets of nonexistent partitions, starting at this index.
+/// The partition index for the first input. Input positions are committed as offsets of nonexistent partitions.
 const FIRST_INPUT_PARTITION: u32 = 100;
 
 #[derive(Debug)]
@@ -56,7 +57,7 @@ pub(crate) struct Copier {
     id: TransactionalId,
     producer: Option<ProducerIdAndEpoch>,
     stage: Stage,
-    /// The id and send time of each request in flight, by part: the batch index in `Stage::Produce`, otherwise 0.
+    /// The id and send time of each request in flight. The key is the batch index in `Stage::Produce`, and otherwise 0.
     in_flight: BTreeMap<usize, (u64, MonoTime)>,
     last_request_id: u64,
     attempts: u64,

@@ -72,7 +72,7 @@ impl Cluster {
             let states = topic.partitions.iter();
             states.map(|(index, state)| (Partition(topic.id, *index), &state.replicas))
         });
-        // The latest records may still be in flight.
+        // Allow some lag: the latest records may still be in flight.
         let lags = |ends: &Vec<Option<(Offset, Offset)>>| {
             let max_end = ends.iter().flatten().map(|(_, end)| end.0).max().unwrap_or_default();
             ends.iter().any(|end| end.is_none_or(|(committed, _)| committed.0 + 100 < max_end))

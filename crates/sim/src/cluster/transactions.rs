@@ -130,7 +130,7 @@ impl Broker {
         out: &mut StepOutput,
     ) {
         let Some(process) = &mut self.process else { return };
-        // The network may duplicate a response, in which case the id is already in use.
+        // Ignore a response that the network has duplicated: its producer id is already in use.
         if process.producer_id.is_some_and(|last| first <= last) {
             return;
         }

@@ -16,7 +16,7 @@ use super::run::Run;
 use super::violation::Violation;
 use super::{evidence, feature, interrupt};
 
-/// The kind of a failure that is not a violation, such as a failed mount.
+/// The failure kind reported for an error in the test harness, such as a failed mount, rather than a violation.
 const HARNESS_ERROR: &str = "HarnessError";
 
 /// The number of error lines from each node's log that a report includes.

@@ -22,7 +22,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a file descriptor fault waits for a node to finish starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection flood leaves this many file descriptors free, then opens `FLOOD_CONNECTIONS` connections.
+/// How many file descriptors a connection flood leaves free before it opens `FLOOD_CONNECTIONS` connections.
 const FLOOD_HEADROOM: i64 = 32;
 const FLOOD_CONNECTIONS: usize = 96;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);

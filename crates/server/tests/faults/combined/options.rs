@@ -18,7 +18,7 @@ pub(super) struct Options {
     pub(super) only: Option<Features>,
     pub(super) without: Features,
     pub(super) phases: Option<u64>,
-    /// No new seed starts after this time; zero runs one seed.
+    /// How long the campaign keeps starting new seeds; zero runs one seed.
     pub(super) duration: Duration,
     pub(super) keep_going: bool,
     pub(super) binary: Option<PathBuf>,

@@ -13,7 +13,8 @@ use super::feature::{self, Feature, Features};
 use super::options::Options;
 use super::schedule::{self, Phase};
 
-/// Cluster sizes as (brokers, dedicated controllers). One broker is the most likely: replication hides corruption.
+/// The cluster sizes to draw from, as (brokers, dedicated controllers). A single broker is drawn most often, because
+/// replication hides corruption.
 const SHAPES: [(u32, u32); 10] =
     [(1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 1), (4, 0)];
 
@@ -135,7 +136,8 @@ impl Plan {
         self.features.iter().any(|feature| feature.destroys_replicas())
     }
 
-    /// Topic 1 is compacted, 2 trimmed and 3 recreated, if the plan allows. Other topics get these traits at random.
+    /// Draws the topic with this index. If the plan has the required features, topic 1 is always compacted, topic 2
+    /// trimmed, and topic 3 recreated. Other topics get these traits at random.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let min_replicas = if self.destroys_replicas() { 2 } else { 1 };
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();

@@ -45,7 +45,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
             .await
             .context("committing a transaction")?;
     }
-    // Check the ISR again: it shows that the followers are caught up only after a write.
+    // Check the ISR again, because only after a write does a full ISR show that the followers are caught up.
     agreed_assignments(context).await.map(drop)
 }
 

@@ -51,7 +51,7 @@ pub(super) enum FullDiskRemedy {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Step {
     pub(super) action: Action,
-    /// The load from just before the action until the next step.
+    /// The load pattern, which applies from just before the action until the next step.
     pub(super) load: LoadPattern,
     /// Whether to wait, for a bounded time, until a write is acknowledged after the action.
     pub(super) awaits_progress: bool,
@@ -195,7 +195,8 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
         .then(|| draw_reclaim(plan, &reclaims, random));
     let mut loads = random.choose(&LOAD_MIXES).to_vec();
     if reclaim.is_some() {
-        // Exclude faults that free disk space when healed, or whose re-replication needs more than the remedy frees.
+        // Exclude faults that fill a disk, because healing them frees space, and faults that destroy replicas, because
+        // re-replication needs more space than the remedy frees.
         faults.retain(|feature| !feature.fills_a_disk() && !feature.destroys_replicas());
     } else if plan.has(Feature::LargeRecords) && !random.once_in(3) {
         loads = vec![LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Wide];

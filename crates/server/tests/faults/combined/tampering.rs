@@ -54,7 +54,7 @@ pub(super) fn apply(
     Ok(changed)
 }
 
-/// One, a few or half of the partition directories.
+/// Picks one, four or half of the partition directories at random.
 fn choose_partitions<'a>(
     disks: impl Iterator<Item = &'a Disk>,
     random: &mut Random,

@@ -1,5 +1,5 @@
 //! Share-partition initialization, which the group coordinator's broker performs when a heartbeat response requests it.
-//! Mirrors `ShareHandle::initialize`.
+//! Mirrors `ShareHandle::initialize_group_state`.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

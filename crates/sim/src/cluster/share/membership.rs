@@ -18,7 +18,8 @@ pub(super) struct Membership {
     pub(super) member: MemberId,
     pub(super) assignment: Vec<Partition>,
     epoch: Epoch,
-    /// Whether the next heartbeat has the subscription: on joining and after a failed heartbeat, as in the Java client.
+    /// Whether the next heartbeat includes the subscription. As in the Java client, it is sent on joining and after a
+    /// failed heartbeat.
     sends_subscription: bool,
     next_heartbeat: MonoTime,
 }

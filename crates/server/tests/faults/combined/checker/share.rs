@@ -10,12 +10,14 @@ use super::{
 };
 use crate::combined::violation::ViolationKind;
 
-/// The checker's logical clock. A consumer must not get a record whose acceptance was confirmed before its own epoch.
+/// The checker's logical clock. Each consumer is created in an epoch, and must not receive a record whose acceptance
+/// was confirmed in an earlier epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ShareEpoch(u64);
 
 impl Checker {
-    /// Begins an epoch for consumers that are created from now on. No deposed leader may be serving at this moment.
+    /// Begins a new epoch, for the consumers that are created from now on. Call it only while no deposed leader is
+    /// serving.
     pub(crate) fn next_share_epoch(&mut self) -> ShareEpoch {
         self.share_epoch.0 += 1;
         self.share_epoch

@@ -243,7 +243,7 @@ impl Operator {
         (*self.random.choose(&eligible)).clone()
     }
 
-    /// One, a few or half of the partitions.
+    /// Picks one, four or half of the partitions at random.
     fn choose_assignments(&mut self, mut partitions: Vec<Assignment>) -> Vec<Assignment> {
         self.random.shuffle(&mut partitions);
         partitions.truncate(*self.random.choose(&[1, 4, partitions.len().div_ceil(2)]));

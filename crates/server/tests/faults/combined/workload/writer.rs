@@ -33,8 +33,9 @@ const MAX_BURST_RECORDS: usize = 250_000;
 /// Concurrent writers per broker.
 pub(super) const WRITERS: usize = 4;
 
-/// Writes to the partitions that `broker` leads. Under `Load::Serial`, only writer 0 is active. The last writer uses
-/// `acks=1`, to cause appends during an fsync, and uncommitted records that replicas may have to truncate.
+/// Writes to the partitions that `broker` leads. Under `LoadPattern::Serial`, only writer 0 is active. The last writer
+/// uses `acks=1`, which causes appends during an fsync and leaves uncommitted records that replicas may have to
+/// truncate.
 pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mut random: Random) {
     let mut client = BrokerClient::new(&context, broker);
     let acks = if number == WRITERS - 1 { ACKS_LEADER } else { ACKS_ALL };
