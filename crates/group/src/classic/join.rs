@@ -115,8 +115,8 @@ impl ClassicGroup {
             State::CompletingRebalance if same_protocols => {
                 fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
-            // A follower that rejoins with the same protocols needs no rebalance. The leader always triggers one,
-            // because it may be rejoining after partitions were added to the group's topics.
+            // A follower that rejoins with the same protocols needs no rebalance. In a stable group the leader always
+            // triggers one, because it may be rejoining after partitions were added to the group's topics.
             State::Stable if same_protocols && self.leader.as_ref() != Some(&id) => {
                 fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
