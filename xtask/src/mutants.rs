@@ -252,7 +252,7 @@ mod tests {
         for suite in &SUITES {
             let Suite { title, mutants, sources, package, .. } = suite;
             text.push_str(&format!(
-                "\n### {title}: tests of {package}\n\nFiles are relative to `{sources}`, and tests to that crate.\n\n"
+                "\n### {title}: tests of {package}\n\nFiles are relative to `{sources}`. Tests are in the package named above.\n\n"
             ));
             text.push_str("| bug | file | detected by |\n|---|---|---|\n");
             for Mutant { name, file, test, .. } in *mutants {

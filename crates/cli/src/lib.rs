@@ -1,6 +1,6 @@
 //! The `ottla` commands, built on the client crate.
 //!
-//! [`Cli`] is the parsed command line; [`run`] executes a command and returns its exit code. Commands that run a node
+//! [`Cli`] is the parsed command line; [`run()`] executes a command and returns its exit code. Commands that run a node
 //! or access its storage (`server`, `dev`, `storage format` and `storage info`) are parsed here but executed by the
 //! binary, which links the broker: see [`Cli::binary_command`].
 //!

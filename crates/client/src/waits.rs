@@ -111,7 +111,7 @@ impl WaitGuard {
         }
     }
 
-    /// Describes the newest operation registered after this one, which is usually the step that it is waiting for.
+    /// Describes the step that this operation is probably waiting for: the newest pending operation that started later.
     pub(crate) fn innermost_operation(&self) -> Option<String> {
         let entries = self.registry.entries();
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())

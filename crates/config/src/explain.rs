@@ -263,7 +263,7 @@ The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Its values may contain `
 Unknown keys and keys that have no effect in Ottla are accepted and, unless set to their default, logged at startup. A
 node refuses to start if a key requires tiered storage, a policy plug-in or an unsupported security feature. An unknown
 `ottla.ssl.*` or `ssl.crl.*` key is also fatal. So is a slight misspelling, in the file, of a critical key such as
-`node.id`, `listeners`, `log.dirs` or `authorizer.class.name`, unless the correct key is set too.
+`node.id`, `listeners`, `log.dirs` or `authorizer.class.name`, unless the correct key or its synonym is set too.
 
 With no file and no `process.roles`, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with its data in
 `./data` and replication factor 1 for internal topics. If `listeners` is not set, a node listens on loopback only,

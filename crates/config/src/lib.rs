@@ -1,6 +1,6 @@
 //! The table of all Kafka config keys, with code to load, validate and explain configurations.
 //!
-//! [`load`] turns a `server.properties` file, the environment and the command line into a typed [`BrokerConfig`].
+//! [`load()`] turns a `server.properties` file, the environment and the command line into a typed [`BrokerConfig`].
 //! [`Layers`] applies dynamic configs on top, validates changes and serves DescribeConfigs. [`TopicConfig`] holds a
 //! topic's effective configs. [`explain()`] and [`page`] generate user documentation.
 //!

@@ -41,7 +41,7 @@ pub struct GroupConfig {
     pub share: ConsumerTimes,
     /// Per-group overrides of `share`.
     pub share_of_group: Arc<BTreeMap<GroupId, ConsumerTimes>>,
-    /// `group.share.initialize.retry.interval.ms`: how long to wait before retrying share state initialization.
+    /// `group.share.initialize.retry.interval.ms`: how long an initialization may be pending before it restarts.
     pub share_initialize_retry_interval: Duration,
     /// `group.streams.max.size`.
     pub streams_group_size_max: usize,

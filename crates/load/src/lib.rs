@@ -1,6 +1,6 @@
 //! Runs load test scenarios against a Kafka cluster, verifies the log, and reports in k6's formats.
 //!
-//! A [`Plan`] is read from a file; [`run`] executes it and returns a [`Summary`]. Scheduling (`pacer`), evaluation
+//! A [`Plan`] is read from a file; [`run()`] executes it and returns a [`Summary`]. Scheduling (`pacer`), evaluation
 //! (`measurements`, `threshold`) and log verification (`check::journal`) use neither a clock nor sockets. The crate
 //! prints nothing, except for outputs whose target is `-`.
 

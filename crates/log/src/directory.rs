@@ -372,7 +372,7 @@ impl<S: Storage> LogDirectory<S> {
 
     /// Renames a partition's directory to mark it for deletion, as
     /// [`PartitionLog::delete`](crate::PartitionLog::delete) does for an open log. After a
-    /// [`Shortage`](crate::storage::Shortage), the call can be retried with the same `unique`.
+    /// [`Shortage`], the call can be retried with the same `unique`.
     ///
     /// # Errors
     /// The disk failed.

@@ -219,7 +219,7 @@ impl ConnectionQuotas {
         let listener_count = self.per_listener.get(listener).copied().unwrap_or_default();
         let listener_max =
             self.limits.listeners.get(name).copied().unwrap_or_default().connections_max;
-        let total = self.group_count(*group);
+        let total = self.connections_in_group(*group);
         let is_full =
             listener_max <= listener_count || (!*protected && self.limits.total_max <= total);
         if is_full {
@@ -262,7 +262,7 @@ impl ConnectionQuotas {
         groups.sort_unstable();
         groups.dedup();
         let excess_of =
-            |group| (group, self.group_count(group).saturating_sub(self.limits.total_max));
+            |group| (group, self.connections_in_group(group).saturating_sub(self.limits.total_max));
         groups.into_iter().map(excess_of).filter(|(_, excess)| 0 < *excess).collect()
     }
 
@@ -273,7 +273,7 @@ impl ConnectionQuotas {
         listener.is_some_and(|listener| listener.group == group && !listener.protected)
     }
 
-    fn group_count(&self, group: u8) -> usize {
+    fn connections_in_group(&self, group: u8) -> usize {
         let in_group = self
             .listeners
             .iter()
