@@ -16,7 +16,8 @@ pub(super) const KEYS: &[Key] = &[
     string("inter.broker.listener.name").default_null()
         .doc("The name of the listener used for inter-broker communication. It must be an advertised listener."),
     string("security.inter.broker.protocol").default_to("PLAINTEXT").one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
-        .doc("The security protocol between brokers. Set either this or inter.broker.listener.name, not both."),
+        .doc("Selects the inter-broker listener named after this protocol. Set either this or \
+             inter.broker.listener.name, not both."),
     list("early.start.listeners").default_null().list_of(&[], true).high_importance()
         .doc("The controller listeners that accept super users before ACLs are loaded (default: all). Broker listeners \
              always wait for ACLs."),
@@ -24,10 +25,10 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("each connection is a task on the async runtime")
         .doc("The number of threads per listener that read requests and write responses."),
     int("queued.max.requests").default_to("500").at_least(1).high_importance()
-        .no_effect("queued requests are limited by their total size across all connections, not by their number")
+        .no_effect("queued requests are limited by their total size, and to 64 per connection")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
     long("queued.max.request.bytes").default_to("-1")
-        .doc("The memory limit for queued requests, no less than socket.request.max.bytes. -1 means 512 MiB or a \
+        .doc("The memory limit for queued requests, from socket.request.max.bytes to 4 GiB. -1 means 512 MiB or a \
              quarter of memory, if less."),
     int("socket.send.buffer.bytes").default_to("102400").high_importance()
         .doc("The SO_SNDBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
@@ -38,7 +39,7 @@ pub(super) const KEYS: &[Key] = &[
     int("socket.listen.backlog.size").default_to("50").at_least(1)
         .doc("The maximum number of pending connections on a listener socket. If not set explicitly, 1,024 is used."),
     long("socket.connection.setup.timeout.ms").default_to("10000")
-        .doc("The timeout for connecting to another node. Quorum replication and metadata fetches use their own \
+        .doc("The timeout for connecting to another node. Raft messages and metadata log fetches use their own \
              timeouts."),
     long("socket.connection.setup.timeout.max.ms").default_to("30000")
         .no_effect("the timeout is the same for every attempt")
@@ -57,12 +58,14 @@ pub(super) const KEYS: &[Key] = &[
     long("connections.max.idle.ms").default_to("600000")
         .doc("The time after which an idle connection is closed; -1 means never."),
     int("connection.failed.authentication.delay.ms").default_to("100").at_least(0).low_importance()
-        .doc("The delay before responding to a failed authentication. It must be below connections.max.idle.ms."),
+        .doc("The delay before rejecting invalid SASL credentials. It must be below connections.max.idle.ms, unless \
+             that is -1."),
     long("connections.max.reauth.ms").default_to("0")
         .doc("The maximum lifetime of a SASL session before the client must re-authenticate. With 0, only \
              credential expiry sets one."),
     int("fetch.max.bytes").default_to("57671680").at_least(1024)
-        .doc("The maximum number of bytes of records in one Fetch response, unless its first batch is larger."),
+        .doc("The maximum number of bytes of records in one Fetch response, unless its first batch is larger. It also \
+             limits ShareFetch."),
     int("max.incremental.fetch.session.cache.slots").default_to("1000").at_least(0)
         .doc("The maximum number of cached incremental fetch sessions."),
     int("max.request.partition.size.limit").default_to("2000").at_least(1)

@@ -35,8 +35,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The password of the HTTP listener's private key. If not set, a JKS or PKCS12 key store's password is \
              used."),
     string("ottla.ssl.crl.location").default_null().per_broker()
-        .doc("The path of a PEM or DER file of certificate revocation lists. A certificate not covered by a \
-             current CRL is rejected."),
+        .doc("The path of a PEM or DER file of CRLs. A certificate that no current CRL covers is rejected, unless it \
+             is in the trust store."),
     boolean("ottla.ssl.crl.fetch.enable").default_to("false")
         .doc("Whether to check certificates against CRLs from their distribution points. Also enabled by Java's \
              checkRevocation in KAFKA_OPTS."),
@@ -47,17 +47,18 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The OpenTelemetry collector for the node's own metrics, such as http://127.0.0.1:4318. If empty, export \
              is disabled."),
     long("ottla.otlp.interval.ms").default_to("60000").at_least(100)
-        .doc("The interval at which metrics are exported to the OpenTelemetry collector."),
+        .doc("The interval at which metrics and traces are exported to the OpenTelemetry collector."),
     long("ottla.otlp.trace.every").default_to("0").at_least(0).cluster_wide()
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
     string("ottla.produce.validation").default_to("header").one_of(&["header", "records"])
-        .doc("Whether to validate only batch headers and CRCs (header) or every record (records, implied by compaction \
+        .doc("Validates batch headers, CRCs and timestamps (header) or every record (records, implied by compaction \
              and recompression)."),
     long("ottla.scrub.bytes.per.second").default_to("4194304").at_least(0).cluster_wide()
         .doc("The rate, in bytes per second, of background verification of closed segments; 0 disables scrubbing."),
     long("ottla.scrub.interval.ms").default_to("604800000").at_least(1).cluster_wide()
-        .doc("The time between the starts of consecutive background verification passes over all logs."),
+        .doc("The interval at which a background verification pass over all logs starts, unless the previous one is \
+             still running."),
 ];
 
 /// Keys that can only be set as dynamic broker configs (KIP-73, KIP-113).

@@ -7,9 +7,9 @@ use crate::key::{Key, class, int, list, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("quota.window.num").default_to("11").at_least(1).low_importance()
-        .doc("The number of samples retained for client quotas."),
+        .doc("The number of samples retained for client quotas and connection rate limits."),
     int("quota.window.size.seconds").default_to("1").at_least(1).low_importance()
-        .doc("The duration of each sample for client quotas."),
+        .doc("The duration of each sample for client quotas and connection rate limits."),
     int("replication.quota.window.num").default_to("11").at_least(1).low_importance()
         .doc("The number of samples retained for replication quotas."),
     int("replication.quota.window.size.seconds").default_to("1").at_least(1).low_importance()
@@ -36,10 +36,10 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
         .doc("The interval at which Java metrics reporters poll the metrics."),
     int("metrics.num.samples").default_to("2").at_least(1).low_importance()
-        .no_effect("rates are moving averages over 1, 5 and 15 minutes")
+        .no_effect("rates are moving averages over 1, 5 and 15 minutes, or use the quota windows")
         .doc("The number of samples retained for computing rates."),
     long("metrics.sample.window.ms").default_to("30000").at_least(1).low_importance()
-        .no_effect("rates are moving averages over 1, 5 and 15 minutes")
+        .no_effect("rates are moving averages over 1, 5 and 15 minutes, or use the quota windows")
         .doc("The duration of each sample for computing rates."),
     string("metrics.recording.level").default_to("INFO").low_importance()
         .no_effect("all metrics are always recorded")

@@ -17,7 +17,8 @@ pub(super) const KEYS: &[Key] = &[
              group.consumer.min.heartbeat.interval.ms and group.consumer.max.heartbeat.interval.ms."),
     int("consumer.session.timeout.ms").default_to("45000").at_least(1)
         .inherits_from(&[same_unit("group.consumer.session.timeout.ms")])
-        .doc("The members' session timeout. It must be within group.consumer.{min,max}.session.timeout.ms."),
+        .doc("The members' session timeout; members on the classic protocol set their own. It must be within \
+             group.consumer.{min,max}.session.timeout.ms."),
     boolean("errors.deadletterqueue.copy.record.enable").default_to("false")
         .doc("Whether a record's key and value are copied into its dead letter record, if they fit in the dead letter \
              topic's max.message.bytes."),
@@ -36,14 +37,15 @@ pub(super) const KEYS: &[Key] = &[
              group.share.min.delivery.count.limit and group.share.max.delivery.count.limit."),
     int("share.heartbeat.interval.ms").default_to("5000").at_least(1)
         .inherits_from(&[same_unit("group.share.heartbeat.interval.ms")])
-        .doc("The members' heartbeat interval. It must be below the session timeout, and between \
-             group.share.min.heartbeat.interval.ms and group.share.max.heartbeat.interval.ms."),
+        .doc("The members' heartbeat interval, shortened while an assignment is pending. It must be below the session \
+             timeout, and between group.share.min.heartbeat.interval.ms and group.share.max.heartbeat.interval.ms."),
     string("share.isolation.level").default_to("read_uncommitted").one_of(&["read_committed", "read_uncommitted"])
         .doc("Whether records of open or aborted transactions are delivered (read_uncommitted) or not (read_committed)."),
     int("share.partition.max.record.locks").default_to("2000").at_least(100)
         .inherits_from(&[same_unit("group.share.partition.max.record.locks")])
-        .doc("The maximum number of record locks per share-partition. It must be between \
-             group.share.min.partition.max.record.locks and group.share.max.partition.max.record.locks."),
+        .doc("How many offsets past its start offset a share-partition may deliver; a fetch may exceed this to \
+             complete a batch. It must be between group.share.min.partition.max.record.locks and \
+             group.share.max.partition.max.record.locks."),
     int("share.record.lock.duration.ms").default_to("30000").at_least(1000)
         .inherits_from(&[same_unit("group.share.record.lock.duration.ms")])
         .doc("How long a delivered record stays locked to its consumer. It must be between \
@@ -62,8 +64,9 @@ pub(super) const KEYS: &[Key] = &[
              group.streams.min.assignment.interval.ms and group.streams.max.assignment.interval.ms."),
     int("streams.heartbeat.interval.ms").default_to("5000").at_least(1)
         .inherits_from(&[same_unit("group.streams.heartbeat.interval.ms")])
-        .doc("The members' heartbeat interval. It must be below the session timeout, and between \
-             group.streams.min.heartbeat.interval.ms and group.streams.max.heartbeat.interval.ms."),
+        .doc("The members' heartbeat interval, shortened while a member waits for tasks. It must be below the session \
+             timeout, and between group.streams.min.heartbeat.interval.ms and \
+             group.streams.max.heartbeat.interval.ms."),
     int("streams.initial.rebalance.delay.ms").default_to("3000").at_least(0)
         .inherits_from(&[same_unit("group.streams.initial.rebalance.delay.ms")])
         .doc("The time an empty group waits for more members to join before its first assignment."),
