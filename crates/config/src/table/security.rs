@@ -5,7 +5,8 @@
 use crate::key::{Key, boolean, class, double, int, list, long, password, short, string};
 
 /// Why the keys that configure Kafka's Kerberos ticket renewal thread have no effect in Ottla.
-const NO_TICKET_RENEWAL: &str = "the system's Kerberos library obtains tickets on demand";
+const NO_TICKET_RENEWAL: &str =
+    "tickets are obtained from the keytab on demand, and Ottla does not renew a ticket cache";
 
 /// The feature to report as unsupported when a key names a Java class that is not one of Kafka's built-in classes.
 const JAVA_CLASS_LOADING: &str = "loading Java classes";
@@ -25,7 +26,8 @@ pub(super) const KEYS: &[Key] = &[
     long("delegation.token.max.lifetime.ms").default_to("604800000").at_least(1)
         .doc("The maximum lifetime of a delegation token."),
     long("delegation.token.expiry.time.ms").default_to("86400000").at_least(1)
-        .doc("The time after which a delegation token expires unless it is renewed."),
+        .doc("The validity period of a new delegation token and the limit for each renewal, within the token's \
+             maximum lifetime."),
     long("delegation.token.expiry.check.interval.ms").default_to("3600000").at_least(1).low_importance()
         .doc("The interval at which expired delegation tokens are removed."),
     boolean("ssl.allow.dn.changes").default_to("false").low_importance()
@@ -33,7 +35,8 @@ pub(super) const KEYS: &[Key] = &[
     boolean("ssl.allow.san.changes").default_to("false").low_importance()
         .doc("Whether an updated certificate may omit subject alternative names that the current one has."),
     list("ssl.cipher.suites").default_to("").list_of(&[], true).per_broker()
-        .doc("The enabled TLS cipher suites; unsupported ones are ignored. If empty, all supported ones are enabled."),
+        .doc("The enabled TLS cipher suites; if empty, all supported ones. Unsupported ones are ignored, but one must \
+             be supported."),
     string("ssl.client.auth").default_to("none").one_of(&["required", "requested", "none"]).per_broker()
         .doc("Whether clients must present a TLS certificate. For a SASL_SSL listener, set \
              listener.name.NAME.ssl.client.auth instead."),
@@ -49,7 +52,7 @@ pub(super) const KEYS: &[Key] = &[
     class("ssl.engine.factory.class").default_null().low_importance().per_broker().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that creates TLS engines. DefaultSslEngineFactory is built in."),
     password("ssl.key.password").default_null().per_broker()
-        .doc("The password of the private key. If not set, ssl.keystore.password is used."),
+        .doc("The password of the private key. For JKS and PKCS12, it defaults to ssl.keystore.password."),
     string("ssl.keymanager.algorithm").default_to("SunX509").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The key manager algorithm for TLS connections."),
     password("ssl.keystore.certificate.chain").default_null().per_broker()
@@ -63,7 +66,8 @@ pub(super) const KEYS: &[Key] = &[
     string("ssl.keystore.type").default_to("JKS").per_broker()
         .doc("The format of the key store: JKS, PKCS12 or PEM."),
     string("ssl.principal.mapping.rules").default_to("DEFAULT").low_importance()
-        .doc("The rules that map a client certificate's distinguished name to a principal name."),
+        .doc("The rules that map a client certificate's distinguished name to a principal name. Not used on SASL_SSL \
+             listeners."),
     string("ssl.secure.random.implementation").default_null().low_importance().per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The random number generator used for TLS."),
     string("ssl.trustmanager.algorithm").default_to("PKIX").per_broker().no_effect("it configures Java's TLS implementation")
@@ -110,9 +114,11 @@ pub(super) const KEYS: &[Key] = &[
     double("sasl.login.refresh.window.jitter").default_to("0.05").per_broker()
         .doc("The maximum random jitter, as a fraction of the OAuth token's lifetime, added to the refresh time."),
     long("sasl.login.retry.backoff.ms").default_to("100").low_importance()
-        .doc("The initial backoff between login attempts to the identity provider. It doubles after each failure."),
+        .doc("The initial backoff before retrying a token request that failed with a retriable error. It doubles with \
+             each retry."),
     long("sasl.login.retry.backoff.max.ms").default_to("10000").low_importance()
-        .doc("The maximum total time spent retrying a token request to the identity provider."),
+        .doc("How long after its first attempt a token request may be retried. A failed refresh starts over 10 \
+             seconds later."),
     string("sasl.kerberos.kinit.cmd").default_to("/usr/bin/kinit").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The path of the Kerberos kinit command."),
     long("sasl.kerberos.min.time.before.relogin").default_to("60000").per_broker().no_effect(NO_TICKET_RENEWAL)
@@ -146,22 +152,22 @@ pub(super) const KEYS: &[Key] = &[
     password("sasl.oauthbearer.assertion.private.key.passphrase").default_null()
         .doc("The passphrase of the private key that signs the client assertion."),
     string("sasl.oauthbearer.assertion.template.file").default_null()
-        .doc("The path of a file with static headers and claims for the client assertion. It overrides the iss, sub \
-             and aud configs."),
+        .doc("The path of a file with static headers and claims for the client assertion. Its iss, sub and aud claims \
+             override the configs."),
     string("sasl.oauthbearer.client.credentials.client.id").default_null()
-        .doc("The client id used to authenticate to the identity provider."),
+        .doc("The client id used to authenticate to the identity provider. Ignored with JwtBearerJwtRetriever."),
     password("sasl.oauthbearer.client.credentials.client.secret").default_null()
-        .doc("The client secret used to authenticate to the identity provider."),
+        .doc("The client secret used to authenticate to the identity provider. Ignored if an assertion is used."),
     int("sasl.oauthbearer.clock.skew.seconds").default_to("30").low_importance()
-        .doc("The tolerated clock skew between the broker and the identity provider."),
+        .doc("The clock skew tolerated when checking a signed token's exp and nbf claims."),
     list("sasl.oauthbearer.expected.audience").default_to("").list_of(&[], true).high_importance()
         .doc("The accepted values of a signed token's aud claim. If empty, signed tokens with an aud claim are \
              rejected."),
     string("sasl.oauthbearer.expected.issuer").default_null().high_importance()
         .doc("The issuer that a signed token's iss claim must match. If not set, any issuer is accepted."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").default_to("3600000").low_importance()
-        .doc("The interval between JWKS refreshes, which must be positive. A JWKS at a file: URL is reread at least \
-             every 10 seconds."),
+        .doc("The interval between periodic JWKS refreshes, which must be positive. For a file: URL, it is capped at \
+             10 seconds."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").default_to("100").low_importance()
         .doc("The initial backoff before retrying a failed JWKS request."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").default_to("10000").low_importance()
@@ -171,16 +177,19 @@ pub(super) const KEYS: &[Key] = &[
              unsigned tokens by default."),
     class("sasl.oauthbearer.jwt.retriever.class").default_to("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
         .unsupported(JAVA_CLASS_LOADING)
-        .doc("The Java class that retrieves tokens. Kafka's public JwtRetriever classes are built in."),
+        .doc("JwtBearerJwtRetriever selects the JWT bearer grant. Kafka's other public retrievers are treated as \
+             DefaultJwtRetriever."),
     class("sasl.oauthbearer.jwt.validator.class").default_to("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
         .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that validates tokens. DefaultJwtValidator and BrokerJwtValidator are built in."),
     string("sasl.oauthbearer.scope").default_null()
         .doc("The scope to request from the identity provider."),
     string("sasl.oauthbearer.scope.claim.name").default_to("scope").low_importance()
-        .doc("The name of the claim that contains a signed token's scope."),
+        .doc("The name of the claim that contains a signed token's scope. The scope is only checked for blank or \
+             duplicate values."),
     string("sasl.oauthbearer.sub.claim.name").default_to("sub").low_importance()
         .doc("The name of the claim that contains a signed token's subject."),
     string("sasl.oauthbearer.token.endpoint.url").default_null()
-        .doc("The URL (https, http or file) from which this node obtains its own OAuth tokens."),
+        .doc("The URL (https, http or file) from which this node obtains its own OAuth tokens. A file is reread for \
+             each authentication."),
 ];
