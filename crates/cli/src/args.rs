@@ -45,7 +45,7 @@ pub struct Cli {
     #[arg(long, global = true)]
     pub(crate) no_header: bool,
 
-    /// Print only results, warnings and errors
+    /// Print only results, warnings and errors; does not affect a node's log
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
 }
@@ -77,7 +77,7 @@ pub struct ConnectionArgs {
     #[arg(skip)]
     pub(crate) quiet: bool,
 
-    /// Timeout for each operation on the brokers, in seconds; `ottla doctor` limits the timeout to 5 seconds
+    /// Timeout for each Kafka protocol operation, in seconds; `ottla doctor` limits the timeout to 5 seconds
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
     pub timeout: u64,
 
@@ -182,10 +182,11 @@ pub(crate) enum Command {
     Jmx(JmxCommand),
     /// Check whether clients can use the cluster from this machine, and suggest fixes
     ///
-    /// Checks the bootstrap address, advertised listeners, partitions, internal topics, the metadata quorum, clocks,
+    /// Checks the bootstrap address, advertised listeners, partitions, the offsets topic, the metadata quorum, clocks,
     /// disks and, on the broker's machine, the open file limit. With --config, also checks a local node's
-    /// configuration, directories, certificates and, if no broker responds, ports. Makes no changes. The clock check
-    /// compares this machine with the quorum leader; it does not check whether NTP is running.
+    /// configuration, directories, certificates and, if no broker responds, ports. If that node is a dedicated
+    /// controller, the cluster and port checks require --brokers. Makes no changes. The clock check compares this
+    /// machine with the quorum leader; it does not check whether NTP is running.
     Doctor(DoctorArgs),
     /// Generate Grafana dashboards, Prometheus alerting rules and man pages
     #[command(subcommand)]
@@ -205,7 +206,7 @@ pub(crate) enum Command {
 /// Arguments of `ottla server`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
-    /// Path to server.properties; without it, the node is both broker and controller on localhost, with data in ./data
+    /// Path to server.properties; without it, the default is a broker and controller on localhost, with data in ./data
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
 
@@ -217,7 +218,7 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE")]
     pub metrics_rules: Option<String>,
 
-    /// Refuse to start if a config key is unknown
+    /// Refuse to start if a config key in the file or in --override is unknown
     #[arg(long)]
     pub strict: bool,
 
@@ -263,7 +264,7 @@ pub struct DevArgs {
     #[arg(long, value_enum, default_value_t, value_name = "FORM")]
     pub format: DevFormat,
 
-    /// Set a config (repeatable)
+    /// Set a config (repeatable); with several nodes, per-node configs such as listeners are rejected
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
 }

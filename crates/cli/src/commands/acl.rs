@@ -42,13 +42,13 @@ pub(crate) enum AclCommand {
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct ResourceArgs {
-    /// Topic name, or * for all topics
+    /// Topic name, or * for the wildcard resource
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Group ID, or * for all groups
+    /// Group ID, or * for the wildcard resource
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// Transactional ID, or * for all transactional IDs
+    /// Transactional ID, or * for the wildcard resource
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
     /// The cluster resource

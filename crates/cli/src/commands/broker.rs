@@ -21,7 +21,7 @@ use crate::terminal::Terminal;
 pub(crate) enum BrokerCommand {
     /// List brokers with their leader and replica counts
     List,
-    /// Show a broker and its log directories
+    /// Show a broker and, unless it is fenced, its log directories
     Describe {
         /// Broker ID
         id: u32,

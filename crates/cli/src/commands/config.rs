@@ -35,7 +35,7 @@ pub(crate) enum ConfigCommand {
     Explain {
         /// Config key
         key: String,
-        /// Also show the key's value and line number in this server.properties file
+        /// Also show a broker key's value and line number in this server.properties file
         #[arg(short = 'c', long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
@@ -51,7 +51,7 @@ pub(crate) enum ConfigCommand {
         /// Set a config, overriding the file and the environment (repeatable)
         #[arg(long = "override", value_name = "KEY=VALUE")]
         overrides: Vec<String>,
-        /// Treat unknown keys as errors, like `ottla server --strict`
+        /// Treat unknown keys in the file or in --override as errors, like `ottla server --strict`
         #[arg(long)]
         strict: bool,
         /// This option has no effect: unknown keys are only warnings unless `--strict` is set
@@ -102,7 +102,7 @@ pub(crate) struct AlterArgs {
     /// Set a config (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
-    /// Delete a config, reverting to its default (repeatable)
+    /// Delete a config, reverting to the inherited or default value (repeatable)
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
     /// Append a value to a list config (repeatable)

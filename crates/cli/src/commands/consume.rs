@@ -44,14 +44,15 @@ pub(crate) struct ConsumeArgs {
     /// Join this consumer group and commit offsets; cannot be combined with --offset or --partition
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
-    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n newline, \t tab
+    /// Record format for text output: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n
+    /// newline, \t tab
     #[arg(short, long, default_value = "%v\\n", value_name = "FORMAT")]
     format: String,
     /// Exit after this many records
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
-    /// Exit at the current end of the log, or when no broker is reachable for `--timeout` seconds; by default, wait for
-    /// new records and retry through outages
+    /// Exit on reaching the end of the log, or fail if a partition is unavailable for `--timeout` seconds; by default,
+    /// wait for new records and retry through outages
     #[arg(short, long)]
     exit_at_end: bool,
     /// Skip records of aborted transactions, and read only up to the first open transaction

@@ -63,7 +63,7 @@ pub(crate) struct RunArgs {
     /// Portion of the total load that this machine generates; for example, 0:1/3 is the first third
     #[arg(long, value_name = "FROM:TO")]
     execution_segment: Option<Segment>,
-    /// Address of the fault injection endpoint, which `ottla dev --nodes N` prints at startup
+    /// Address of the fault injection endpoint, which a multi-node `ottla dev` prints at startup
     #[arg(long, value_name = "HOST:PORT")]
     faults: Option<String>,
     /// OpenMessaging Benchmark workload to run instead of FILE; requires --omb-driver
@@ -72,7 +72,7 @@ pub(crate) struct RunArgs {
     /// OpenMessaging Benchmark driver file
     #[arg(long, value_name = "FILE", requires = "omb_workload")]
     omb_driver: Option<PathBuf>,
-    /// Also emit metrics under their xk6-kafka names
+    /// Also emit the main producer and consumer metrics under their xk6-kafka names
     #[arg(long)]
     xk6_names: bool,
     /// Parse the file and show the scenarios without running them

@@ -27,7 +27,8 @@ use crate::terminal::Terminal;
 pub(crate) enum LogCommand {
     /// Dump .log, .index, .timeindex and .txnindex files, and check the CRC of each record batch
     Dump(DumpArgs),
-    /// Check the record batches, indexes and producer snapshots of partitions for corruption, without repairing them
+    /// Check the record batches, indexes and producer snapshots of partitions for corruption; replays a crashed node's
+    /// journal first, but repairs nothing
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///

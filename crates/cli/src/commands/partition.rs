@@ -61,7 +61,7 @@ pub(crate) struct MoveArgs {
     /// Broker IDs of the new replicas; the list is rotated for each partition, to spread the preferred leaders
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]
     to: Vec<u32>,
-    /// New replication factor; brokers are chosen by rack and replica count
+    /// New replication factor; new replicas are placed by rack and replica count, but removal ignores racks
     #[arg(short, long, value_name = "N", group = "target", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Cancel ongoing reassignments
@@ -102,8 +102,9 @@ fn parse_throttle_rate(text: &str) -> Result<ThrottleRate, std::num::ParseIntErr
 pub(crate) struct ElectArgs {
     /// Topic names; defaults to all topics
     topics: Vec<String>,
-    /// For partitions without a leader, elect the live replica with the longest log, even if it is empty; records
-    /// missing from that log are lost. A Kafka controller elects the first live replica instead
+    /// For partitions without a leader, elect the first live replica, even if its log is empty; records missing from
+    /// that log are lost. If the ISR and the eligible leader replicas are both empty, an Ottla controller elects the
+    /// live replica with the longest log instead
     #[arg(long)]
     unclean: bool,
     /// Do not ask for confirmation before an unclean election

@@ -36,7 +36,7 @@ pub(crate) struct ProduceArgs {
     /// Read from this file instead of stdin
     #[arg(short = 'P', long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Send the entire input as one record instead of one record per line
+    /// Send the entire input, unless it is empty, as one record instead of one record per line
     #[arg(long, conflicts_with = "key_separator")]
     whole: bool,
     /// Separator between key and value; each line must contain it, and is split at its first occurrence

@@ -33,8 +33,8 @@ pub(crate) enum TxnCommand {
     },
     /// Show open transactions, which block read_committed consumers, and how to end them
     ///
-    /// A transaction is hanging if it is open in a partition but its coordinator does not track that partition. It
-    /// stays open until an operator aborts it. Exits with code 10 if there is a hanging transaction.
+    /// A transaction is hanging if it is open in a partition but its coordinator does not track that partition, so it
+    /// never times out. Exits with code 10 if there is a hanging transaction.
     Open {
         /// Only check these topics
         topics: Vec<String>,

@@ -30,7 +30,7 @@ pub(crate) enum UpgradeCommand {
         #[command(flatten)]
         how: ConfirmArgs,
     },
-    /// Downgrade the features to the levels of an older release; if that is not possible, report why
+    /// Downgrade all features except kraft.version to the levels of an older release, or report why that is impossible
     Downgrade {
         /// Kafka release whose feature levels to use, such as 4.1
         #[arg(long, value_name = "VERSION", value_parser = parse_release)]

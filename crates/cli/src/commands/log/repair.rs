@@ -29,7 +29,7 @@ pub(crate) struct RepairArgs {
     /// Show the corruption and the planned repairs without making them
     #[arg(long)]
     dry_run: bool,
-    /// Truncate the log at the first corrupt record, losing all later records; the bytes are saved in .quarantine files
+    /// Truncate the log at the first corrupt batch, losing all later records; the bytes are saved in .quarantine files
     #[arg(long)]
     accept_damage: bool,
 }

@@ -24,7 +24,7 @@ pub(crate) struct RenewArgs {
     /// Path to the CA private key; defaults to ca-key.pem in the directory created by `ottla security init`
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
-    /// Validity of the new certificates, in days, at most 3650
+    /// Validity of the new certificates, in days, at most 3650; they expire no later than the CA certificate
     #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
     days: u32,
 }
