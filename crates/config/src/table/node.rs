@@ -29,19 +29,19 @@ pub(super) const KEYS: &[Key] = &[
     list("controller.quorum.voters").default_to("").check(Check::Voters).high_importance()
         .doc("The voters of a static KRaft quorum, as id@host:port entries. Leave it empty for a dynamic quorum."),
     boolean("controller.quorum.auto.join.enable").default_to("false").low_importance()
-        .doc("Whether a controller that starts as an observer automatically requests to become a voter."),
+        .doc("Whether a controller that is an observer of a dynamic quorum automatically requests to become a voter."),
     int("controller.quorum.append.linger.ms").default_to("25").at_least(0)
         .no_effect("the controller proposes one batch for all pending requests, without a linger timer")
         .doc("The time the quorum leader waits to batch metadata records before writing them."),
     int("controller.quorum.election.backoff.max.ms").default_to("1000").at_least(0).high_importance()
-        .no_effect("elections use the raft crate, which retries after a randomized election timeout")
+        .no_effect("the random backoff that is added to the election timeout is always at most 1 second")
         .doc("The maximum backoff before a candidate starts a new election after losing one."),
     int("controller.quorum.election.timeout.ms").default_to("1000").at_least(0).high_importance()
-        .doc("How long a candidate waits for votes before starting a new election. The wait doubles after each \
-             failure, up to 8x this value."),
+        .doc("How long a candidate waits for votes, plus up to 1 s of jitter. The wait doubles with each leaderless \
+             epoch, up to 8x."),
     int("controller.quorum.fetch.timeout.ms").default_to("2000").at_least(0).high_importance()
-        .doc("A voter with no leader contact for this long starts an election; a leader with no contact from a \
-             majority resigns."),
+        .doc("The time without contact after which a follower starts an election or the leader resigns. Also the \
+             metadata Fetch timeout."),
     int("controller.quorum.fetch.max.bytes").default_to("1048576").at_least(1).low_importance()
         .doc("The maximum size of the records in a metadata log Fetch response, unless its first batch is larger."),
     int("controller.quorum.fetch.snapshot.max.bytes").default_to("1048576").at_least(1).low_importance()
@@ -69,15 +69,15 @@ pub(super) const KEYS: &[Key] = &[
     long("metadata.log.max.record.bytes.between.snapshots").default_to("20971520").at_least(1).high_importance()
         .doc("The number of bytes of new metadata records after which a snapshot is written."),
     long("metadata.log.max.snapshot.interval.ms").default_to("3600000").at_least(0).high_importance()
-        .doc("The maximum time between metadata snapshots if there are new records; 0 disables time-based snapshots."),
+        .doc("The time since the last metadata snapshot after which a new record triggers one; 0 disables this."),
     int("metadata.max.idle.interval.ms").default_to("500").at_least(0).low_importance()
         .doc("The interval at which an idle active controller appends a no-op metadata record; 0 disables no-ops."),
     long("metadata.max.retention.bytes").default_to("104857600").high_importance()
-        .doc("The total size of the metadata log and snapshots above which data older than the latest snapshot is \
-             deleted; -1 means no limit."),
+        .doc("The size limit of the metadata log and snapshots, enforced after each snapshot. The latest snapshot is \
+             kept; -1 means no limit."),
     long("metadata.max.retention.ms").default_to("604800000").high_importance()
-        .doc("The age at which metadata snapshots and log segments older than the latest snapshot are deleted; -1 \
-             means no limit."),
+        .doc("The age at which a metadata snapshot and the log up to the next one are deleted, checked after each \
+             snapshot; -1 means no limit."),
     long("internal.metadata.delete.delay.millis").default_to("60000").low_importance().internal()
         .no_effect("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
         .doc("The delay before an obsolete metadata log file is removed."),
@@ -102,8 +102,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("only stable feature levels are advertised")
         .doc("Whether to enable feature levels that are still in development."),
     int("request.timeout.ms").default_to("30000").high_importance()
-        .doc("The timeout for requests to other brokers (except replica fetches), automatic topic creation and \
-             transaction log writes."),
+        .doc("The timeout for requests to other brokers (except from replica fetchers) and for writing transaction \
+             state and markers."),
     int("background.threads").default_to("10").at_least(1).high_importance().cluster_wide()
         .no_effect("background work runs on the async runtime and on dedicated threads")
         .doc("The number of threads for background tasks."),
@@ -111,6 +111,6 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("requests are processed on the async runtime's worker threads, one per core")
         .doc("The number of threads that process requests."),
     list("config.providers").default_to("").list_of(&[], true).low_importance().cluster_wide()
-        .doc("The config providers that values may refer to, as in ${env:NAME}. In static configs, env and file work \
-             without being listed."),
+        .doc("The providers for references like ${env:NAME} in static configs (env and file are implicit) and in \
+             dynamic TLS and SASL configs."),
 ];

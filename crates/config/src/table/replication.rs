@@ -7,7 +7,8 @@ use crate::key::{Key, boolean, int, long, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     int("num.replica.fetchers").default_to("1").at_least(1).high_importance().cluster_wide()
-        .doc("The number of fetchers per source broker. A dynamic update may at most halve or double the number."),
+        .doc("Fetchers per source broker. A dynamic update may at most halve or double it, and affects a partition at \
+             its next leader epoch."),
     long("replica.lag.time.max.ms").default_to("30000").high_importance()
         .doc("The time a follower may go without catching up to the leader before it is removed from the ISR."),
     int("replica.fetch.max.bytes").default_to("1048576").at_least(0)
@@ -18,7 +19,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("How long a follower's Fetch waits for new records. It must not exceed replica.lag.time.max.ms or \
              replica.socket.timeout.ms."),
     int("replica.fetch.min.bytes").default_to("1").high_importance()
-        .doc("The minimum number of bytes that a leader waits for before responding to a follower's Fetch request."),
+        .doc("The number of bytes that a leader waits for, at most for replica.fetch.wait.max.ms, before responding \
+             to a follower's Fetch."),
     int("replica.fetch.backoff.ms").default_to("1000").at_least(0)
         .doc("The maximum time a follower backs off after a failed Fetch request."),
     int("replica.socket.timeout.ms").default_to("30000").high_importance()

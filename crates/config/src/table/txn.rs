@@ -30,7 +30,8 @@ pub(super) const KEYS: &[Key] = &[
     int("transaction.state.log.load.buffer.size").default_to("5242880").at_least(1).high_importance()
         .doc("The read buffer size, in bytes, for loading state from the transaction state topic."),
     int("add.partitions.to.txn.retry.backoff.ms").default_to("20").at_least(1).high_importance()
-        .doc("The backoff before the broker retries adding partitions to a transaction after CONCURRENT_TRANSACTIONS."),
+        .doc("The backoff before retrying to add a partition to a transaction. Rarely used, because the coordinator \
+             holds the request instead."),
     int("add.partitions.to.txn.retry.backoff.max.ms").default_to("100").at_least(0).high_importance()
-        .doc("The maximum total time the broker spends retrying to add partitions to a transaction."),
+        .doc("With transaction version 2, how long a write waits for the producer's previous transaction to complete."),
 ];
