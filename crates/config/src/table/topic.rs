@@ -8,10 +8,12 @@ use crate::key::{Check, Key, boolean, double, hours, int, list, long, minutes, s
 pub(super) const KEYS: &[Key] = &[
     list("cleanup.policy").default_to("delete").list_of(&["compact", "delete"], true)
         .inherits_from(&[same_unit("log.cleanup.policy")])
-        .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables cleanup."),
+        .doc("The cleanup policy for old segments: delete, compact or both. An empty list disables retention and \
+             compaction."),
     int("compression.gzip.level").default_to("-1").check(Check::GzipLevel)
         .inherits_from(&[same_unit("compression.gzip.level")])
-        .doc("The level at which compression.type=gzip recompresses produced batches; -1 uses the library default."),
+        .doc("The level at which compression.type=gzip compresses produced batches that are not already gzip; -1 uses \
+             the library default."),
     int("compression.lz4.level").default_to("9").between(1, 17).inherits_from(&[same_unit("compression.lz4.level")])
         .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
@@ -20,15 +22,16 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The compression codec for stored batches. The value `producer` retains the codec that the producer used."),
     int("compression.zstd.level").default_to("3").between(-131_072, 22)
         .inherits_from(&[same_unit("compression.zstd.level")])
-        .doc("The level at which compression.type=zstd recompresses produced batches."),
+        .doc("The level at which compression.type=zstd compresses produced batches that are not already zstd."),
     long("delete.retention.ms").default_to("86400000").at_least(0)
         .inherits_from(&[same_unit("log.cleaner.delete.retention.ms")])
-        .doc("How long tombstones are retained after they are first compacted."),
+        .doc("How long after its first compaction a tombstone expires. The next compaction of the log then removes \
+             it."),
     boolean("errors.deadletterqueue.group.enable").default_to("false")
         .doc("Whether share groups may use this topic as their dead letter topic."),
     long("file.delete.delay.ms").default_to("60000").at_least(0)
         .inherits_from(&[same_unit("log.segment.delete.delay.ms")])
-        .doc("The time a deleted segment remains on disk, with the .deleted suffix. A full disk shortens it."),
+        .doc("The time a deleted segment remains on disk, with the .deleted suffix. A full disk ends the delay early."),
     long("flush.messages").default_to("9223372036854775807").at_least(1)
         .inherits_from(&[same_unit("log.flush.interval.messages")])
         .doc("With ottla.durability=os, the number of records appended to a partition before it is fsynced."),
@@ -38,7 +41,7 @@ pub(super) const KEYS: &[Key] = &[
     list("follower.replication.throttled.replicas").default_to("").check(Check::ThrottledReplicas)
         .doc("The replicas that follower.replication.throttled.rate limits while they are out of sync."),
     int("index.interval.bytes").default_to("4096").at_least(0).inherits_from(&[same_unit("log.index.interval.bytes")])
-        .doc("The number of bytes of records appended between index entries."),
+        .doc("The minimum number of bytes of records between index entries."),
     int("internal.segment.bytes").default_null().internal()
         .doc("For testing only. If set, it is used instead of segment.bytes and may be smaller than 1 MiB."),
     list("leader.replication.throttled.replicas").default_to("").check(Check::ThrottledReplicas)
@@ -53,8 +56,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("How long the local copy of a tiered segment is retained; -2 uses retention.ms."),
     long("max.compaction.lag.ms").default_to("9223372036854775807").at_least(1)
         .inherits_from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
-        .doc("The age of an uncompacted record in a closed segment at which its log becomes eligible for compaction. \
-             In a compacted topic, it also caps segment.ms."),
+        .doc("The age of a closed, uncompacted segment's first batch at which compaction is due. In a compacted \
+             topic, it caps segment.ms."),
     int("max.message.bytes").default_to("1048588").at_least(0).inherits_from(&[same_unit("message.max.bytes")])
         .doc("The maximum size of a record batch, both as the producer sends it and after the broker recompresses it."),
     long("message.timestamp.after.max.ms").default_to("3600000").at_least(0)
@@ -68,13 +71,14 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether a record's timestamp is the producer's create time or the broker's log append time."),
     double("min.cleanable.dirty.ratio").default_to("0.5").between_floats(0.0, 1.0)
         .inherits_from(&[same_unit("log.cleaner.min.cleanable.ratio")])
-        .doc("The ratio of uncompacted bytes to total bytes, in closed segments, above which a log becomes eligible \
-             for compaction."),
+        .doc("The ratio of uncompacted bytes to total bytes, in the segments that can be compacted, above which \
+             compaction is due."),
     long("min.compaction.lag.ms").default_to("0").at_least(0)
         .inherits_from(&[same_unit("log.cleaner.min.compaction.lag.ms")])
         .doc("The minimum age of a record before compaction may remove it. Must not exceed max.compaction.lag.ms."),
     int("min.insync.replicas").default_to("1").at_least(1).inherits_from(&[same_unit("min.insync.replicas")])
-        .doc("The minimum ISR size for a write with acks=all to succeed. It is capped at the replication factor."),
+        .doc("The minimum ISR size for acks=all writes to succeed and the high watermark to advance. It is capped at \
+             the replication factor."),
     string("ottla.durability").default_to("fsync").one_of(&["fsync", "os"])
         .inherits_from(&[same_unit("ottla.durability")])
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
@@ -92,7 +96,8 @@ pub(super) const KEYS: &[Key] = &[
         .not_implemented("tiered storage")
         .doc("Whether old segments are kept in remote storage. Only false is accepted."),
     long("retention.bytes").default_to("-1").inherits_from(&[same_unit("log.retention.bytes")])
-        .doc("The size a partition may reach before the delete policy removes whole old segments; -1 means no limit."),
+        .doc("The partition size to retain: the delete policy removes old segments while at least this much remains; \
+             -1 means no limit."),
     long("retention.ms").default_to("604800000").at_least(-1)
         .inherits_from(&[same_unit("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")])
         .doc("If cleanup.policy includes delete, how long a segment is kept after its newest record; -1 is no limit."),
@@ -100,14 +105,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The maximum size of a log segment file. A larger record batch is rejected."),
     int("segment.index.bytes").default_to("10485760").at_least(4)
         .inherits_from(&[same_unit("log.index.size.max.bytes")])
-        .doc("The maximum size of a segment's offset index and of its time index. A full index rolls the segment."),
+        .doc("The size of a segment's offset index or time index at which a new segment is rolled."),
     long("segment.jitter.ms").default_to("0").at_least(0)
         .inherits_from(&[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")])
         .doc("The maximum random jitter subtracted from segment.ms to stagger segment rolls across partitions."),
     long("segment.ms").default_to("604800000").at_least(1)
         .inherits_from(&[same_unit("log.roll.ms"), hours("log.roll.hours")])
-        .doc("The age of the active segment, by record timestamps, after which the next append rolls a new one."),
+        .doc("The span of record timestamps in a segment above which a new one is rolled."),
     boolean("unclean.leader.election.enable").default_to("false")
         .inherits_from(&[same_unit("unclean.leader.election.enable")])
-        .doc("Whether any live replica may become leader when no ISR or ELR member is available, risking data loss."),
+        .doc("Whether to elect an out-of-sync replica, risking data loss, instead of waiting for offline replicas \
+             that may have more records."),
 ];
