@@ -25,6 +25,9 @@ use crate::service::{ConnectionContext, Service};
 use crate::stats::NetStats;
 use crate::transport::{Transport, split};
 
+/// Longer timeouts, such as `Duration::MAX` for "never", would overflow an `Instant`. About 30 years.
+const TIMEOUT_MAX: Duration = Duration::from_secs(1_000_000_000);
+
 /// Options of a server. The defaults match Kafka's wherever clients can observe them.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -110,8 +113,8 @@ impl Server {
             limits: Limits {
                 frame_size_max: options.frame_size_max,
                 in_flight_max: options.in_flight_max.max(1),
-                idle_max: options.idle_max,
-                stall_max: options.stall_max,
+                idle_max: options.idle_max.min(TIMEOUT_MAX),
+                stall_max: options.stall_max.min(TIMEOUT_MAX),
             },
         });
         let ids = Arc::new(AtomicU64::new(0));

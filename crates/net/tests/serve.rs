@@ -345,6 +345,15 @@ async fn client_that_does_not_read_holds_at_most_one_response() {
 }
 
 #[tokio::test]
+async fn unlimited_timeouts_do_not_overflow() {
+    let never = Duration::MAX;
+    let fixture = start_server(&[], options(|o| (o.idle_max, o.stall_max) = (never, never)));
+    let mut peer = fixture.connect_peer().await;
+    peer.send(&["now"]).await;
+    assert_eq!(peer.read_response().await.unwrap(), "now");
+}
+
+#[tokio::test]
 async fn idle_timeout_spares_connections_with_pending_requests() {
     let mut fixture = start_server(&["a"], options(|o| o.idle_max = Duration::from_millis(50)));
     let mut waiting = fixture.connect_peer().await;
