@@ -13,8 +13,9 @@ use ottla_cli::Cli;
 const HEAD: &str = "\
 # Command line
 
-`ottla` is a single binary: a node, and the tools for any cluster that speaks the Kafka protocol. Without a command it runs
-`ottla server`. `ottla COMMAND --help` shows the same text as this page; for exit codes, see [exit-codes.md](exit-codes.md).
+`ottla` is a single binary: a node, and the tools for any cluster that speaks the Kafka protocol. The commands that read
+metrics, such as `top`, need an Ottla node's HTTP listener. Without a command, `ottla` runs `ottla server`.
+`ottla COMMAND --help` shows the same text as this page; for exit codes, see [exit-codes.md](exit-codes.md).
 
 This page is generated from the command-line definition in the `cli` crate.
 Regenerate it with `UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference`.
