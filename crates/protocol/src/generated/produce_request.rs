@@ -12,8 +12,7 @@ pub struct ProduceRequest {
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub transactional_id: Option<Str>,
-    /// When the broker responds: 0 never, 1 once the leader has appended the records, -1 once all in-sync replicas
-    /// have.
+    /// When the broker responds: 0 never, 1 once the leader has appended the records, -1 once all in-sync replicas have.
     ///
     /// Versions 0+.
     pub acks: i16,
