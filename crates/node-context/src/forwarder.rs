@@ -1,7 +1,8 @@
 //! Sends requests to the active controller: this node's own requests, and client requests wrapped in an Envelope.
 //!
-//! All requests share one connection, which is opened lazily and reopened after an error. A node with both roles also
-//! reaches its own controller this way, through the controller listener.
+//! A forwarder has one connection, which is opened lazily and reopened after an error. Responses arrive in request
+//! order, so requests that must not wait for others, such as heartbeats, need [`Forwarder::with_own_connection`]. A
+//! node with both roles also reaches its own controller this way, through the controller listener.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,10 +47,10 @@ struct Inner {
     controllers: Arc<ControllerView>,
     link: tokio::sync::Mutex<Link>,
     /// API versions supported by the most recently connected controller.
-    api_versions: ArcSwapOption<Vec<ApiVersion>>,
+    api_versions: Arc<ArcSwapOption<Vec<ApiVersion>>>,
 }
 
-/// Sends requests to the active controller. Cheap to clone.
+/// Sends requests to the active controller. Clones are cheap and share the connection.
 #[derive(Clone, Debug)]
 pub struct Forwarder(Arc<Inner>);
 
@@ -57,7 +58,19 @@ impl Forwarder {
     /// Creates a forwarder that is not connected yet.
     pub fn new(node: Arc<NodeContext>, controllers: Arc<ControllerView>) -> Self {
         let link = Link::new(format!("broker-{}-to-controller", node.id())).into();
-        Self(Arc::new(Inner { node, controllers, link, api_versions: ArcSwapOption::empty() }))
+        Self(Arc::new(Inner { node, controllers, link, api_versions: Arc::default() }))
+    }
+
+    /// Creates a forwarder with a separate connection, whose client id ends in `purpose`.
+    #[must_use]
+    pub fn with_own_connection(&self, purpose: &str) -> Self {
+        let Inner { node, controllers, api_versions, .. } = &*self.0;
+        Self(Arc::new(Inner {
+            node: node.clone(),
+            controllers: controllers.clone(),
+            link: Link::new(format!("broker-{}-to-controller-{purpose}", node.id())).into(),
+            api_versions: api_versions.clone(),
+        }))
     }
 
     /// Sends one of this node's own requests, without retries.

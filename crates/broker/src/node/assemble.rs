@@ -78,7 +78,8 @@ pub(super) fn assemble(
     let replicas = ReplicaManager::open(node.clone(), directories, &HostInfo::local());
     let replicas = Arc::new(replicas.map_err(StorageError::from)?);
     let forwarder = Forwarder::new(node.clone(), controllers.clone());
-    let coordinators = Arc::new(Coordinators::start(&replicas, &forwarder));
+    let coordinators =
+        Arc::new(Coordinators::start(&replicas, &forwarder.with_own_connection("coordinators")));
     let quotas = Arc::new(Quotas::default());
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
@@ -125,7 +126,8 @@ pub(super) fn assemble(
     Ok((Arc::new(parts), thread))
 }
 
-/// Starts the broker lifecycle and the other tasks that report this node's state to the controller.
+/// Starts the broker lifecycle and the other tasks that report this node's state to the controller. Each has its
+/// own connection, so that a slow forwarded request cannot delay a heartbeat and get the broker fenced.
 pub(super) fn start_controller_tasks(
     parts: &NodeParts,
     bound: &[BoundListener],
@@ -137,21 +139,21 @@ pub(super) fn start_controller_tasks(
     if config.roles.controller {
         tasks.push(controller_registration::start(controller_registration::RegistrationArgs {
             node: node.clone(),
-            forwarder: forwarder.clone(),
+            forwarder: forwarder.with_own_connection("registration"),
             listeners: with_bound_ports(&config.listeners.advertised_controller, &addresses(bound)),
         }));
         tasks.push(spawn_membership_task(MembershipArgs {
             node: node.clone(),
             controllers: parts.controllers.clone(),
-            forwarder: forwarder.clone(),
+            forwarder: forwarder.with_own_connection("voter"),
             quorum: parts.quorum.clone(),
         }));
     }
     let lifecycle = config.roles.broker.then(|| {
-        tasks.push(parts.replicas.isr_changes.start(forwarder));
+        tasks.push(parts.replicas.isr_changes.start(&forwarder.with_own_connection("isr")));
         Lifecycle::start(lifecycle::LifecycleArgs {
             replicas: parts.replicas.clone(),
-            forwarder: forwarder.clone(),
+            forwarder: forwarder.with_own_connection("heartbeat"),
             listeners: advertised,
             previous_epoch: parts.replicas.directories.clean_shutdown_epoch(),
         })

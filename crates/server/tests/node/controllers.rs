@@ -174,6 +174,30 @@ pub(crate) fn wait_for_voters(node: &Node, expected: &[u64]) -> Result<()> {
 }
 
 #[test]
+fn hung_admin_request_does_not_delay_heartbeats() -> Result<()> {
+    let mut cluster = DynamicQuorum::prepare(2, &[("broker.session.timeout.ms", "6000")])?;
+    cluster.format(0, &["--standalone"])?;
+    cluster.format(1, &["--no-initial-controllers"])?;
+    start_all(&mut cluster.nodes[..1])?;
+    let broker = cluster.start_broker(11)?;
+    let (servers, file) = (broker.bootstrap(), cluster.properties_path(1));
+    let (started, mut was_fenced) = (std::time::Instant::now(), false);
+    std::thread::scope(|scope| {
+        // The controller holds this request until its timeout, because the new voter is not running.
+        let hung =
+            scope.spawn(|| run_ottla(&["-b", servers, "--timeout", "9", "quorum", "add", &file]));
+        wait_until("the request to time out", TIMEOUT, || {
+            was_fenced |= run_ok(&["-b", servers, "broker", "list"], "")
+                .is_ok_and(|list| list.contains("fenced"));
+            hung.is_finished()
+        })
+    })?;
+    ensure!(Duration::from_secs(8) < started.elapsed(), "the request did not hang");
+    ensure!(!was_fenced, "{}", cluster.nodes[0].output_tail());
+    Ok(())
+}
+
+#[test]
 fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     let mut cluster = DynamicQuorum::prepare(3, &[])?;
     cluster.format(0, &["--standalone"])?;
