@@ -97,7 +97,9 @@ impl Decoder<'_> {
     fn read_field(&self, field: &Field, reader: &mut Reader) -> Result<Value, DecodeError> {
         let is_nullable_struct =
             matches!(field.ty, Type::Struct(_)) && field.nullable.contains(self.version);
-        if is_nullable_struct && reader.i8(FIELD)? < 0 {
+        // Kafka marks a null struct with -1, but with 0 in a tagged field.
+        let null_max = if self.tag(field).is_some() { 0 } else { -1 };
+        if is_nullable_struct && reader.i8(FIELD)? <= null_max {
             return Ok(Value::Null);
         }
         self.read_value(&field.ty, self.flexible && !field.classic, reader)

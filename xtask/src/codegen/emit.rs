@@ -265,7 +265,13 @@ fn emit_field_read(message: &Message, field: &Field) -> String {
         let flexible = flexible_condition(message);
         return format!("wire::nullable_bytes(r, \"{name}\", {flexible})?.map(RecordData::Bytes)");
     }
-    let read = read_nullable(message, &field.ty, name);
+    let read = match (&field.ty, field.tag) {
+        // Kafka marks a null struct with -1, but with 0 in a tagged field.
+        (Type::Struct(inner), Some(_)) => format!(
+            "if r.i8(\"{name}\")? <= 0 {{ None }} else {{ Some({inner}::decode(r, version)?) }}"
+        ),
+        _ => read_nullable(message, &field.ty, name),
+    };
     match version_condition(nullable, field.versions.intersection(message.versions)) {
         None => read,
         Some(condition) => {

@@ -80,7 +80,7 @@ impl Message for ConsumerGroupMemberMetadataValue {
         r.tags("tags", |tag, r| {
             match tag {
                 0 => {
-                    value.classic_member_metadata = if r.i8("ClassicMemberMetadata")? < 0 {
+                    value.classic_member_metadata = if r.i8("ClassicMemberMetadata")? <= 0 {
                         None
                     } else {
                         Some(ClassicMemberMetadata::decode(r, version)?)
