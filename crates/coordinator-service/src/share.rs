@@ -20,7 +20,7 @@ use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, ShareState
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_node_context::{Forwarder, SharedImage};
 use ottla_partitions::{Rejection, ReplicaManager};
-use ottla_share::{ShareError, StateEpoch, StateRequest};
+use ottla_share::{ShareError, StateEpoch, StateRequest, Update};
 use ottla_types::{Offset, PartitionIndex, TopicId};
 
 use crate::error_code::share_rejection;
@@ -71,6 +71,9 @@ impl ShareHandle {
     /// Initializes share-partition state with the start offsets from `start` and reports the result to the group
     /// coordinator; returns the partitions that failed.
     ///
+    /// A partition without a start offset starts at offset 0 if it was added to a topic that the group already consumes
+    /// (KAFKA-20742). Otherwise its leader applies `share.auto.offset.reset`.
+    ///
     /// # Errors
     /// Fails if the group coordinator rejects the request.
     pub async fn initialize_group_state(
@@ -79,13 +82,30 @@ impl ShareHandle {
         work: ShareStatePartitions,
         start: impl Fn(TopicId, PartitionIndex) -> Option<Offset>,
     ) -> Result<Vec<(TopicId, PartitionIndex, Rejection)>, Rejection> {
+        let ShareResponse::Work(initialized) =
+            self.groups.submit_share(group, ShareRequest::Partitions).await?
+        else {
+            unreachable!("unexpected response to ShareRequest::Partitions")
+        };
         let make_request = |topic, index| {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
-        let (mut done, mut failed) = (PartitionSet::new(), Vec::new());
+        let (mut done, mut added, mut failed) =
+            (PartitionSet::new(), PartitionSet::new(), Vec::new());
         for (key, result) in
             self.store.call_for_each_partition(group, &work.partitions, make_request).await
         {
+            let starts_at_zero = start(key.topic, key.partition).is_none()
+                && is_added_partition(&initialized.partitions, key.topic, key.partition);
+            let next = if starts_at_zero { &mut added } else { &mut done };
+            match result {
+                Ok(_) => drop(next.entry(key.topic).or_default().insert(key.partition)),
+                Err(rejection) => failed.push((key.topic, key.partition, rejection)),
+            }
+        }
+        let make_write =
+            |topic, index| self.write_start_at_zero(StateEpoch(work.epoch.0), topic, index);
+        for (key, result) in self.store.call_for_each_partition(group, &added, make_write).await {
             match result {
                 Ok(_) => drop(done.entry(key.topic).or_default().insert(key.partition)),
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
@@ -101,6 +121,22 @@ impl ShareHandle {
             failed.extend(partitions.into_iter().map(fenced));
         }
         Ok(failed)
+    }
+
+    /// The request that sets an added partition's start offset. It is a write, which never moves the start offset
+    /// backwards, because a delayed duplicate of an initialization with a start offset would discard acknowledgements.
+    fn write_start_at_zero(
+        &self,
+        epoch: StateEpoch,
+        topic: TopicId,
+        index: PartitionIndex,
+    ) -> StateRequest {
+        // Kafka's share coordinator rejects a write without a leader epoch.
+        let image = self.partitions.replicas.node.image.load();
+        let partition = image.topic_by_id(topic).and_then(|it| it.partitions.get(&index));
+        let leader_epoch = partition.map(|it| it.leader_epoch).unwrap_or_default();
+        let update = Update { start: Some(Offset::ZERO), complete: Some(0), batches: Vec::new() };
+        StateRequest::Write(Some(epoch), Some(leader_epoch), update)
     }
 
     /// Deletes an empty group's state for `topics`, or for all topics; returns the result for each topic that had
@@ -136,10 +172,34 @@ impl ShareHandle {
     }
 }
 
+/// Whether the group has initialized other partitions of the topic, but not this one.
+fn is_added_partition(initialized: &PartitionSet, topic: TopicId, index: PartitionIndex) -> bool {
+    initialized.get(&topic).is_some_and(|all| !all.is_empty() && !all.contains(&index))
+}
+
 /// The effective configs of the groups that have overrides.
 pub(crate) fn group_configs<'a>(
     image: &'a ClusterImage,
     broker: &'a ShareConfig,
 ) -> impl Iterator<Item = (&'a str, ShareGroupConfig)> {
     configured_groups(image).map(|(group, overrides)| (group, broker.of_group(overrides)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_uninitialized_partition_of_a_consumed_topic_is_added() {
+        let topic = TopicId::default();
+        let is_added = |initialized: &[u32], index| {
+            let all = initialized.iter().copied().map(PartitionIndex).collect();
+            is_added_partition(&PartitionSet::from([(topic, all)]), topic, PartitionIndex(index))
+        };
+        assert!(is_added(&[0], 1));
+        assert!(is_added(&[0, 2], 1), "a retry after another added partition succeeded");
+        assert!(!is_added(&[0, 1], 1));
+        assert!(!is_added(&[], 0));
+        assert!(!is_added_partition(&PartitionSet::new(), topic, PartitionIndex(1)));
+    }
 }
