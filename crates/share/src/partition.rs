@@ -75,7 +75,8 @@ impl SharePartitionConfig {
 /// The acquire mode, which determines how many records a member gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireMode {
-    /// Acquire entire batches, possibly more records than requested.
+    /// Acquire entire batches, possibly more records than requested. A batch that extends more than 10,000 offsets past
+    /// the requested records is acquired in parts.
     BatchOptimized,
     /// Acquire at most the requested number of records (KIP-1206).
     RecordLimit,
@@ -214,7 +215,7 @@ impl SharePartition {
             AcquireMode::BatchOptimized if wanted.end <= self.spans.end => {
                 read_to.min(self.spans.end)
             }
-            AcquireMode::BatchOptimized => read_to,
+            AcquireMode::BatchOptimized => read_to.min(wanted.end.plus(BATCH_EXCESS_MAX)),
         };
         self.spans.grow(end);
         let (selected, until) = (self.select_records(rules, end), now.after(rules.lock));
@@ -514,3 +515,7 @@ fn state_after_release(rules: &SharePartitionConfig, span: &Span) -> DeliverySta
         false => rules.undeliverable_state(),
     }
 }
+
+/// How many offsets past the requested range a fetch may acquire to complete a batch. Every in-flight offset can need a
+/// state batch of its own, so this keeps the state of the largest in-flight window (10,000) within one snapshot record.
+const BATCH_EXCESS_MAX: u64 = 10_000;

@@ -55,6 +55,15 @@ macro_rules! update_of {
     }};
 }
 
+/// How many state batches a record may have for its record batch to stay within `bytes`; at least one.
+pub(crate) fn state_batches_max(key: &ShareKey, bytes: usize) -> usize {
+    // Two offsets, the state, the delivery count and an empty set of tagged fields.
+    const STATE_BATCH_BYTES: usize = 8 + 8 + 1 + 2 + 1;
+    // An upper bound on the batch and record headers, and on the other fields of the key and the value.
+    const OVERHEAD_BYTES: usize = 256;
+    (bytes.saturating_sub(OVERHEAD_BYTES + key.group.len()) / STATE_BATCH_BYTES).max(1)
+}
+
 pub(crate) fn encode_record(key: &ShareKey, change: &Change) -> Record {
     let (id, value) = match change {
         Change::Deleted => (SNAPSHOT, None),

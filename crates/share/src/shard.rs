@@ -3,6 +3,9 @@
 //! A request sees the effects of all earlier requests, so its response is sent once all records up to its own are
 //! committed. The topic is not compacted: each share-partition is snapshotted periodically, and the records before the
 //! oldest snapshot still in use are deleted.
+//!
+//! An update that is too large for one append is split. A snapshot cannot be split, because it replaces all earlier
+//! records, so one that is too large is postponed until the state has shrunk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -79,6 +82,8 @@ pub struct ShareShard {
     prune_at: Option<MonoTime>,
     /// Topics that were deleted while the shard was loading.
     deleted_topics: Vec<TopicId>,
+    /// The maximum size of an append. It is halved whenever the log rejects an append as too large.
+    append_bytes: usize,
 }
 
 impl ShareShard {
@@ -95,6 +100,7 @@ impl ShareShard {
             high_watermark: Offset::ZERO,
             prune_at: None,
             deleted_topics: Vec::new(),
+            append_bytes: APPEND_BYTES_MAX,
         }
     }
 
@@ -143,7 +149,8 @@ impl ShareShard {
                 let newer_leader = leader.filter(|leader| stored.leader_epoch < *leader);
                 (
                     stored,
-                    newer_leader.map(|leader| self.change_for_update(now, entry, leader, update)),
+                    newer_leader
+                        .map(|leader| self.change_for_update(now, key, entry, leader, update)),
                 )
             }
             StateRequest::Summarize => {
@@ -162,7 +169,7 @@ impl ShareShard {
                 }
                 (
                     PersistedState::default(),
-                    Some(self.change_for_update(now, entry, stored.leader_epoch, update)),
+                    Some(self.change_for_update(now, key, entry, stored.leader_epoch, update)),
                 )
             }
             StateRequest::Delete => (PersistedState::default(), entry.map(|_| Change::Deleted)),
@@ -172,25 +179,56 @@ impl ShareShard {
     fn change_for_update(
         &self,
         now: Now,
+        key: &ShareKey,
         entry: &StateEntry,
         leader_epoch: LeaderEpoch,
         update: Update,
     ) -> Change {
-        if entry.updates < self.config.updates_per_snapshot {
-            let snapshot_epoch = entry.snapshot.epoch;
-            return Change::Update { snapshot_epoch, leader_epoch: Some(leader_epoch), update };
+        if self.config.updates_per_snapshot <= entry.updates {
+            let mut stored = PersistedState { leader_epoch, ..entry.snapshot.stored.clone() };
+            stored.records.merge(&update);
+            if self.fits_one_record(key, &stored.records) {
+                return next_snapshot_change(now, Some(entry), stored);
+            }
         }
-        let mut stored = PersistedState { leader_epoch, ..entry.snapshot.stored.clone() };
-        stored.records.merge(&update);
-        next_snapshot_change(now, Some(entry), stored)
+        let snapshot_epoch = entry.snapshot.epoch;
+        Change::Update { snapshot_epoch, leader_epoch: Some(leader_epoch), update }
     }
 
+    fn fits_one_record(&self, key: &ShareKey, update: &Update) -> bool {
+        update.batches.len() <= records::state_batches_max(key, self.append_bytes)
+    }
+
+    /// Appends a change. If only some parts of a split update are committed, its request fails, and the state is as if
+    /// the leader had sent just those parts.
     fn append(&mut self, key: ShareKey, change: Change) {
+        match change {
+            Change::Update { snapshot_epoch, leader_epoch, update }
+                if !self.fits_one_record(&key, &update) =>
+            {
+                let batches_max = records::state_batches_max(&key, self.append_bytes);
+                for part in update.batches.chunks(batches_max) {
+                    let update = Update {
+                        start: update.start,
+                        complete: update.complete,
+                        batches: part.to_vec(),
+                    };
+                    self.append_record(
+                        key.clone(),
+                        Change::Update { snapshot_epoch, leader_epoch, update },
+                    );
+                }
+            }
+            change => self.append_record(key, change),
+        }
+    }
+
+    fn append_record(&mut self, key: ShareKey, change: Change) {
         let (record, before) =
             (records::encode_record(&key, &change), self.entries.get(&key).cloned());
         let replaces = self.apply(&key, change).map(|exists| (self.end, exists));
         let pending = PendingChange { key, before, replaces };
-        self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
+        self.journal.push(Writer::Coordinator, vec![record], [pending], [], self.append_bytes);
     }
 
     /// Applies a change. Returns `Some(true)` for a snapshot, `Some(false)` for a deletion and `None` for an update.
@@ -247,7 +285,10 @@ impl ShareShard {
             return;
         }
         let age = self.config.snapshot_age_max;
-        let cold = self.entries.iter().filter(|(_, it)| it.snapshot.written.plus(age) <= now.wall);
+        let cold = self.entries.iter().filter(|(key, it)| {
+            it.snapshot.written.plus(age) <= now.wall
+                && self.fits_one_record(key, &it.snapshot.stored.records)
+        });
         for (key, old) in Vec::from_iter(cold.map(|(key, it)| (key.clone(), it.snapshot.clone()))) {
             let renewed = Snapshot { epoch: old.epoch.wrapping_add(1), written: now.wall, ..old };
             self.append(key, Change::Snapshot(renewed));
@@ -358,7 +399,13 @@ impl Machine for ShareShard {
                 None => self.entries.remove(&key),
             };
         }
-        failed.waiting.into_iter().for_each(|(token, _)| self.reply(token, Err(failure.into())));
+        let mut error = ShareError::from(failure);
+        // The topic's limit is lower than assumed. Return a retriable error, since the retry uses smaller appends.
+        if failure == AppendFailure::TooLarge && APPEND_BYTES_MIN < self.append_bytes {
+            self.append_bytes /= 2;
+            error = ShareError::Unavailable;
+        }
+        failed.waiting.into_iter().for_each(|(token, _)| self.reply(token, Err(error)));
     }
 
     fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
@@ -377,4 +424,6 @@ impl Machine for ShareShard {
 }
 
 /// Records are batched into one append up to this size, half of a topic's default maximum batch size.
-const APPEND_BYTES: usize = 512 << 10;
+const APPEND_BYTES_MAX: usize = 512 << 10;
+/// The append size is not lowered below this.
+const APPEND_BYTES_MIN: usize = 4 << 10;

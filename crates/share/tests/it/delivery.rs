@@ -128,6 +128,20 @@ fn poison_record_is_archived_without_its_neighbors() {
 }
 
 #[test]
+fn very_large_batch_is_acquired_in_parts() {
+    let Fixture { mut partition, rules, now } = Fixture::new();
+    let (member, mode) = (Member::from("a"), AcquireMode::BatchOptimized);
+    let wanted = partition.range_to_read(&rules, 500).unwrap();
+    partition.acquire(now, &rules, &member, mode, wanted, Offset(70_000));
+    assert_eq!(partition.in_flight(), Offset(0)..Offset(10_500));
+    let acks = [(partition.in_flight(), Ack::Accept)];
+    partition.acknowledge(now, &rules, &member, &acks).unwrap();
+    let wanted = partition.range_to_read(&rules, 500).unwrap();
+    partition.acquire(now, &rules, &member, mode, wanted, Offset(70_000));
+    assert_eq!(partition.in_flight(), Offset(10_500)..Offset(21_000));
+}
+
+#[test]
 fn huge_gap_is_skipped_in_one_step() {
     let mut fixture = Fixture::new();
     fixture.partition.archive_undeliverable(Offset(0)..Offset(1 << 40));
