@@ -84,6 +84,7 @@ pub struct ShareShard {
     deleted_topics: Vec<TopicId>,
     /// The maximum size of an append. It is halved whenever the log rejects an append as too large.
     append_bytes: usize,
+    skipped_records: u64,
 }
 
 impl ShareShard {
@@ -101,7 +102,14 @@ impl ShareShard {
             prune_at: None,
             deleted_topics: Vec::new(),
             append_bytes: APPEND_BYTES_MAX,
+            skipped_records: 0,
         }
+    }
+
+    /// The number of log records that were skipped during the load because they could not be decoded. The caller must
+    /// report them, since the state may be incomplete.
+    pub fn skipped_records(&self) -> u64 {
+        self.skipped_records
     }
 
     /// Removes the state of all groups for these topics.
@@ -337,6 +345,8 @@ impl Machine for ShareShard {
                     key,
                     replaces.map(|exists| (batch.header().base_offset, exists)),
                 );
+            } else {
+                self.skipped_records += 1;
             }
         }
         Ok(())

@@ -147,3 +147,18 @@ fn state_larger_than_the_batch_size_limit_is_stored() {
         assert_eq!(fixture.call(&StateRequest::Read(None)).unwrap().records.batches.len(), 2);
     }
 }
+
+#[test]
+fn undecodable_records_are_counted() {
+    let mut fixture = Fixture::new(1 << 20);
+    let record = |key: &'static [u8]| Record {
+        key: Bytes::from_static(key),
+        value: Some(Bytes::from_static(&[0])),
+    };
+    // A truncated key, a truncated snapshot, and an unknown record type.
+    let records = [record(&[0]), record(&[0, 0]), record(&[0, 99])];
+    fixture.log.append(fixture.now, Writer::Coordinator, &records).unwrap();
+    fixture.reload();
+    assert_eq!(fixture.driver.machine().skipped_records(), 3);
+    assert_eq!(fixture.call(&StateRequest::Read(None)).unwrap().records.start, Some(Offset(0)));
+}
