@@ -23,6 +23,9 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     /// Number of bytes to read at a time while loading a partition.
     fn load_buffer_size(&self) -> usize;
 
+    /// Number of records that `machine` skipped while it replayed the log.
+    fn skipped_records(machine: &Self::Machine) -> u64;
+
     /// Compression codec for the topic's records.
     fn compression(&self) -> Compression {
         Compression::None

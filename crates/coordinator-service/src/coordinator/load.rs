@@ -49,6 +49,11 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let outcome = match replay_with_retry(&shard).await {
         Ok(Ok((machine, end))) => match wait_until_committed(shard.partition(), end).await {
             Ok(()) => {
+                let skipped = K::skipped_records(&machine);
+                if 0 < skipped {
+                    let partition = shard.partition().topic_partition();
+                    tracing::error!(%partition, skipped, "skipped undecodable records while loading {}; their state is missing", K::SUBJECT);
+                }
                 shard.finish_loading(machine, end);
                 let now = env.clock.now();
                 let took = now.since(started);

@@ -58,6 +58,10 @@ impl CoordinatorKind for GroupContext {
         self.settings.load().compression
     }
 
+    fn skipped_records(machine: &GroupShard) -> u64 {
+        machine.stats().counters.skipped_records
+    }
+
     fn not_coordinator_response(request: Request) -> Response {
         request.into_rejection_response(GroupError::NotCoordinator)
     }

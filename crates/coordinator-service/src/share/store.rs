@@ -54,6 +54,10 @@ impl CoordinatorKind for ShareContext {
         Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
     }
 
+    fn skipped_records(machine: &ShareShard) -> u64 {
+        machine.skipped_records()
+    }
+
     fn not_coordinator_response(_: (ShareKey, StateRequest)) -> Result<PersistedState, ShareError> {
         Err(ShareError::NotCoordinator)
     }

@@ -58,6 +58,10 @@ impl CoordinatorKind for TransactionContext {
         self.settings.load().load_buffer_size
     }
 
+    fn skipped_records(machine: &TxnShard) -> u64 {
+        machine.stats().skipped_records
+    }
+
     fn not_coordinator_response(request: Request) -> Response {
         request.refuse(TxnError::NotCoordinator)
     }
