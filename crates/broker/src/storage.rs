@@ -521,7 +521,7 @@ pub fn random_uuid() -> Uuid {
 /// Parses `--initial-controllers`: `id@host:port:directory-id,...`.
 ///
 /// # Errors
-/// Fails if an entry is malformed; the message quotes the entry.
+/// Fails if an entry is malformed or has a reserved directory id; the message quotes the entry.
 pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, String> {
     let listener = config.listeners.controller_names.first().cloned().unwrap_or_default();
     let voters = text.split(',').map(|entry| {
@@ -531,6 +531,11 @@ pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, Strin
         let address = ottla_config::host_port(address).ok_or_else(malformed)?;
         let id = id.parse().ok().and_then(NodeId::from_wire).ok_or_else(malformed)?;
         let directory: Uuid = directory.parse().map_err(|_| malformed())?;
+        if directory.is_reserved() {
+            return Err(format!(
+                "{entry:?} has a reserved directory id; generate one with `ottla storage random-uuid`"
+            ));
+        }
         let endpoint = Endpoint { name: listener.clone(), host: address.host, port: address.port };
         Ok(Voter::new(ReplicaKey::new(id, DirectoryId(directory)), vec![endpoint]))
     });

@@ -10,7 +10,7 @@
 //! This module does no I/O.
 
 use bytes::Bytes;
-use ottla_types::{ErrorOrigin, LeaderEpoch, Offset};
+use ottla_types::{ErrorOrigin, LeaderEpoch, NodeId, Offset};
 
 use crate::control::ControlState;
 use crate::entry::LogEntry;
@@ -117,6 +117,18 @@ pub enum OpenError {
         /// The evidence for the other implementation's writes.
         evidence: String,
     },
+    /// A voter has no raft id, typically because it was added to `controller.quorum.voters` of an existing quorum.
+    #[error(
+        "node {0} is listed as a voter, but is not a member of the existing quorum; restore \
+         controller.quorum.voters, upgrade to a dynamic quorum (kraft.version=1), then use `ottla quorum add`"
+    )]
+    UnknownVoter(NodeId),
+    /// A voter of a dynamic quorum was formatted with the all-zero directory id, which stands for an unknown directory.
+    #[error(
+        "voter {0} of the dynamic quorum has the reserved all-zero directory id; format new directories on all \
+         initial controllers, with ids from `ottla storage random-uuid`"
+    )]
+    VoterWithoutDirectory(NodeId),
 }
 
 impl OpenError {
@@ -127,7 +139,9 @@ impl OpenError {
             Self::State(StateFileError::Format | StateFileError::Newer(_))
             | Self::Wal(WalError::Newer(_))
             | Self::QuorumState(QuorumStateError::Version(_))
-            | Self::Adopt { .. } => ErrorOrigin::Operator,
+            | Self::Adopt { .. }
+            | Self::UnknownVoter(_)
+            | Self::VoterWithoutDirectory(_) => ErrorOrigin::Operator,
             Self::State(StateFileError::Damaged | StateFileError::Field(_))
             | Self::QuorumState(QuorumStateError::Json(_) | QuorumStateError::Field(_))
             | Self::Wal(_)
@@ -195,7 +209,19 @@ pub(crate) fn open(
         opened.write_state = true;
     }
     update_id_table(&mut opened);
+    check_voters_have_raft_ids(&opened)?;
     Ok(opened)
+}
+
+fn check_voters_have_raft_ids(opened: &OpenedState) -> Result<(), OpenError> {
+    let is_dynamic = opened.control.kraft_version == KRaftVersion::Dynamic;
+    match opened.voters.keys().find(|key| opened.state.ids.find(*key).is_none()) {
+        None => Ok(()),
+        Some(key) if is_dynamic && key.directory.is_none() => {
+            Err(OpenError::VoterWithoutDirectory(key.node))
+        }
+        Some(key) => Err(OpenError::UnknownVoter(key.node)),
+    }
 }
 
 // Returns a copy of `disk` in which an empty log takes its last epoch from the snapshot, provided that the snapshot

@@ -46,8 +46,8 @@ pub(crate) fn startup_failure(error: &StartError, ports: PortSource) -> Failure 
         StartError::Storage(error) => storage_failure(error),
         StartError::Quorum(error) if error.blame() == ErrorOrigin::Operator => {
             Failure::new(Exit::Failed, text).with_hint(
-                "The files are intact and were not modified. Start the program that wrote them, or reinitialize \
-                 this node as docs/quorum.md describes for a corrupt disk.",
+                "The files were not modified. If another program or release wrote them, start that one; otherwise see \
+                 \"Troubleshooting\" in docs/quorum.md.",
             )
         }
         StartError::Metadata(_) | StartError::Quorum(_) => Failure::new(Exit::Failed, text)

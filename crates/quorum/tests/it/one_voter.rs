@@ -3,8 +3,8 @@
 //! Each test is a script with its expected outputs.
 
 use crate::node::{TestNode, bootstrap_checkpoint, static_voters};
-use ottla_quorum::{VoterSet, read_wal};
-use ottla_types::Offset;
+use ottla_quorum::{ControlState, KRaftVersion, SnapshotBuilder, SnapshotId, VoterSet, read_wal};
+use ottla_types::{Offset, Timestamp};
 
 #[track_caller]
 fn check(node: &mut TestNode, script: &str, expected: &str) {
@@ -275,4 +275,26 @@ fn invalid_proposals_are_rejected() {
     let short = batch(Offset(2), 1);
     let short = short.slice(..short.len() - 1);
     assert!(propose_error(&short, epoch).starts_with("invalid batch for the metadata log: "));
+}
+
+#[test]
+fn voter_added_to_static_config_is_rejected() {
+    let mut node = TestNode::new(static_voters(&[1]));
+    node.run("start\ncrash");
+    node.config.static_voters = static_voters(&[1, 2]);
+    let got = node.run("start");
+    assert!(got.contains("refused: node 2 is listed as a voter, but is not a member"), "{got}");
+}
+
+#[test]
+fn initial_voter_with_zero_directory_id_is_rejected() {
+    let mut node = TestNode::new(VoterSet::default());
+    // An unknown directory is encoded as the all-zero id.
+    let voters = Some(static_voters(&[1]));
+    let control = ControlState { kraft_version: KRaftVersion::Dynamic, voters, in_log: false };
+    let id = SnapshotId::BOOTSTRAP;
+    let checkpoint = SnapshotBuilder::new(id, node.now.wall, Timestamp(0), &control).finish();
+    node.files.snapshot = Some((id, checkpoint));
+    let got = node.run("start");
+    assert!(got.contains("refused: voter 1 of the dynamic quorum has the reserved"), "{got}");
 }

@@ -30,6 +30,7 @@ mod log_files;
 mod log_sizes;
 mod outage;
 mod partition_directories;
+mod quorum_membership;
 mod reassignments;
 mod recompression;
 mod recovery;
