@@ -9,6 +9,7 @@ use raft::StateRole;
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::Now;
 use crate::quorum::Quorum;
+use crate::voters::VoterSet;
 
 // As in Kafka, an observer expires if it has not fetched for this long.
 pub(crate) const OBSERVER_SESSION_TIMEOUT: Duration = Duration::from_secs(300);
@@ -97,13 +98,20 @@ struct Observer {
     last_caught_up: Option<MonoTime>,
 }
 
+impl Observers {
+    /// Removes the observers that have become voters.
+    pub(crate) fn remove_voters(&mut self, voters: &VoterSet) {
+        self.seen.retain(|key, _| !voters.is_voter(*key));
+    }
+}
+
 impl Quorum {
     /// Records that an observer has fetched from offset `end`. Called by the Fetch request handler.
     pub fn record_observer_fetch(&mut self, now: Now, key: ReplicaKey, end: Offset) {
         let caught_up = (end >= self.log_end).then_some(now.mono);
         let seen = &mut self.observers.seen;
         seen.retain(|_, observer| now.mono.since(observer.last_fetch) < OBSERVER_SESSION_TIMEOUT);
-        if self.leading.is_none() || seen.len() >= OBSERVERS_MAX {
+        if self.leading.is_none() || self.voters.is_voter(key) || seen.len() >= OBSERVERS_MAX {
             return;
         }
         let last_caught_up =

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use ottla_quorum::{Input, Voter, VoterChange, VoterSet};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Offset};
 
 use crate::node::{TestNode, bootstrap_checkpoint, key};
 
@@ -33,6 +33,26 @@ scripts! {
     a_vote_is_refused
     a_leader_is_lost
     a_voter_is_added
+}
+
+#[test]
+fn observer_that_becomes_a_voter_is_listed_once() {
+    // Records a Fetch from node 4, and returns the leader's numbers of voters and observers.
+    let fetch_and_count = |cluster: &mut Cluster| {
+        let leader = cluster.nodes.get_mut(&1).unwrap();
+        let quorum = leader.quorum.as_mut().unwrap();
+        quorum.record_observer_fetch(leader.now, key(4), Offset::ZERO);
+        let view = quorum.describe(leader.now).unwrap();
+        assert_eq!(quorum.stats().observers, view.observers.len());
+        (view.voters.len(), view.observers.len())
+    };
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    assert_eq!(fetch_and_count(&mut cluster), (3, 1));
+    cluster.start(4);
+    cluster.add_voter(1, 4);
+    cluster.deliver();
+    assert_eq!(fetch_and_count(&mut cluster), (4, 0));
 }
 
 #[track_caller]
