@@ -182,7 +182,10 @@ impl PeerContext {
     }
 }
 
-async fn connect(node: &NodeContext, address: &HostPort) -> Result<Outbound, ClientError> {
+pub(crate) async fn connect(
+    node: &NodeContext,
+    address: &HostPort,
+) -> Result<Outbound, ClientError> {
     let mut options = ConnectionOptions::default();
     node.outgoing.load().controllers.apply(&mut options);
     options.outbound.connect_timeout = PEER_TIMEOUT;

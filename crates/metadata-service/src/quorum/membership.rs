@@ -4,6 +4,8 @@
 //! controller has no contact with a leader, it discovers the leader by sending Fetch requests to the other controllers,
 //! and sends that leader a hello message. Once it is following, it keeps its voter entry up to date (UpdateRaftVoter)
 //! and adds itself as a voter if `controller.quorum.auto.join.enable` is set (KIP-1186).
+//!
+//! While there is no leader, the task also logs which controllers are unreachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +17,22 @@ use ottla_protocol::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, add_raft_voter_request,
     update_raft_voter_request,
 };
-use ottla_quorum::{KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter};
+use ottla_quorum::{KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter, VoterSet};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
 use super::fetch_snapshot::FetchError;
 use super::log_fetcher::LogFetcher;
 use super::{QuorumHandle, QuorumStatus};
-use crate::peers::send_hello;
+use crate::peers::{connect, send_hello};
 
 const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
 /// How many periodic checks a voter without a leader waits for an election before it asks other controllers who the
 /// leader is.
 const ELECTION_WAIT_CHECKS: usize = 16;
+/// How long the quorum may have no leader before the first warning, and the additional delay before each later one.
+const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(5);
+const NO_LEADER_WARNING_BACKOFF: Duration = Duration::from_secs(25);
 
 /// Arguments for starting the membership task.
 pub struct MembershipArgs {
@@ -45,6 +50,8 @@ pub struct MembershipArgs {
 pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
     let local_voter = args.quorum.local_voter.clone();
     let fetcher = LogFetcher::new(args.node.clone(), args.quorum.metrics.clone());
+    let warnings =
+        warn_while_leaderless(args.node.clone(), args.controllers.clone(), args.quorum.clone());
     let task = MembershipTask {
         args,
         local_voter,
@@ -54,7 +61,65 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         leaderless_checks: 0,
         update_accepted_in_epoch: None,
     };
-    tokio::spawn(task.run())
+    tokio::spawn(async move {
+        tokio::join!(task.run(), warnings);
+    })
+}
+
+/// Periodically logs what this controller is waiting for while it knows no leader.
+async fn warn_while_leaderless(
+    node: Arc<NodeContext>,
+    controllers: Arc<ControllerView>,
+    quorum: QuorumHandle,
+) {
+    loop {
+        controllers.wait_until_leaderless_for(NO_LEADER_WARNING_DELAY).await;
+        let status = quorum.status();
+        let unreachable = describe_unreachable(&node, &controllers, &status.voters).await;
+        if quorum.leader().is_some() {
+            continue;
+        }
+        match status.voters.len() {
+            0 => tracing::warn!(
+                %unreachable,
+                "waiting for the bootstrap servers to report a metadata quorum leader; an election needs a majority \
+                 of the voters"
+            ),
+            count => tracing::warn!(
+                %unreachable,
+                "waiting for a metadata quorum leader; an election needs a majority of the voters ({} of {count})",
+                count / 2 + 1
+            ),
+        }
+        tokio::time::sleep(NO_LEADER_WARNING_BACKOFF).await;
+    }
+}
+
+/// Connects to each other voter, or to each bootstrap server if no voter is known, and lists the failures.
+async fn describe_unreachable(
+    node: &NodeContext,
+    controllers: &ControllerView,
+    voters: &VoterSet,
+) -> String {
+    let mut targets = Vec::new();
+    let mut failures = Vec::new();
+    for id in voters.keys().map(|key| key.node).filter(|id| *id != node.id()) {
+        match controllers.remote_address(node, id) {
+            Some(address) => targets.push((format!("{id}@{address}"), address)),
+            None => failures.push(format!("{id} (address unknown)")),
+        }
+    }
+    if voters.is_empty() {
+        let addresses = controllers.all_addresses(node);
+        targets.extend(addresses.into_iter().map(|address| (address.to_string(), address)));
+    }
+    for (name, address) in targets {
+        if let Err(error) = connect(node, &address).await {
+            let cause = std::error::Error::source(&error).map(|source| format!(": {source}"));
+            failures.push(format!("{name} ({error}{})", cause.unwrap_or_default()));
+        }
+    }
+    if failures.is_empty() { "none".to_owned() } else { failures.join(", ") }
 }
 
 struct MembershipTask {
