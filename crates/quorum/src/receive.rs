@@ -42,6 +42,9 @@ impl Quorum {
             MessageType::MsgAppendResponse if !message.reject => {
                 self.check_index(message.term, message.index)?;
             }
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+                self.check_may_vote()?
+            }
             MessageType::MsgRequestVoteResponse => self.record_vote(from, message),
             MessageType::MsgTimeoutNow if self.is_installing_snapshot() => return Ok(()),
             _ => {}
@@ -76,6 +79,16 @@ impl Quorum {
     /// The replica with this raft id, from the state file or from its messages.
     pub(crate) fn peer_key(&self, id: RaftId) -> Option<ReplicaKey> {
         self.state.ids.key(id).or_else(|| self.seen_peers.get(&id).copied())
+    }
+
+    // An initial voter knows the voter set, and a later one replicates the log before it is added. If a candidate asks a
+    // node that has neither, that node is a voter that has lost its log and its votes.
+    fn check_may_vote(&self) -> Result<(), PeerError> {
+        if self.voters.is_empty() && self.raw.raft.raft_log.last_index() == 0 {
+            let text = "the sender counts this replica as a voter, but its log is empty";
+            return Err(PeerError::Contradiction(text.to_owned()));
+        }
+        Ok(())
     }
 
     fn record_vote(&mut self, from: RaftId, message: &PeerMessage) {

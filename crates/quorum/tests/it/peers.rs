@@ -95,6 +95,15 @@ fn append_request_after(index: u64) -> PeerMessage {
 }
 
 #[test]
+fn added_voter_that_lost_its_log_does_not_vote() {
+    let config = QuorumConfig::new("cluster", key(1), static_voters(&[]), 5);
+    let mut quorum = Quorum::open(config, &DiskContents::default(), time_at_millis(0)).unwrap();
+    let request = PeerMessage { to: quorum.raft_id().to_wire(), ..message(VOTE) };
+    let error = deliver(&mut quorum, &request).unwrap_err();
+    assert!(error.ends_with("as a voter, but its log is empty"), "{error}");
+}
+
+#[test]
 fn wrong_cluster_sender_receiver_or_term_is_rejected() {
     let cluster_id = "other".to_owned();
     assert_rejected(
