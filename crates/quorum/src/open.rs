@@ -300,6 +300,11 @@ fn adopt_directory(
     let control = ahead.map_or(&disk.control, |(_, control)| control);
     let voters = voters_from(control);
     if !voters.is_only_voter(own) {
+        // A broker of a static quorum that has been added to `controller.quorum.voters`.
+        let previous = quorum_state.map(|state| state.voters.as_slice()).unwrap_or_default();
+        if voters.is_voter(own) && !previous.is_empty() && !previous.contains(&own.node) {
+            return Err(OpenError::UnknownVoter(own.node));
+        }
         return Err(OpenError::Adopt { evidence });
     }
     let install = ahead.map(|(id, _)| id);

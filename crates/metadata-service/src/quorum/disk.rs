@@ -27,6 +27,7 @@ use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
 use parking_lot::Mutex;
 
 mod log;
+mod observer_log;
 mod retention;
 mod snapshot;
 mod space;

@@ -1,6 +1,6 @@
 //! A directory that is used by Ottla, then by a Java controller, then by Ottla again (one voter).
 
-use crate::node::{TestNode, batch, static_voters};
+use crate::node::{TestNode, batch, key, static_voters};
 use bytes::Bytes;
 use ottla_quorum::SnapshotId;
 use ottla_types::{LeaderEpoch, Offset};
@@ -96,6 +96,16 @@ start
   refused: the metadata log was last written by another implementation, or quorum files were lost (there is no ottla-quorum.state); only a single-voter quorum can take over such a directory
 ",
     );
+}
+
+/// The node's `quorum-state` lists only node 1 as a voter, as on a broker that followed that node.
+#[test]
+fn broker_added_to_static_voters_is_rejected() {
+    let mut node = TestNode::new(static_voters(&[1, 2]));
+    node.config.own = key(2);
+    simulate_java_controller(&mut node, 4, true);
+    let got = node.run("start");
+    assert!(got.contains("refused: node 2 is listed as a voter, but is not a member"), "{got}");
 }
 
 /// Without the state file the node does not know how it has voted, so it does not start.

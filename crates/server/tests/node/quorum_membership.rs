@@ -1,12 +1,14 @@
 //! Forming and growing a metadata quorum: initial voters, waiting for a majority, and brokers that become controllers.
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeKind, NodeOptions, Process, wait_until};
 
-use crate::controllers::CLUSTER_ID;
-use crate::support::{binary, check_failure, command, properties_path, run_ottla};
+use crate::brokers::{create_topic, describe_quorum};
+use crate::controllers::{CLUSTER_ID, wait_for_voters};
+use crate::support::{binary, check_failure, command, properties_path, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -53,4 +55,40 @@ fn controller_without_majority_logs_the_unreachable_voters() -> Result<()> {
         process.output().lines().any(|line| expected.iter().all(|text| line.contains(text)))
     })
     .with_context(|| process.output_tail())
+}
+
+#[test]
+fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
+    let first = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
+    let options = NodeOptions::default().with_property("node.id", "2");
+    let mut second = Node::start_broker(NodeKind::Ottla, &first, options)?;
+    create_topic(&first, "orders", "2")?;
+    run_ok(&["-b", first.bootstrap(), "produce", "orders"], "a\nb\nc\n")?;
+    second.stop()?;
+    let listeners =
+        format!("PLAINTEXT://{},CONTROLLER://{}", second.bootstrap(), second.controller_address());
+    let mut file = std::fs::OpenOptions::new().append(true).open(second.properties_file())?;
+    writeln!(file, "process.roles=broker,controller")?;
+    writeln!(file, "listeners={listeners}\nadvertised.listeners={listeners}")?;
+    second.restart()?;
+    ensure!(second.data_dir().join("__cluster_metadata-0.observer-stray").is_dir());
+
+    run_ok(&["-b", first.bootstrap(), "quorum", "add", &properties_path(&second)], "")?;
+    wait_for_voters(&first, &[1, 2])?;
+    let described = describe_quorum(&first)?;
+    ensure!(described["replicas"].as_array().map(Vec::len) == Some(2), "{described}");
+    let read = ["-b", first.bootstrap(), "consume", "orders", "--from-beginning", "--exit-at-end"];
+    wait_until("the records", TIMEOUT, || {
+        run_ok(&read, "").is_ok_and(|text| text.lines().count() == 3)
+    })?;
+
+    // A voter that has lost its quorum files is not mistaken for a broker.
+    second.stop()?;
+    std::fs::remove_dir_all(second.data_dir().join("__cluster_metadata-0.observer-stray"))?;
+    for name in ["ottla-quorum.state", "ottla-quorum.wal"] {
+        std::fs::remove_file(second.data_dir().join(name))?;
+    }
+    let error = second.restart().err().context("the voter started without its quorum files")?;
+    ensure!(format!("{error:#}").contains("quorum files were lost"), "{error:#}");
+    Ok(())
 }
