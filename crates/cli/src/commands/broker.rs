@@ -1,18 +1,22 @@
 //! `ottla broker`: list, describe, unregister, drain.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata, TopicPartition};
+use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata};
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::reassignment::{
-    ExecutionMode, PlacementPlanner, PlannedReassignment, execute_throttled,
+use super::reassignment::cordon::{
+    cordon_broker, cordoned_brokers, fetch_brokers, warn_about_displaced_replicas,
 };
+use super::reassignment::placement::{Assignment, Brokers, PlannedReassignment, plan_drain};
+use super::reassignment::{ExecutionMode, ExecutionOptions, execute_throttled, fetch_assignments};
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
+use crate::output::{Render, TableRow, Text, format_bytes, format_list, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -28,7 +32,7 @@ pub(crate) enum BrokerCommand {
     },
     /// Unregister a broker that is down
     Unregister(UnregisterArgs),
-    /// Reassign all of a broker's replicas so that it can be removed
+    /// Cordon brokers and reassign all their replicas, so that they can be removed
     Drain(DrainArgs),
 }
 
@@ -48,15 +52,16 @@ pub(crate) struct UnregisterArgs {
 /// Arguments of `ottla broker drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// Broker ID
-    id: u32,
+    /// Broker IDs
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<u32>,
     /// Replication throttle for the reassignments, in bytes per second per broker
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
     /// Do not wait for the reassignments to complete; remove any throttle later with `ottla partition throttle none`
     #[arg(long)]
     no_wait: bool,
-    /// Show the planned reassignments without starting them
+    /// Show the planned reassignments without starting them or cordoning the brokers
     #[arg(long)]
     dry_run: bool,
 }
@@ -145,8 +150,11 @@ async fn list(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
 }
 
 async fn find_broker(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
-    let brokers = admin.describe_cluster().await?.brokers;
-    brokers.into_iter().find(|node| node.id == id).ok_or_else(|| {
+    select_broker(&admin.describe_cluster().await?.brokers, id).cloned()
+}
+
+fn select_broker(brokers: &[Node], id: NodeId) -> Result<&Node, Failure> {
+    brokers.iter().find(|node| node.id == id).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
             .with_hint("Run `ottla broker list` to see the registered brokers.")
     })
@@ -253,44 +261,63 @@ async fn unregister(
 }
 
 async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let id = NodeId(args.id);
-    find_broker(admin, id).await?;
-    let metadata = admin.client().metadata(None, false).await?;
-    let mut planner = PlacementPlanner::new(&metadata);
-    let mut reassignments = Vec::new();
-    for (topic, partition) in partitions(&metadata) {
-        if !partition.replicas.contains(&id) {
-            continue;
+    let leaving: BTreeSet<NodeId> = args.ids.iter().copied().map(NodeId).collect();
+    let nodes = admin.describe_cluster().await?.brokers;
+    let drained: Vec<&Node> =
+        leaving.iter().map(|id| select_broker(&nodes, *id)).collect::<Result<_, _>>()?;
+    let brokers = fetch_brokers(admin, &nodes, &leaving, terminal).await?;
+    // Plan before cordoning, so that an impossible drain changes nothing.
+    let mut plan = fetch_drain_plan(admin, &brokers, &leaving).await?;
+    for node in drained {
+        cordon_broker(admin, node, args.dry_run, terminal).await;
+    }
+    if !args.dry_run {
+        // Include the partitions that were created in the meantime.
+        plan = fetch_drain_plan(admin, &brokers, &leaving).await?;
+    }
+    for id in &leaving {
+        if !plan.iter().any(|entry| entry.from.contains(id)) {
+            terminal.info(format!("broker {id} has no replicas"));
         }
-        let topic_partition = TopicPartition::new(topic, partition.index);
-        let Some(to) = planner.replace_broker(&partition.replicas, id) else {
-            let factor = partition.replicas.len();
-            let message = format!(
-                "cannot reassign {topic_partition}: every live broker already has a replica"
-            );
-            let alternative = match factor {
-                0 | 1 => String::new(),
-                _ => format!(
-                    ", or lower the replication factor: `ottla partition move {topic} --replication-factor {}`",
-                    factor - 1
-                ),
-            };
-            let failure = Failure::new(Exit::Conflict, message);
-            return Err(failure.with_hint(format!("Add a broker{alternative}.")));
-        };
-        reassignments.push(PlannedReassignment {
-            partition: topic_partition,
-            from: partition.replicas.clone(),
-            to,
-        });
     }
-    if reassignments.is_empty() {
-        terminal.info(format!("broker {id} has no replicas"));
-    }
+    warn_about_displaced_replicas(&brokers, &plan, terminal);
     let mode = match (args.dry_run, args.no_wait) {
         (true, _) => ExecutionMode::DryRun,
         (_, true) => ExecutionMode::NoWait,
         _ => ExecutionMode::Wait,
     };
-    execute_throttled(args.throttle, admin, &reassignments, mode, terminal).await
+    let options = ExecutionOptions { mode, max_rate: args.throttle, allow_factor_change: false };
+    execute_throttled(admin, &plan, options, terminal).await
+}
+
+async fn fetch_drain_plan(
+    admin: &Admin,
+    brokers: &Brokers,
+    leaving: &BTreeSet<NodeId>,
+) -> Result<Vec<PlannedReassignment>, Failure> {
+    let (_, assignments) = fetch_assignments(admin).await?;
+    plan_drain(brokers, &assignments, leaving).map_err(|stuck| too_few_brokers(brokers, stuck))
+}
+
+fn too_few_brokers(brokers: &Brokers, stuck: &Assignment) -> Failure {
+    let message = format!(
+        "cannot reassign {}: every live broker already has a replica, is cordoned or is being drained",
+        stuck.partition
+    );
+    let mut remedies = vec!["Add a broker".to_owned()];
+    let cordoned = cordoned_brokers(brokers);
+    if !cordoned.is_empty() {
+        remedies.push(format!(
+            "uncordon one (cordoned: {}) with `ottla config alter broker ID --delete cordoned.log.dirs`",
+            format_list(&cordoned)
+        ));
+    }
+    if 1 < stuck.target.len() {
+        remedies.push(format!(
+            "lower the replication factor: `ottla partition move {} --replication-factor {}`",
+            stuck.partition.topic,
+            stuck.target.len() - 1
+        ));
+    }
+    Failure::new(Exit::Conflict, message).with_hint(format!("{}.", remedies.join(", or ")))
 }

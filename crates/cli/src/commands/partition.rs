@@ -1,6 +1,6 @@
 //! `ottla partition`: list, move, throttle, elect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_cli_support::pluralize;
@@ -12,9 +12,9 @@ use ottla_client::{
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
-use super::reassignment::{
-    ExecutionMode, PlacementPlanner, PlannedReassignment, execute_throttled,
-};
+use super::reassignment::cordon::{cordoned_brokers, fetch_brokers, warn_about_displaced_replicas};
+use super::reassignment::placement::{Assignment, PlacementPlanner, PlannedReassignment};
+use super::reassignment::{ExecutionMode, ExecutionOptions, execute_throttled, fetch_assignments};
 use super::report_failures;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
@@ -61,7 +61,7 @@ pub(crate) struct MoveArgs {
     /// Broker IDs of the new replicas; the list is rotated for each partition, to spread the preferred leaders
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]
     to: Vec<u32>,
-    /// New replication factor; new replicas are placed by rack and replica count, but removal ignores racks
+    /// New replication factor; replicas are added and removed by rack and replica count
     #[arg(short, long, value_name = "N", group = "target", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Cancel ongoing reassignments
@@ -273,41 +273,74 @@ async fn move_partitions(
     args: &MoveArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let metadata = admin.client().metadata(None, false).await?;
-    let mut planner = PlacementPlanner::new(&metadata);
-    let mut plan = Vec::new();
-    for (rotation, partition) in select_partitions(&metadata, args)?.into_iter().enumerate() {
-        let to = match args.replication_factor {
-            Some(factor) => {
-                planner.resize(&partition.replicas, factor.into()).ok_or_else(|| {
-                    let live = metadata.brokers.len();
-                    let message =
-                        format!("replication factor {factor} is larger than the number of live brokers ({live})");
-                    Failure::new(Exit::Conflict, message)
-                })?
-            }
-            None => {
-                let mut to: Vec<NodeId> = args.to.iter().copied().map(NodeId).collect();
-                let rotation = rotation % to.len().max(1);
-                to.rotate_left(rotation);
-                to
-            }
-        };
-        if to != partition.replicas {
-            let topic_partition = TopicPartition::new(args.topic.as_str(), partition.index);
-            plan.push(PlannedReassignment {
-                partition: topic_partition,
-                from: partition.replicas.clone(),
-                to,
-            });
-        }
-    }
+    let (metadata, assignments) = fetch_assignments(admin).await?;
+    let indexes: BTreeSet<_> =
+        select_partitions(&metadata, args)?.into_iter().map(|it| it.index).collect();
+    let selected: Vec<&Assignment> = assignments
+        .iter()
+        .filter(|it| it.partition.topic == args.topic && indexes.contains(&it.partition.partition))
+        .collect();
+    let plan = match args.replication_factor {
+        Some(factor) => plan_resize(admin, &assignments, &selected, factor, terminal).await?,
+        None => plan_explicit_move(&selected, &args.to, terminal),
+    };
     let mode = match (args.dry_run, args.no_wait) {
         (true, _) => ExecutionMode::DryRun,
         (_, true) => ExecutionMode::NoWait,
         _ => ExecutionMode::Wait,
     };
-    execute_throttled(args.throttle, admin, &plan, mode, terminal).await
+    let options = ExecutionOptions { mode, max_rate: args.throttle, allow_factor_change: true };
+    execute_throttled(admin, &plan, options, terminal).await
+}
+
+/// Plans `--replication-factor` for the `selected` partitions; `assignments` are those of the whole cluster.
+async fn plan_resize(
+    admin: &Admin,
+    assignments: &[Assignment],
+    selected: &[&Assignment],
+    factor: u16,
+    terminal: Terminal,
+) -> Result<Vec<PlannedReassignment>, Failure> {
+    let nodes = admin.describe_cluster().await?.brokers;
+    let brokers = fetch_brokers(admin, &nodes, &BTreeSet::new(), terminal).await?;
+    let mut planner = PlacementPlanner::new(&brokers, assignments);
+    let mut plan = Vec::new();
+    for assignment in selected {
+        let Some(to) = planner.resize(assignment, factor.into()) else {
+            let cordoned = cordoned_brokers(&brokers);
+            let live = nodes.iter().filter(|it| !it.fenced && !cordoned.contains(&it.id)).count();
+            let mut message = format!(
+                "replication factor {factor} is larger than the number of live brokers ({live})"
+            );
+            if !cordoned.is_empty() {
+                message += &format!(", not counting cordoned ones: {}", format_list(&cordoned));
+            }
+            return Err(Failure::new(Exit::Conflict, message));
+        };
+        plan.extend(assignment.reassign_to(to));
+    }
+    warn_about_displaced_replicas(&brokers, &plan, terminal);
+    Ok(plan)
+}
+
+/// Plans `--to`, rotating the list from one partition to the next.
+fn plan_explicit_move(
+    selected: &[&Assignment],
+    ids: &[u32],
+    terminal: Terminal,
+) -> Vec<PlannedReassignment> {
+    let resized = selected.iter().filter(|it| it.target.len() != ids.len()).count();
+    if 0 < resized {
+        let (partitions, factor) = (pluralize(resized, "partition"), ids.len());
+        terminal.warn(format!("--to changes the replication factor of {partitions} to {factor}"));
+    }
+    let mut plan = Vec::new();
+    for (rotation, assignment) in selected.iter().enumerate() {
+        let mut to: Vec<NodeId> = ids.iter().copied().map(NodeId).collect();
+        to.rotate_left(rotation % ids.len().max(1));
+        plan.extend(assignment.reassign_to(to));
+    }
+    plan
 }
 
 async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {

@@ -1,17 +1,23 @@
-//! Partition reassignment: planning replica placement, starting reassignments, and waiting for them.
+//! Partition reassignment: reading the current assignments, starting reassignments, and waiting for them.
 //!
 //! The client plans reassignments from the cluster metadata; the controller only validates them.
+
+pub(super) mod cordon;
+pub(super) mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_cli_support::pluralize;
 use ottla_cli_support::throttle;
-use ottla_client::{Admin, ClientError, ClusterMetadata, TopicPartition};
+use ottla_client::{Admin, ClientError, ClusterMetadata, PartitionOutcome, TopicPartition};
+use ottla_net::CallError;
 use ottla_types::NodeId;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::placement::{Assignment, PlannedReassignment};
+use super::partition::fetch_reassignments;
 use super::report_failures;
 use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_list};
@@ -24,91 +30,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a broker's metadata may lag behind the controller's after a reassignment completes.
 const MAX_METADATA_LAG: Duration = Duration::from_secs(5);
 
-/// Chooses brokers for new replicas. Prefers racks that have no replica of the partition yet, and then the broker with
-/// the fewest replicas.
-#[derive(Debug)]
-pub(super) struct PlacementPlanner {
-    brokers: BTreeMap<NodeId, BrokerLoad>,
-}
-
-#[derive(Debug)]
-struct BrokerLoad {
-    rack: Option<String>,
-    replicas: usize,
-}
-
-impl PlacementPlanner {
-    /// Counts the replicas on each live broker.
-    pub(super) fn new(metadata: &ClusterMetadata) -> Self {
-        let load = |rack: &Option<String>| BrokerLoad { rack: rack.clone(), replicas: 0 };
-        let mut brokers: BTreeMap<NodeId, BrokerLoad> =
-            metadata.brokers.iter().map(|node| (node.id, load(&node.rack))).collect();
-        let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        for id in partitions.flat_map(|partition| &partition.replicas) {
-            if let Some(broker) = brokers.get_mut(id) {
-                broker.replicas += 1;
-            }
-        }
-        Self { brokers }
-    }
-
-    /// Returns `replicas` with `leaving` replaced by another broker, or `None` if no broker is available.
-    pub(super) fn replace_broker(
-        &mut self,
-        replicas: &[NodeId],
-        leaving: NodeId,
-    ) -> Option<Vec<NodeId>> {
-        let chosen = self.assign_next_broker(replicas, Some(leaving))?;
-        let substitute = |id: &NodeId| if *id == leaving { chosen } else { *id };
-        Some(replicas.iter().map(substitute).collect())
-    }
-
-    /// Grows or shrinks `replicas` to `factor`, keeping the first replica. Returns `None` if there are too few brokers.
-    pub(super) fn resize(&mut self, replicas: &[NodeId], factor: usize) -> Option<Vec<NodeId>> {
-        let mut replicas = replicas.to_vec();
-        while replicas.len() < factor {
-            replicas.push(self.assign_next_broker(&replicas, None)?);
-        }
-        while factor.max(1) < replicas.len() {
-            // Remove replicas on brokers that are down first, then the replica on the broker with the most replicas.
-            let load = |id: &NodeId| self.brokers.get(id).map_or(usize::MAX, |load| load.replicas);
-            let (at, id) =
-                replicas.iter().copied().enumerate().skip(1).max_by_key(|(_, id)| load(id))?;
-            replicas.remove(at);
-            if let Some(load) = self.brokers.get_mut(&id) {
-                load.replicas = load.replicas.saturating_sub(1);
-            }
-        }
-        Some(replicas)
-    }
-
-    fn assign_next_broker(
-        &mut self,
-        current: &[NodeId],
-        leaving: Option<NodeId>,
-    ) -> Option<NodeId> {
-        let staying = current.iter().filter(|id| Some(**id) != leaving);
-        let racks: BTreeSet<&str> =
-            staying.filter_map(|id| self.brokers.get(id)?.rack.as_deref()).collect();
-        let candidates = self.brokers.iter().filter(|(id, _)| !current.contains(id));
-        let order = |(id, load): &(&NodeId, &BrokerLoad)| {
-            let shares_rack = load.rack.as_deref().is_some_and(|rack| racks.contains(rack));
-            (shares_rack, load.replicas, **id)
-        };
-        let chosen = *candidates.min_by_key(order)?.0;
-        if let Some(load) = self.brokers.get_mut(&chosen) {
-            load.replicas += 1;
-        }
-        Some(chosen)
-    }
-}
-
-/// A partition with its current and target replicas.
-#[derive(Clone, Debug)]
-pub(super) struct PlannedReassignment {
-    pub(super) partition: TopicPartition,
-    pub(super) from: Vec<NodeId>,
-    pub(super) to: Vec<NodeId>,
+/// How to execute a plan.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ExecutionOptions {
+    pub(super) mode: ExecutionMode,
+    /// Replication throttle, in bytes per second per broker.
+    pub(super) max_rate: Option<u64>,
+    /// If false, the controller rejects a target that changes the replication factor (KIP-860). That protects against a
+    /// plan made from stale metadata.
+    pub(super) allow_factor_change: bool,
 }
 
 /// Whether to start the reassignments, and whether to wait for them.
@@ -153,16 +83,44 @@ impl TableRow for ReassignmentRow {
     }
 }
 
-/// Like [`execute`], but first applies `max_rate` (bytes per second per broker) as a replication throttle.
+/// Fetches the cluster metadata, and the assignments of all its partitions.
+pub(super) async fn fetch_assignments(
+    admin: &Admin,
+) -> Result<(ClusterMetadata, Vec<Assignment>), Failure> {
+    // During a reassignment, the metadata lists both the old and the new replicas. List the reassignments first, so that
+    // one that completes between the two requests is still recognized.
+    let running = fetch_reassignments(admin).await?;
+    let metadata = admin.client().metadata(None, false).await?;
+    let without = |replicas: &[NodeId], excluded: &[NodeId]| -> Vec<NodeId> {
+        replicas.iter().copied().filter(|id| !excluded.contains(id)).collect()
+    };
+    let mut assignments = Vec::new();
+    for topic in &metadata.topics {
+        for state in &topic.partitions {
+            let partition = TopicPartition::new(topic.name.as_str(), state.index);
+            let (original, target) = match running.get(&partition) {
+                Some(moving) => (
+                    without(&moving.replicas, &moving.adding),
+                    without(&moving.replicas, &moving.removing),
+                ),
+                None => (state.replicas.clone(), state.replicas.clone()),
+            };
+            assignments.push(Assignment { partition, original, target });
+        }
+    }
+    Ok((metadata, assignments))
+}
+
+/// Like [`execute`], but first applies the replication throttle, if there is one.
 pub(super) async fn execute_throttled(
-    max_rate: Option<u64>,
     admin: &Admin,
     plan: &[PlannedReassignment],
-    mode: ExecutionMode,
+    options: ExecutionOptions,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let max_rate = max_rate.filter(|_| mode != ExecutionMode::DryRun && !plan.is_empty());
-    let Some(rate) = max_rate else { return execute(admin, plan, mode, terminal).await };
+    let mode = options.mode;
+    let max_rate = options.max_rate.filter(|_| mode != ExecutionMode::DryRun && !plan.is_empty());
+    let Some(rate) = max_rate else { return execute(admin, plan, options, terminal).await };
     let raw = |ids: &[NodeId]| ids.iter().map(|id| id.to_wire()).collect::<Vec<_>>();
     let from = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.from))).collect();
     let to: Vec<_> = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.to))).collect();
@@ -171,9 +129,9 @@ pub(super) async fn execute_throttled(
     if mode != ExecutionMode::Wait {
         terminal
             .info("The throttle remains in place until you run `ottla partition throttle none`.");
-        return execute(admin, plan, mode, terminal).await;
+        return execute(admin, plan, options, terminal).await;
     }
-    let exit = execute(admin, plan, mode, terminal).await?;
+    let exit = execute(admin, plan, options, terminal).await?;
     // Clear these topics' throttled replica lists. Clear the brokers' throttle rates only if no other reassignment is
     // running; a leftover rate is harmless, because it applies only to listed replicas.
     let topics: BTreeSet<&str> = plan.iter().map(|entry| entry.partition.topic.as_str()).collect();
@@ -186,23 +144,30 @@ pub(super) async fn execute_throttled(
     Ok(exit)
 }
 
-/// Executes the reassignments according to `mode`, and prints the outcome of each.
+/// Executes the reassignments according to `options`, and prints the outcome of each.
 async fn execute(
     admin: &Admin,
     plan: &[PlannedReassignment],
-    mode: ExecutionMode,
+    options: ExecutionOptions,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let mut states = BTreeMap::new();
+    let mode = options.mode;
+    let (running, new): (Vec<&PlannedReassignment>, Vec<&PlannedReassignment>) =
+        plan.iter().partition(|entry| entry.is_running);
+    let mut states: BTreeMap<TopicPartition, &'static str> =
+        running.iter().map(|entry| (entry.partition.clone(), "begun")).collect();
     let mut failures = Vec::new();
-    if mode != ExecutionMode::DryRun && !plan.is_empty() {
-        terminal.info(format!("Reassigning {}.", pluralize(plan.len(), "partition")));
-        for chunk in plan.chunks(MAX_PARTITIONS_PER_REQUEST) {
+    if !running.is_empty() {
+        terminal.info(format!("{} already in progress.", pluralize(running.len(), "reassignment")));
+    }
+    if mode != ExecutionMode::DryRun && !new.is_empty() {
+        terminal.info(format!("Reassigning {}.", pluralize(new.len(), "partition")));
+        for chunk in new.chunks(MAX_PARTITIONS_PER_REQUEST) {
             let targets: Vec<_> = chunk
                 .iter()
                 .map(|entry| (entry.partition.clone(), Some(entry.to.clone())))
                 .collect();
-            for (partition, result) in admin.alter_reassignments(&targets, true).await? {
+            for (partition, result) in submit(admin, &targets, options.allow_factor_change).await? {
                 match result {
                     Ok(()) => drop(states.insert(partition, "begun")),
                     Err(rejection) => {
@@ -228,6 +193,20 @@ async fn execute(
     });
     terminal.print_rows(rows.collect::<Vec<_>>(), "Nothing to reassign.")?;
     Ok(report_failures(terminal, plan.len(), failures))
+}
+
+async fn submit(
+    admin: &Admin,
+    targets: &[(TopicPartition, Option<Vec<NodeId>>)],
+    allow_factor_change: bool,
+) -> Result<Vec<PartitionOutcome>, ClientError> {
+    match admin.alter_reassignments(targets, allow_factor_change).await {
+        // Version 0 of the request cannot forbid a change of the replication factor. Nothing was sent.
+        Err(ClientError::Call(CallError::Encode(_))) if !allow_factor_change => {
+            admin.alter_reassignments(targets, true).await
+        }
+        other => other,
+    }
 }
 
 /// Waits until none of these partitions is being reassigned.
@@ -299,56 +278,4 @@ async fn verify_outcomes(
         failures.push(Failure::new(Exit::Failed, message));
     }
     Ok(failures)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Builds a planner from brokers written as `id@rack=replicas`.
-    fn planner(text: &str) -> PlacementPlanner {
-        let broker = |word: &str| {
-            let (name, replicas) = word.split_once('=').unwrap();
-            let (id, rack) = name.split_once('@').unwrap_or((name, ""));
-            let rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
-            (NodeId(id.parse().unwrap()), BrokerLoad { rack, replicas: replicas.parse().unwrap() })
-        };
-        PlacementPlanner { brokers: text.split(' ').map(broker).collect() }
-    }
-
-    fn ids(ids: &[u32]) -> Vec<NodeId> {
-        ids.iter().copied().map(NodeId).collect()
-    }
-
-    #[test]
-    fn replacement_prefers_least_loaded_broker_in_unused_rack() {
-        let mut planner = planner("1@a=5 2@b=5 3@b=0 4@c=3 5@c=4");
-        assert_eq!(planner.replace_broker(&ids(&[1, 2]), NodeId(1)), Some(ids(&[4, 2])));
-        assert_eq!(
-            planner.replace_broker(&ids(&[2, 1]), NodeId(1)),
-            Some(ids(&[2, 4])),
-            "4 and 5 are tied"
-        );
-        assert_eq!(planner.replace_broker(&ids(&[2, 1]), NodeId(1)), Some(ids(&[2, 5])));
-    }
-
-    #[test]
-    fn replacement_without_racks_balances_replica_counts() {
-        let mut planner = planner("1=2 2=2 3=1 4=0");
-        let placed: Vec<_> = (0..3)
-            .map(|_| planner.replace_broker(&ids(&[1, 2]), NodeId(1)).unwrap()[0].0)
-            .collect();
-        assert_eq!(placed, [4, 3, 4]);
-        assert_eq!(planner.replace_broker(&ids(&[1, 2, 3, 4]), NodeId(1)), None);
-    }
-
-    #[test]
-    fn resize_adds_and_removes_replicas_by_load() {
-        let mut planner = planner("1=9 2=5 3=7 4=0");
-        assert_eq!(planner.resize(&ids(&[1, 2]), 3), Some(ids(&[1, 2, 4])));
-        assert_eq!(planner.resize(&ids(&[1, 2, 3]), 2), Some(ids(&[1, 2])));
-        assert_eq!(planner.resize(&ids(&[1, 2, 9]), 2), Some(ids(&[1, 2])), "9 is down");
-        assert_eq!(planner.resize(&ids(&[1, 2, 3]), 0), Some(ids(&[1])));
-        assert_eq!(planner.resize(&ids(&[1]), 5), None);
-    }
 }

@@ -42,6 +42,8 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
     ] {
         check_failure(&args.join(" "), &run_ottla(&with_bootstrap(&args))?, code, &[expected])?;
     }
+    // The failed drain has not cordoned the broker.
+    run_ok(&with_bootstrap(&["topic", "create", "u"]), "")?;
     Ok(())
 }
 
@@ -115,6 +117,89 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     run(&["broker", "unregister", "2", "--yes"])?;
     let brokers = run(&["broker", "list"])?;
     ensure!(brokers.lines().count() == 3, "{brokers}");
+    Ok(())
+}
+
+/// Runs a command that must succeed, and returns its standard error.
+fn stderr_of(bootstrap: &str, args: &[&str]) -> Result<String> {
+    let output = run_ottla(&[&["-b", bootstrap][..], args].concat())?;
+    ensure!(output.code == Some(0), "{args:?} exited with {:?}: {}", output.code, output.stderr);
+    Ok(output.stderr)
+}
+
+/// Waits until each of `brokers` reports these replicas for the only partition of topic `t`.
+fn wait_for_replicas(cluster: &Cluster, brokers: &[u64], replicas: &[u64]) -> Result<()> {
+    for broker in brokers {
+        wait_until(&format!("replicas {replicas:?} on broker {broker}"), TIMEOUT, || {
+            let partitions = cluster.partitions_via(cluster.bootstrap_of(*broker), "t");
+            partitions.is_ok_and(|all| all.first().is_some_and(|it| it.replicas == replicas))
+        })?;
+    }
+    Ok(())
+}
+
+/// Creates topic `t` with one partition on brokers 1 and 3.
+fn create_topic_on_1_and_3(cluster: &Cluster, brokers: &[u64]) -> Result<()> {
+    cluster.run_ottla(&["topic", "create", "t", "-p", "1", "-r", "2"], "")?;
+    wait_for_replicas(cluster, brokers, &cluster.wait_in_sync("t")?[0].replicas)?;
+    cluster.run_ottla(&["partition", "move", "t", "--to", "1,3"], "")?;
+    wait_for_replicas(cluster, brokers, &[1, 3])
+}
+
+#[test]
+fn drain_is_idempotent_and_drained_brokers_stay_empty() -> Result<()> {
+    binary();
+    // With these configs and a throttle of one byte per second, a new replica receives only one batch.
+    let one_batch = ["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"];
+    let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
+    let cluster = Cluster::start_with_separate_roles(5, 1, &[one_batch, timing].concat())?;
+    let brokers = [1, 2, 3, 4, 5];
+    let run = |args: &[&str]| stderr_of(cluster.bootstrap(), args);
+    create_topic_on_1_and_3(&cluster, &brokers)?;
+    for _ in 0..3 {
+        cluster.run_ottla(&["produce", "t"], &"x".repeat(1000))?;
+    }
+    run(&["broker", "drain", "3", "--dry-run"])?;
+    let first = run(&["broker", "drain", "3", "--throttle", "1", "--no-wait"])?;
+    ensure!(first.contains("Cordoned broker 3") && first.contains("Reassigning 1"), "{first}");
+    let second = run(&["broker", "drain", "3", "--no-wait"])?;
+    ensure!(second.contains("already in progress") && !second.contains("Reassigning"), "{second}");
+    run(&["partition", "throttle", "none"])?;
+    wait_for_replicas(&cluster, &brokers, &[1, 2])?;
+
+    // Broker 3 is empty and has the lowest id, but is cordoned.
+    run(&["broker", "drain", "2", "4"])?;
+    wait_for_replicas(&cluster, &brokers, &[1, 5])?;
+    run(&["topic", "create", "new", "-p", "10", "-r", "2"])?;
+    for partition in cluster.wait_in_sync("new")? {
+        ensure!(!partition.replicas.contains(&3), "{partition:?}");
+    }
+    cluster.stop()
+}
+
+#[test]
+fn drain_of_a_stopped_broker_warns_and_completes() -> Result<()> {
+    binary();
+    let cluster = Cluster::start_with_separate_roles(3, 1, &[])?;
+    create_topic_on_1_and_3(&cluster, &[1, 2, 3])?;
+    cluster.stop_node(3)?;
+    for broker in [1, 2] {
+        wait_until("the broker to be fenced", TIMEOUT, || {
+            let list = run_ok(&["-b", cluster.bootstrap_of(broker), "broker", "list"], "");
+            list.is_ok_and(|text| text.contains("fenced"))
+        })?;
+    }
+    let stderr = stderr_of(cluster.bootstrap_of(1), &["broker", "drain", "3"])?;
+    ensure!(stderr.contains("cannot cordon broker 3: the broker is down"), "{stderr}");
+    wait_for_replicas(&cluster, &[1, 2], &[1, 2])
+}
+
+#[test]
+fn drain_warns_if_the_metadata_version_has_no_cordoning() -> Result<()> {
+    let format_arguments = vec!["--release-version".to_owned(), "4.2".to_owned()];
+    let node = running_node(NodeOptions { format_arguments, ..NodeOptions::default() })?;
+    let stderr = stderr_of(node.bootstrap(), &["broker", "drain", "1"])?;
+    ensure!(stderr.contains("cordoning needs metadata.version 4.3-IV0"), "{stderr}");
     Ok(())
 }
 
