@@ -70,6 +70,26 @@ fn throttled_replicas(
 /// # Errors
 /// Fails if a topic or broker config cannot be altered.
 pub async fn apply(admin: &Admin, moves: &MoveMap, rate: u64) -> Result<(), ClientError> {
+    apply_to_brokers(admin, moves, rate, involved_brokers(moves)).await
+}
+
+/// The source and destination brokers of all these reassignments.
+pub fn involved_brokers(moves: &MoveMap) -> BTreeSet<i32> {
+    let involved =
+        moves.values().flat_map(|moving| moving.sources.iter().chain(&moving.destinations));
+    involved.copied().collect()
+}
+
+/// Like [`apply`], but sets the rate only on `brokers`, so that the caller can leave out those that are down.
+///
+/// # Errors
+/// Fails if a topic or broker config cannot be altered.
+pub async fn apply_to_brokers(
+    admin: &Admin,
+    moves: &MoveMap,
+    rate: u64,
+    brokers: BTreeSet<i32>,
+) -> Result<(), ClientError> {
     let leaders = throttled_replicas(moves, |moving| &moving.sources);
     let followers = throttled_replicas(moves, |moving| &moving.destinations);
     for (topic, leader_replicas) in leaders {
@@ -78,9 +98,6 @@ pub async fn apply(admin: &Admin, moves: &MoveMap, rate: u64) -> Result<(), Clie
         let changes: Vec<_> = values.map(|(name, value)| set(name, value)).collect();
         alter(admin, ResourceType::Topic, topic, &changes).await?;
     }
-    let involved =
-        moves.values().flat_map(|moving| moving.sources.iter().chain(&moving.destinations));
-    let brokers: BTreeSet<i32> = involved.copied().collect();
     let changes = BROKER_THROTTLE_KEYS.map(|name| set(name, rate.to_string()));
     for broker in brokers {
         alter(admin, ResourceType::Broker, &broker.to_string(), &changes).await?;

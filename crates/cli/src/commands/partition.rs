@@ -14,7 +14,10 @@ use serde::Serialize;
 
 use super::reassignment::cordon::{cordoned_brokers, fetch_brokers, warn_about_displaced_replicas};
 use super::reassignment::placement::{Assignment, PlacementPlanner, PlannedReassignment};
-use super::reassignment::{ExecutionMode, ExecutionOptions, execute_throttled, fetch_assignments};
+use super::reassignment::{
+    ExecutionMode, ExecutionOptions, apply_throttle, execute_throttled, fetch_assignments,
+    retain_live_brokers,
+};
 use super::report_failures;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
@@ -377,14 +380,17 @@ async fn set_throttle(
 ) -> Result<Exit, Failure> {
     if let ThrottleRate(Some(rate)) = limit {
         let moving = admin.list_reassignments(None).await?;
-        throttle::apply(admin, &throttle::merge_moves(&moving, &[], &BTreeMap::new()), rate)
-            .await?;
+        let moves = throttle::merge_moves(&moving, &[], &BTreeMap::new());
+        apply_throttle(admin, &moves, rate, terminal).await?;
         let count = pluralize(moving.len(), "reassignment");
         terminal.info(format!("throttled {count} to {rate} bytes per second per broker"));
         return Ok(Exit::Ok);
     }
     let brokers = admin.describe_cluster().await?.brokers;
-    throttle::clear_broker_throttles(admin, brokers.iter().map(|node| node.id.to_wire())).await?;
+    let ids: BTreeSet<i32> = brokers.iter().map(|node| node.id.to_wire()).collect();
+    let live = retain_live_brokers(admin, ids, terminal).await?;
+    let scope = if live.len() == brokers.len() { "all brokers" } else { "the live brokers" };
+    throttle::clear_broker_throttles(admin, live).await?;
     let mut cleared = 0;
     for topic in admin.client().metadata(None, false).await?.topics {
         if throttle::is_throttled(admin, &topic.name).await? {
@@ -392,10 +398,8 @@ async fn set_throttle(
             cleared += 1;
         }
     }
-    terminal.info(format!(
-        "removed the throttles from all brokers and {}",
-        pluralize(cleared, "topic")
-    ));
+    terminal
+        .info(format!("removed the throttles from {scope} and {}", pluralize(cleared, "topic")));
     Ok(Exit::Ok)
 }
 

@@ -125,7 +125,7 @@ pub(super) async fn execute_throttled(
     let from = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.from))).collect();
     let to: Vec<_> = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.to))).collect();
     let current = admin.list_reassignments(None).await?;
-    throttle::apply(admin, &throttle::merge_moves(&current, &to, &from), rate).await?;
+    apply_throttle(admin, &throttle::merge_moves(&current, &to, &from), rate, terminal).await?;
     if mode != ExecutionMode::Wait {
         terminal
             .info("The throttle remains in place until you run `ottla partition throttle none`.");
@@ -139,9 +139,36 @@ pub(super) async fn execute_throttled(
     if admin.list_reassignments(None).await?.is_empty() {
         let brokers = plan.iter().flat_map(|entry| entry.from.iter().chain(&entry.to));
         let brokers: BTreeSet<i32> = brokers.map(|id| id.to_wire()).collect();
+        let brokers = retain_live_brokers(admin, brokers, terminal).await?;
         throttle::clear_broker_throttles(admin, brokers).await?;
     }
     Ok(exit)
+}
+
+/// Throttles these reassignments on the brokers that are live.
+pub(super) async fn apply_throttle(
+    admin: &Admin,
+    moves: &throttle::MoveMap,
+    rate: u64,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let brokers = retain_live_brokers(admin, throttle::involved_brokers(moves), terminal).await?;
+    Ok(throttle::apply_to_brokers(admin, moves, rate, brokers).await?)
+}
+
+/// Leaves out the brokers that are down, with a warning: a broker's throttle rates can only be altered through it.
+pub(super) async fn retain_live_brokers(
+    admin: &Admin,
+    brokers: BTreeSet<i32>,
+    terminal: Terminal,
+) -> Result<BTreeSet<i32>, Failure> {
+    let nodes = admin.describe_cluster().await?.brokers;
+    let live: BTreeSet<i32> =
+        nodes.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire()).collect();
+    for id in brokers.difference(&live) {
+        terminal.warn(format!("broker {id} is down, so its throttle rates are unchanged"));
+    }
+    Ok(brokers.intersection(&live).copied().collect())
 }
 
 /// Executes the reassignments according to `options`, and prints the outcome of each.

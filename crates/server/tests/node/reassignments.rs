@@ -189,8 +189,11 @@ fn drain_of_a_stopped_broker_warns_and_completes() -> Result<()> {
             list.is_ok_and(|text| text.contains("fenced"))
         })?;
     }
-    let stderr = stderr_of(cluster.bootstrap_of(1), &["broker", "drain", "3"])?;
+    let run = |args: &[&str]| stderr_of(cluster.bootstrap_of(1), args);
+    let stderr = run(&["broker", "drain", "3", "--throttle", "10000000"])?;
     ensure!(stderr.contains("cannot cordon broker 3: the broker is down"), "{stderr}");
+    ensure!(stderr.contains("its throttle rates are unchanged"), "{stderr}");
+    run(&["partition", "throttle", "none"])?;
     wait_for_replicas(&cluster, &[1, 2], &[1, 2])
 }
 
