@@ -87,8 +87,8 @@ impl TableRow for ReassignmentRow {
 pub(super) async fn fetch_assignments(
     admin: &Admin,
 ) -> Result<(ClusterMetadata, Vec<Assignment>), Failure> {
-    // During a reassignment, the metadata lists both the old and the new replicas. List the reassignments first, so that
-    // one that completes between the two requests is still recognized.
+    // During a reassignment, the metadata lists both the old and the new replicas. List the reassignments first, to
+    // recognize one that completes between the two requests.
     let running = fetch_reassignments(admin).await?;
     let metadata = admin.client().metadata(None, false).await?;
     let without = |replicas: &[NodeId], excluded: &[NodeId]| -> Vec<NodeId> {
