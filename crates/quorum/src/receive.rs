@@ -81,8 +81,8 @@ impl Quorum {
         self.state.ids.key(id).or_else(|| self.seen_peers.get(&id).copied())
     }
 
-    // An initial voter knows the voter set, and a later one replicates the log before it is added. If a candidate asks a
-    // node that has neither, that node is a voter that has lost its log and its votes.
+    // An initial voter knows the voter set, and a later one replicates the log before it is added. If a candidate asks
+    // a node that has neither, that node is a voter that has lost its log and its votes.
     fn check_may_vote(&self) -> Result<(), PeerError> {
         if self.voters.is_empty() && self.raw.raft.raft_log.last_index() == 0 {
             let text = "the sender counts this replica as a voter, but its log is empty";
