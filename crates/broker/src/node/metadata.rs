@@ -65,17 +65,14 @@ pub(super) fn open_metadata(
         ..LogConfig::default()
     };
     let snapshots = &config.controller;
-    let trigger =
-        SnapshotTrigger::new(snapshots.snapshot_bytes, snapshots.snapshot_interval, now.mono);
     let retention = Retention { bytes: snapshots.retention_bytes, age: snapshots.retention_age };
-    let (files, disk) = MetadataDisk::open(
-        &directory.log,
-        directory.clean_marker.is_some(),
-        log,
-        now,
-        trigger,
-        retention,
-    )?;
+    let open_disk = || {
+        let trigger =
+            SnapshotTrigger::new(snapshots.snapshot_bytes, snapshots.snapshot_interval, now.mono);
+        let clean = directory.clean_marker.is_some();
+        MetadataDisk::open(&directory.log, clean, log, now, trigger, retention)
+    };
+    let (files, disk) = open_disk()?;
     if !config.roles.controller {
         let stored_state =
             disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose();
@@ -84,7 +81,12 @@ pub(super) fn open_metadata(
         let role = QuorumRole::Observer { control: disk.control, epoch };
         return Ok(OpenedMetadata { disk: files, replica_key, role });
     }
-    let quorum = Quorum::open(quorum_config(config, bound, cluster_id, replica_key), &disk, now)?;
+    let quorum_config = quorum_config(config, bound, cluster_id, replica_key);
+    let (files, disk) = match files.set_aside_observer_log(&disk, &quorum_config)? {
+        Some(files) => (files, disk),
+        None => open_disk()?,
+    };
+    let quorum = Quorum::open(quorum_config, &disk, now)?;
     if quorum.has_adopted_directory() {
         tracing::info!("taking over a metadata log written by another Kafka implementation");
     }
