@@ -34,11 +34,12 @@ impl MetadataDisk {
             // The node has already been started as a controller once.
             return Ok(Some(self));
         }
-        let (storage, root, directory) =
-            (self.storage.clone(), self.root.clone(), self.directory.clone());
-        drop(self);
+        let Self { storage, root, directory, space, log, .. } = self;
+        drop(log);
         // The rename is atomic: after a crash, the node finds either the whole log or none.
-        storage.rename(&directory, &stray).map_err(|source| io_error(&directory, source))?;
+        space.write_using_reserve(|| {
+            storage.rename(&directory, &stray).map_err(|source| io_error(&directory, source))
+        })?;
         storage.sync_dir(&root).map_err(|source| io_error(&root, source))?;
         tracing::info!(
             path = %stray.display(),
