@@ -21,7 +21,8 @@ controllers:
   tolerations: []
 
 brokers:
-  # Before scaling down, reassign the partitions with `ottla broker drain`.
+  # Before scaling down, reassign the partitions with `ottla broker drain`. That cordons the broker: if you scale up
+  # again, run `ottla config alter broker ID --delete cordoned.log.dirs`.
   replicas: 3
   storage: {size: 20Gi, className: ""}
   resources:

@@ -90,8 +90,8 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     Mutant {
         name: "a snapshot omits the update that triggers it",
         file: "share/src/shard.rs",
-        find: "        stored.records.merge(&update);\n        next_snapshot_change(",
-        replace: "        stored.leader_epoch = leader_epoch;\n        next_snapshot_change(",
+        find: "stored.records.merge(&update);\n            if self.fits",
+        replace: "stored.leader_epoch = leader_epoch;\n            if self.fits",
         test: "it",
     },
     Mutant {
