@@ -174,13 +174,22 @@ impl Quorum {
         if self.control.kraft_version == KRaftVersion::Static {
             return None;
         }
-        let current = self.voters.get(own.key.node).filter(|voter| voter.key == own.key);
+        // This batch commits any voter change that the previous leader left in the log, and must not undo it.
+        let mut latest = self.control.clone();
+        for entry in
+            self.raw.store().entries().filter(|it| it.end > self.log_end && !it.batch.is_empty())
+        {
+            let batch = Batch::parse(entry.batch.clone()).expect("entries were checked");
+            latest.observe(&batch).expect("control records were checked");
+        }
+        let voters = latest.voters.as_ref().unwrap_or(&self.voters);
+        let current = voters.get(own.key.node).filter(|voter| voter.key == own.key);
         let endpoints_changed =
             current.is_some_and(|voter| *voter != own) && !own.endpoints.is_empty();
         if self.control.in_log && !endpoints_changed {
             return None;
         }
-        if endpoints_changed { self.voters.updated(own) } else { Some(self.voters.clone()) }
+        if endpoints_changed { voters.updated(own) } else { Some(voters.clone()) }
     }
 
     pub(crate) fn stop_leading(&mut self) {
@@ -252,6 +261,18 @@ impl Quorum {
         self.add_learner(learner.key);
         self.update_role();
         Ok(Some(learner))
+    }
+
+    /// The sender of a hello message with its current endpoints, if it is another voter of this dynamic quorum.
+    /// [`Self::handle_hello`] reports why a message is invalid.
+    pub fn voter_of_hello(&self, hello: Bytes) -> Option<Voter> {
+        let hello =
+            PeerHello::parse(hello).ok().filter(|it| it.cluster_id == self.config.cluster_id)?;
+        let sender = hello
+            .voter()
+            .ok()
+            .filter(|it| it.key.directory.is_some() && it.key != self.config.own)?;
+        self.voters.keys().any(|key| key == sender.key).then_some(sender)
     }
 
     /// Deprecated alias of [`Self::handle_hello`].

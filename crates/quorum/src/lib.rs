@@ -49,6 +49,7 @@ mod quorum;
 mod quorum_state;
 mod ready;
 mod receive;
+mod recovery;
 mod snapshot;
 mod state_file;
 mod store;
@@ -78,6 +79,7 @@ pub use peer::{
 };
 pub use quorum::Quorum;
 pub use quorum_state::{QuorumState, QuorumStateError};
+pub use recovery::is_recovery_between;
 pub use snapshot::{Snapshot, SnapshotBuilder, SnapshotError, SnapshotId, SnapshotReader};
 pub use state_file::{LogPoint, StateFile, StateFileError};
 pub use voters::{Endpoint, KRaftVersion, Voter, VoterSet};

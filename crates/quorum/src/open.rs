@@ -45,6 +45,25 @@ pub struct DiskContents {
 }
 
 impl DiskContents {
+    /// The batches in the write-ahead log that follow the metadata log. They may or may not be committed.
+    ///
+    /// # Errors
+    /// The write-ahead log or the state file is unusable.
+    pub fn entries_after_log(&self) -> Result<Vec<LogEntry>, OpenError> {
+        let Some(wal) = self.wal.as_ref().filter(|wal| !wal.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let state = StateFile::decode(self.state.as_ref().ok_or(OpenError::StateMissing)?)?;
+        let resumed =
+            resume_from_state_file(state, Some(read_wal(wal)?), &with_snapshot_epoch(self), None)?;
+        // A write-ahead log that does not match the metadata log is obsolete.
+        let Ok(OpenedState { mut entries, applied, install: None, .. }) = resumed else {
+            return Ok(Vec::new());
+        };
+        entries.retain(|entry| entry.index > applied.index && !entry.batch.is_empty());
+        Ok(entries)
+    }
+
     // The snapshots that end beyond the log, newest first.
     fn snapshots_beyond_log(&self) -> Vec<(SnapshotId, &ControlState)> {
         let own = self.snapshot.map(|id| (id, &self.control));

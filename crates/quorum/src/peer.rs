@@ -198,6 +198,11 @@ pub enum PeerError {
     /// The message contradicts this node's log.
     #[error("quorum message contradicts the local log: {0}")]
     Contradiction(String),
+    /// This node, the sender or the receiver, belongs to a quorum that a forced recovery has replaced.
+    #[error(
+        "the quorum was recovered without controller {0}; stop it and run `ottla quorum rejoin` there"
+    )]
+    Superseded(NodeId),
 }
 
 impl PeerError {
@@ -207,7 +212,7 @@ impl PeerError {
         match self {
             // The sender does not know yet that this node has a new disk.
             Self::Receiver(_) => ErrorOrigin::Client,
-            Self::Cluster(_) => ErrorOrigin::Operator,
+            Self::Cluster(_) | Self::Superseded(_) => ErrorOrigin::Operator,
             Self::Contradiction(_) => ErrorOrigin::Disk,
             Self::Form(_) | Self::TooLarge { .. } | Self::Field(_) | Self::Kind(_) => {
                 ErrorOrigin::Bug

@@ -10,11 +10,12 @@ use raft::eraftpb::{Message, MessageType};
 use ottla_types::Offset;
 
 use crate::control::ControlState;
-use crate::entry::LogEntry;
+use crate::entry::{LogEntry, term_to_epoch};
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::Output;
 use crate::peer::{PeerError, PeerMessage};
 use crate::quorum::Quorum;
+use crate::recovery::is_recovery_between;
 use crate::snapshot::SnapshotId;
 use crate::transfer::SnapshotOffer;
 
@@ -33,6 +34,7 @@ impl Quorum {
         if message.term == 0 || i32::try_from(message.term).is_err() {
             return Err(PeerError::Field("term"));
         }
+        self.check_same_quorum(message)?;
         self.check_sender(from, message.sender()?)?;
         let raft_message = message.to_raft()?;
         match raft_message.get_msg_type() {
@@ -57,6 +59,19 @@ impl Quorum {
         let is_known_peer = self.raw.step(raft_message).is_ok();
         if is_response && is_known_peer {
             self.on_peer_response(from);
+        }
+        Ok(())
+    }
+
+    // No message may cross a forced recovery. Even a rejected vote carries the new term, with which the old voters
+    // could elect a leader that observers prefer. Only a node without metadata may skip ahead.
+    fn check_same_quorum(&self, message: &PeerMessage) -> Result<(), PeerError> {
+        let (local, remote) = (self.epoch(), term_to_epoch(message.term));
+        if is_recovery_between(remote, local) {
+            return Err(PeerError::Superseded(message.sender()?.node));
+        }
+        if is_recovery_between(local, remote) && !self.voters.is_empty() {
+            return Err(PeerError::Superseded(self.config.own.node));
         }
         Ok(())
     }

@@ -9,10 +9,13 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use ottla_quorum::{Input, Voter, VoterChange, VoterSet};
-use ottla_types::{NodeId, Offset};
+use ottla_quorum::{
+    ControlState, Endpoint, Input, KRaftVersion, PeerError, PeerHello, PeerMessage, ReplicaKey,
+    SnapshotBuilder, SnapshotId, Voter, VoterChange, VoterSet,
+};
+use ottla_types::{NodeId, Offset, Timestamp};
 
-use crate::node::{TestNode, bootstrap_checkpoint, key};
+use crate::node::{Files, TestNode, bootstrap_checkpoint, directory, dynamic_voters, key};
 
 /// The initial voters of the formatted cluster; any other node starts with an empty disk.
 const VOTERS: [u32; 3] = [1, 2, 3];
@@ -53,6 +56,80 @@ fn observer_that_becomes_a_voter_is_listed_once() {
     cluster.add_voter(1, 4);
     cluster.deliver();
     assert_eq!(fetch_and_count(&mut cluster), (4, 0));
+}
+
+#[test]
+fn no_message_crosses_a_forced_recovery() {
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    cluster.crash(1);
+    let node = cluster.nodes.get_mut(&1).unwrap();
+    let log = node.files.disk().log;
+    let id = SnapshotId { end: log.end, epoch: log.last_epoch.unwrap() }.after_recovery().unwrap();
+    let control = ControlState {
+        kraft_version: KRaftVersion::Dynamic,
+        voters: Some(dynamic_voters(&[1])),
+        in_log: true,
+    };
+    let snapshot = SnapshotBuilder::new(id, node.now.wall, Timestamp(0), &control).finish();
+    node.files = Files { snapshot: Some((id, snapshot)), log_start: id.end, ..Files::default() };
+    cluster.start(1);
+    cluster.advance_until_output(2);
+    assert_eq!(cluster.in_flight.len(), 2);
+    for (to, bytes) in std::mem::take(&mut cluster.in_flight) {
+        // The recovered node gets a vote request of the old quorum, and the old voter one of the recovered quorum.
+        let mut message = PeerMessage::parse(bytes).unwrap();
+        if to == NodeId(3) {
+            message.term = id.epoch.0.into();
+        }
+        let node = cluster.nodes.get_mut(&to.0).unwrap();
+        let quorum = node.quorum.as_mut().unwrap();
+        let result = quorum.handle(node.now, Input::Message(message.encode()));
+        assert!(
+            matches!(result, Err(PeerError::Superseded(old)) if old != NodeId(1)),
+            "{result:?}"
+        );
+        assert_eq!(quorum.poll_output(), None);
+    }
+}
+
+#[test]
+fn new_leader_with_a_new_endpoint_keeps_an_uncommitted_voter_change() {
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    let leader = cluster.nodes.get_mut(&1).unwrap();
+    leader.quorum.as_mut().unwrap().change_voters(leader.now, VoterChange::Remove(key(3))).unwrap();
+    cluster.execute_outputs(1);
+    cluster.in_flight.clear();
+    cluster.crash(1);
+    let leader = cluster.nodes.get_mut(&1).unwrap();
+    assert_eq!(leader.files.disk().entries_after_log().unwrap().len(), 1);
+    let endpoints = vec![Endpoint { name: "CONTROLLER".into(), host: "moved".into(), port: 1 }];
+    leader.config.endpoints.clone_from(&endpoints);
+    cluster.start(1);
+    cluster.advance_until_output(1);
+    cluster.deliver();
+    let voters = cluster.nodes[&1].quorum.as_ref().unwrap().voters();
+    assert_eq!(voters.keys().collect::<Vec<_>>(), [key(1), key(2)]);
+    assert_eq!(voters.get(NodeId(1)).unwrap().endpoints, endpoints);
+}
+
+#[test]
+fn only_another_voter_of_the_cluster_may_announce_an_address() {
+    let mut cluster = Cluster::default();
+    cluster.start(1);
+    let quorum = cluster.nodes[&1].quorum.as_ref().unwrap();
+    let accepts = |cluster_id, key| {
+        quorum
+            .voter_of_hello(PeerHello::new(cluster_id, &Voter::new(key, Vec::new())).encode())
+            .is_some()
+    };
+    assert!(accepts("cluster", key(2)) && !accepts("other", key(2)));
+    for key in
+        [key(1), key(4), ReplicaKey::of_node(NodeId(2)), ReplicaKey::new(NodeId(2), directory(9))]
+    {
+        assert!(!accepts("cluster", key), "{key}");
+    }
 }
 
 #[track_caller]
