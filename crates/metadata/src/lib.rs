@@ -19,6 +19,7 @@ pub mod controller;
 pub mod features;
 pub mod generated;
 mod image;
+mod quorum_recovery;
 mod record;
 
 pub use bootstrap::{Bootstrap, BootstrapError, ScramArgumentError};
@@ -30,6 +31,7 @@ pub use image::{
     QuotaEntity, ReplicaProblem, ScramCredential, ScramKey, ScramMechanism, SecurityProtocol,
     SnapshotLoader, TokenHmac, TokenKey, TopicImage,
 };
+pub use quorum_recovery::RecoveryElection;
 pub use record::Record;
 
 /// The schema of the messages in [`generated`], for tools that print them as JSON.

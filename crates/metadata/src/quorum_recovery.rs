@@ -1,0 +1,161 @@
+//! Makes an image safe to continue from when later changes to it may have been lost with the quorum's majority.
+//!
+//! Partition logs and clients may hold leader epochs and producer ids from the lost changes, so both skip ahead. The
+//! ISRs may be outdated too: a leader elected from one could make a more complete replica truncate its log.
+
+use ottla_types::{LeaderEpoch, Offset, ProducerId};
+
+use crate::generated::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
+use crate::image::topic::NO_LEADER;
+use crate::image::{ApplyError, ClusterImage, SnapshotLoader};
+use crate::record::Record;
+
+/// More than the changes that one partition can have had in the lost metadata.
+const PARTITION_EPOCH_GAP: i32 = 1_000_000;
+/// Ten million producer id blocks.
+const PRODUCER_ID_GAP: i64 = 10_000_000_000;
+
+/// How replicated partitions get their first leader after a forced recovery of the quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RecoveryElection {
+    /// Wait for all replicas, and elect the one with the longest log (KIP-966).
+    LongestLog,
+    /// Trust the recorded ISR and ELR.
+    RecordedIsr,
+}
+
+impl ClusterImage {
+    /// The image that a recovered quorum starts with at `end` and `epoch`: all brokers are fenced, and no partition has
+    /// a leader. An open metadata transaction is dropped.
+    ///
+    /// # Errors
+    /// An epoch or the next producer id would overflow.
+    pub fn for_recovered_quorum(
+        &self,
+        end: Offset,
+        epoch: LeaderEpoch,
+        election: RecoveryElection,
+    ) -> Result<Self, ApplyError> {
+        let image = self.stable();
+        let mut loader = SnapshotLoader::new(end, epoch);
+        for record in image.snapshot() {
+            let mut message = record.message().clone();
+            match &mut message {
+                MetadataRecord::RegisterBroker(broker) => broker.fenced = true,
+                MetadataRecord::Partition(partition) => {
+                    reset_partition(partition, election, image.elr_enabled())?
+                }
+                _ => {}
+            }
+            loader.add(&Record::versioned(message, record.version()))?;
+        }
+        let next_producer_id = image
+            .next_producer_id()
+            .map_or(0, ProducerId::to_wire)
+            .checked_add(PRODUCER_ID_GAP)
+            .ok_or(ApplyError::BadField { record: "ProducerIds", field: "NextProducerId" })?;
+        loader.add(&Record::new(ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+        }))?;
+        Ok(loader.finish())
+    }
+}
+
+fn reset_partition(
+    partition: &mut PartitionRecord,
+    election: RecoveryElection,
+    elr_enabled: bool,
+) -> Result<(), ApplyError> {
+    let skip = |epoch: i32, field| {
+        epoch
+            .checked_add(PARTITION_EPOCH_GAP)
+            .ok_or(ApplyError::BadField { record: "Partition", field })
+    };
+    partition.leader_epoch = skip(partition.leader_epoch, "LeaderEpoch")?;
+    partition.partition_epoch = skip(partition.partition_epoch, "PartitionEpoch")?;
+    let leader = std::mem::replace(&mut partition.leader, NO_LEADER);
+    if election == RecoveryElection::LongestLog && partition.replicas.len() > 1 {
+        partition.isr.clear();
+        (partition.eligible_leader_replicas, partition.last_known_elr) = (None, None);
+    } else if elr_enabled && leader != NO_LEADER {
+        // The state that fencing all ISR members at once would give.
+        partition.eligible_leader_replicas.get_or_insert_default().append(&mut partition.isr);
+        partition.last_known_elr = Some(vec![leader]);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{NodeId, Uuid};
+
+    use super::*;
+    use crate::features::{METADATA_VERSION, MetadataVersion};
+    use crate::generated::{FeatureLevelRecord, RegisterBrokerRecord, TopicRecord};
+
+    fn recover(
+        replicas: &[i32],
+        leader_epoch: i32,
+        elr: i16,
+        election: RecoveryElection,
+    ) -> Result<ClusterImage, ApplyError> {
+        let feature = |name: &str, feature_level| {
+            Record::new(FeatureLevelRecord { name: name.into(), feature_level })
+        };
+        let (topic_id, replicas, isr) = (Uuid([7; 16]), replicas.to_vec(), replicas.to_vec());
+        let records = [
+            feature(METADATA_VERSION, MetadataVersion::LATEST.level()),
+            feature("eligible.leader.replicas.version", elr),
+            Record::new(RegisterBrokerRecord { broker_id: 1, fenced: false, ..Default::default() }),
+            Record::new(TopicRecord { name: "orders".into(), topic_id }),
+            Record::new(PartitionRecord {
+                topic_id,
+                replicas,
+                isr,
+                leader: 1,
+                leader_epoch,
+                partition_epoch: 9,
+                partition_id: 0,
+                ..Default::default()
+            }),
+            Record::new(ProducerIdsRecord {
+                broker_id: 1,
+                broker_epoch: 0,
+                next_producer_id: 2000,
+            }),
+        ];
+        let image = ClusterImage::from_snapshot(&records, Offset(10), LeaderEpoch(1)).unwrap();
+        image.for_recovered_quorum(Offset(500), LeaderEpoch(50), election)
+    }
+
+    #[test]
+    fn ids_skip_ahead_and_only_trusted_replicas_stay_eligible() {
+        use RecoveryElection::{LongestLog, RecordedIsr};
+        for (replicas, elr, election, sizes) in [
+            (&[1, 2][..], 1, LongestLog, [0, 0, 0]),
+            (&[1, 2], 0, LongestLog, [0, 0, 0]),
+            (&[1, 2], 1, RecordedIsr, [0, 2, 1]),
+            (&[1, 2], 0, RecordedIsr, [2, 0, 0]),
+            (&[1], 1, LongestLog, [0, 1, 1]),
+            (&[1], 0, LongestLog, [1, 0, 0]),
+        ] {
+            let image = recover(replicas, 4, elr, election).unwrap();
+            let state = image.topic("orders").unwrap().partitions.values().next().unwrap();
+            assert_eq!([&state.isr, &state.elr, &state.last_known_elr].map(Vec::len), sizes);
+            assert_eq!(
+                (state.leader, state.leader_epoch.0, state.partition_epoch.0),
+                (None, 1_000_004, 1_000_009)
+            );
+            assert_eq!(image.next_producer_id().unwrap().to_wire(), 10_000_002_000);
+            assert!(image.broker(NodeId(1)).unwrap().fenced);
+        }
+    }
+
+    #[test]
+    fn overflowing_leader_epoch_is_an_error() {
+        assert!(recover(&[1], i32::MAX - 5, 1, RecoveryElection::LongestLog).is_err());
+    }
+}
