@@ -1,8 +1,8 @@
 //! Safe interfaces to the Linux features that Ottla needs and the standard library lacks.
 //!
 //! All OS-specific code is in this crate, with simple fallbacks for other systems, so that no other crate needs a
-//! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs` and
-//! `gss/`, with a justification at each call.
+//! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs`,
+//! `host_name.rs` and `gss/`, with a justification at each call.
 //!
 //! This crate contains no policy. Its only state is the addresses of mapped files and, in a simulation, the scheduler.
 
@@ -13,6 +13,7 @@ pub mod threads;
 mod child;
 mod file;
 mod gss;
+mod host_name;
 mod lock;
 mod mapped_file;
 mod memory;
@@ -28,6 +29,7 @@ pub use file::{
     write_all_at,
 };
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
+pub use host_name::canonical_host_name;
 pub use lock::lock_exclusive;
 pub use mapped_file::MappedFile;
 pub use memory::{memory_max, release_free_memory};
