@@ -35,12 +35,14 @@ use security::NodeSecurity;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::apply_connection_limits;
+pub(crate) use metadata::quorum_config;
 pub(crate) use reconfigure::{
     Destination, affects_listeners, apply_security, changed_keys, validate_security,
     wait_until_listener_may_open,
 };
 
 /// Options for starting a node.
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct StartOptions {
     /// The configuration, as returned by [`ottla_config::load`].
@@ -344,8 +346,8 @@ impl Node {
     }
 
     /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
-    /// the clean-shutdown markers.
-    pub async fn shutdown(self, timeout: Duration) {
+    /// the clean-shutdown markers. Returns false if one of these writes failed; the log has the cause.
+    pub async fn shutdown(self, timeout: Duration) -> bool {
         let NodeParts { node, controllers, quorum, replicas, coordinators, .. } = &*self.parts;
         let epoch = node.registration.epoch();
         if let Some(lifecycle) = self.lifecycle {
@@ -383,10 +385,8 @@ impl Node {
             publisher.stop();
             handle.stop();
             let unclean = (!quorum.join()).then(|| handle.disk_space().dir());
-            replicas.directories.shut_down(epoch, unclean);
+            replicas.directories.shut_down(epoch, unclean) && unclean.is_none()
         });
-        if closed.await.is_err() {
-            tracing::error!("shutdown did not complete cleanly");
-        }
+        closed.await.unwrap_or(false)
     }
 }

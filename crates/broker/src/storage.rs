@@ -7,20 +7,33 @@
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, HostPort, Listener};
 use ottla_log::{DirectoryError, FsStorage, LogDirectory, MetaProperties, Shortage, Storage as _};
 use ottla_metadata::{Bootstrap, BootstrapError, Record};
-use ottla_metadata_service::quorum::QUORUM_STATE_FILE;
 use ottla_partitions::METADATA_TOPIC;
 use ottla_quorum::{
     ControlState, Endpoint, KRaftVersion, ReplicaKey, Snapshot, SnapshotBuilder, SnapshotError,
     SnapshotId, Voter, VoterSet,
 };
 use ottla_record::DecompressLimits;
-use ottla_types::{DirectoryId, NodeId, Timestamp, TopicPartition, Uuid, WallTime};
+use ottla_types::{DirectoryId, NodeId, Timestamp, Uuid, WallTime};
+
+mod check;
+mod identity;
+mod recovery;
+
+pub use check::check_startup;
+pub(crate) use identity::{check_directories, ensure_directory_ids};
+use identity::{
+    check_identities, check_metadata_location, check_migrated, check_owner, contents_suffix,
+    identities,
+};
+pub use recovery::{
+    RecoveryError, RecoveryPlan, RecoverySource, StoppedNode, find_running_controllers,
+};
 
 /// The file with a new cluster's bootstrap records.
 pub(crate) const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
@@ -162,17 +175,22 @@ pub enum StorageError {
 pub fn open_directories(
     config: &BrokerConfig,
 ) -> Result<Vec<LogDirectory<FsStorage>>, StorageError> {
-    let mut paths: Vec<&String> = config.dirs.log_dirs.iter().collect();
-    if !paths.contains(&&config.dirs.metadata_log_dir) {
-        paths.push(&config.dirs.metadata_log_dir);
-    }
     let storage = Arc::new(FsStorage::default());
     let mut opened = Vec::new();
-    for path in paths {
+    for path in configured_paths(config) {
         let directory = LogDirectory::open(storage.clone(), Path::new(path));
         opened.push(directory.map_err(|error| detect_duplicate_dir(error, &opened))?);
     }
     Ok(opened)
+}
+
+/// The log directories, and the metadata log directory if it is not one of them.
+fn configured_paths(config: &BrokerConfig) -> Vec<&String> {
+    let mut paths: Vec<&String> = config.dirs.log_dirs.iter().collect();
+    if !paths.contains(&&config.dirs.metadata_log_dir) {
+        paths.push(&config.dirs.metadata_log_dir);
+    }
+    paths
 }
 
 /// Turns a lock error into [`StorageError::Same`] if this node has already opened the directory under another path.
@@ -198,13 +216,9 @@ pub(crate) struct FoundDirectories {
 /// Opens and locks the usable directories. A node can run without a failed directory, unless it is the last one or the
 /// metadata log directory.
 pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories, StorageError> {
-    let mut paths: Vec<&String> = config.dirs.log_dirs.iter().collect();
-    if !paths.contains(&&config.dirs.metadata_log_dir) {
-        paths.push(&config.dirs.metadata_log_dir);
-    }
     let storage = Arc::new(FsStorage::default());
     let mut found = FoundDirectories { usable: Vec::new(), failed: Vec::new() };
-    for path in paths {
+    for path in configured_paths(config) {
         match LogDirectory::open(storage.clone(), Path::new(path)) {
             Ok(directory) => found.usable.push(directory),
             // Running out of space, for example while replaying the journal, is not a disk failure: it stops startup.
@@ -240,9 +254,9 @@ pub fn format(
     options: &FormatOptions,
     now: WallTime,
 ) -> Result<Vec<PathBuf>, StorageError> {
-    check_migrated(config, directories)?;
+    check_migrated(config, &identities(directories))?;
     check_metadata_location(config)?;
-    for directory in directories.iter() {
+    for directory in identities(directories) {
         check_owner(config, directory, &options.cluster_id)?;
     }
     if !options.ignore_formatted
@@ -309,7 +323,7 @@ pub(crate) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
         .iter()
         .map(|listener| Endpoint {
             name: listener.name.clone(),
-            host: listener.host.clone().unwrap_or_else(|| "localhost".to_owned()),
+            host: advertised_host(listener),
             port: listener.port,
         })
         .collect();
@@ -317,6 +331,18 @@ pub(crate) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
     let order = |name: &str| config.listeners.controller_names.iter().position(|n| n == name);
     endpoints.sort_by_key(|endpoint| order(&endpoint.name));
     endpoints
+}
+
+/// The host to advertise for a listener. As in Kafka, it defaults to this machine's canonical hostname.
+pub(crate) fn advertised_host(listener: &Listener) -> String {
+    // Looked up once, so that all registrations of this process agree.
+    static CANONICAL: LazyLock<String> = LazyLock::new(|| {
+        ottla_sys::canonical_host_name().unwrap_or_else(|error| {
+tracing::warn!(%error, "this machine's hostname does not resolve, so localhost is advertised; set advertised.listeners");
+"localhost".to_owned()
+})
+    });
+    listener.host.clone().unwrap_or_else(|| CANONICAL.clone())
 }
 
 fn encode_checkpoint(
@@ -389,126 +415,6 @@ fn is_local_controller_address(config: &BrokerConfig, at: &HostPort) -> bool {
     host_matches || !local.is_empty() && UdpSocket::bind((at.host.as_str(), 0)).is_ok()
 }
 
-/// Checks that the opened directories belong to the same cluster and to this node; returns the cluster id.
-pub(crate) fn check_directories(
-    config: &BrokerConfig,
-    directories: &[LogDirectory<FsStorage>],
-) -> Result<String, StorageError> {
-    check_migrated(config, directories)?;
-    check_metadata_location(config)?;
-    let mut formatted = directories.iter().filter_map(LogDirectory::meta);
-    let cluster = formatted.next().map(|meta| meta.cluster_id.clone());
-    for directory in directories {
-        if directory.meta().is_none() {
-            let path = directory.path().to_owned();
-            return Err(StorageError::NotFormatted {
-                holds: sample_entry_names(&path),
-                path,
-                cluster,
-            });
-        }
-        check_owner(config, directory, cluster.as_deref().unwrap_or_default())?;
-    }
-    Ok(cluster.unwrap_or_default())
-}
-
-/// Names of a few files and directories in a directory, partitions first, for an error message.
-fn sample_entry_names(path: &Path) -> Vec<String> {
-    let mut names: Vec<String> = std::fs::read_dir(path)
-        .into_iter()
-        .flatten()
-        .filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()))
-        .filter(|name| !name.starts_with('.') && name != "lost+found")
-        .collect();
-    names.sort_by_key(|name| (TopicPartition::parse(name).is_none(), name.clone()));
-    names.truncate(MAX_SAMPLE_NAMES);
-    names
-}
-
-const MAX_SAMPLE_NAMES: usize = 3;
-
-fn contents_suffix(names: &[String]) -> String {
-    if names.is_empty() { String::new() } else { format!(", and contains {}", names.join(", ")) }
-}
-
-/// Checks that a former ZooKeeper broker has been migrated. A migrated broker has replicated the metadata log and knows
-/// its topics; otherwise all topics would appear to be deleted.
-fn check_migrated(
-    config: &BrokerConfig,
-    directories: &[LogDirectory<FsStorage>],
-) -> Result<(), StorageError> {
-    let has_metadata_log = has_metadata(&config.dirs.metadata_log_dir);
-    let is_zookeeper_dir = |directory: &&LogDirectory<FsStorage>| {
-        directory.meta().is_some_and(|m| m.is_from_zookeeper())
-    };
-    match directories.iter().find(is_zookeeper_dir) {
-        Some(old) if !has_metadata_log => Err(StorageError::ZooKeeper(old.path().to_owned())),
-        _ => Ok(()),
-    }
-}
-
-/// Checks that a controller's metadata log is in the configured directory; otherwise it would start with empty
-/// metadata. This happens if `log.dirs` was reordered or `metadata.log.dir` has changed.
-fn check_metadata_location(config: &BrokerConfig) -> Result<(), StorageError> {
-    let expected = &config.dirs.metadata_log_dir;
-    let found = config.dirs.log_dirs.iter().find(|path| has_metadata(path));
-    match found {
-        Some(found) if config.roles.controller && !has_metadata(expected) => {
-            Err(StorageError::MetadataElsewhere { found: found.into(), expected: expected.into() })
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Whether this directory holds a metadata log that a node has used, as opposed to one that is only formatted.
-fn has_metadata(directory: &str) -> bool {
-    Path::new(directory).join(format!("{METADATA_TOPIC}-0")).join(QUORUM_STATE_FILE).exists()
-}
-
-/// Upgrades the `meta.properties` files of older Kafka releases, and returns the id of the metadata log directory.
-///
-/// As in Kafka, a file from before 3.7 gets a directory id, because a broker cannot register without one. If the broker
-/// was migrated from ZooKeeper, its file is converted to the KRaft format, so that it still starts if it has to fetch
-/// the metadata log again.
-pub(crate) fn ensure_directory_ids(
-    config: &BrokerConfig,
-    directories: &mut [LogDirectory<FsStorage>],
-) -> Result<DirectoryId, StorageError> {
-    for directory in directories.iter_mut() {
-        let Some(meta) = directory.meta() else { continue };
-        if meta.directory_id.is_some() && !meta.is_from_zookeeper() {
-            continue;
-        }
-        let id = meta.directory_id.unwrap_or_else(|| DirectoryId(random_uuid()));
-        let meta = MetaProperties { directory_id: Some(id), ..meta.clone() };
-        let path = directory.path().display();
-        tracing::info!(%path, %id, "upgrading meta.properties from an older Kafka release");
-        directory.write_meta(meta)?;
-    }
-    let root = Path::new(&config.dirs.metadata_log_dir);
-    let metadata = directories.iter().find(|directory| directory.path() == root);
-    Ok(metadata.and_then(|directory| directory.meta()?.directory_id).unwrap_or_default())
-}
-
-/// Checks that a formatted directory belongs to this cluster and node.
-fn check_owner(
-    config: &BrokerConfig,
-    directory: &LogDirectory<FsStorage>,
-    cluster_id: &str,
-) -> Result<(), StorageError> {
-    let Some(meta) = directory.meta() else { return Ok(()) };
-    let path = directory.path().to_owned();
-    if meta.cluster_id != cluster_id {
-        let (found, expected) = (meta.cluster_id.clone(), cluster_id.to_owned());
-        return Err(StorageError::Foreign { path, what: "cluster", found, expected });
-    }
-    if meta.node_id != config.node_id {
-        let (found, expected) = (meta.node_id.to_string(), config.node_id.to_string());
-        return Err(StorageError::Foreign { path, what: "node", found, expected });
-    }
-    Ok(())
-}
-
 /// A random UUID that Kafka accepts as a cluster, directory or incarnation id.
 pub fn random_uuid() -> Uuid {
     loop {
@@ -539,7 +445,15 @@ pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, Strin
         let endpoint = Endpoint { name: listener.clone(), host: address.host, port: address.port };
         Ok(Voter::new(ReplicaKey::new(id, DirectoryId(directory)), vec![endpoint]))
     });
-    Ok(VoterSet::new(voters.collect::<Result<Vec<_>, String>>()?))
+    voters.collect::<Result<Vec<_>, String>>()?.into_iter().try_fold(
+        VoterSet::default(),
+        |set, voter| {
+            let node = voter.key.node;
+            set.with(voter).ok_or_else(|| {
+                format!("node {node} is listed more than once in the initial controllers")
+            })
+        },
+    )
 }
 
 /// Reads the `meta.properties` of every log directory. A running node's directories are locked, which is reported as an
@@ -558,7 +472,7 @@ pub fn read_meta_properties(
                 true => LogDirectory::open(storage.clone(), Path::new(path))
                     .map_err(StorageError::from)
                     .and_then(|directory| {
-                        check_migrated(config, std::slice::from_ref(&directory))?;
+                        check_migrated(config, &[(directory.path(), directory.meta())])?;
                         Ok(directory.meta().cloned())
                     })
                     .map_err(|error| error.to_string()),

@@ -1,7 +1,7 @@
 //! The `ottla` commands, built on the client crate.
 //!
 //! [`Cli`] is the parsed command line; [`run()`] executes a command and returns its exit code. Commands that run a node
-//! or access its storage (`server`, `dev`, `storage format` and `storage info`) are parsed here but executed by the
+//! or access its storage (such as `server`, `storage format` and `quorum recover`) are parsed here but executed by the
 //! binary, which links the broker: see [`Cli::binary_command`].
 //!
 //! Conventions: results go to stdout as text, JSON or YAML, and everything else to stderr; colour and progress bars
@@ -36,11 +36,13 @@ pub use args::{
     StorageCommand, StorageFormatArgs, StorageInfoArgs,
 };
 pub use commands::doctor::describe_port_owner;
+pub use commands::quorum::{QuorumRecoverArgs, QuorumRepairArgs};
+pub use commands::storage::joining_node_hint;
 pub use exit::{Exit, Failure, format_with_causes};
 pub use ottla_cli_support::{SystemLookup, apply_java_trust_store};
 pub use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter, Tool};
 pub use output::{Render, TableRow, Text};
-pub use run::{BinaryCommand, run};
+pub use run::{BinaryCommand, StartupCheck, run};
 pub use settings::{cluster_id_from_env, read_settings};
 pub use table::Table;
 pub use terminal::Terminal;

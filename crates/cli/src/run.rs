@@ -11,6 +11,7 @@ use crate::args::{
     Cli, Command, DevArgs, OutputFormat, ServerArgs, StorageCommand, StorageFormatArgs,
 };
 use crate::commands;
+use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
@@ -25,7 +26,15 @@ pub enum BinaryCommand {
     StorageFormat(StorageFormatArgs),
     /// Show how a node's directories are formatted.
     StorageInfo(StorageInfoArgs),
+    /// Recover a quorum that has lost its majority.
+    QuorumRecover(QuorumRecoverArgs),
+    /// Prepare a former voter to join a recovered quorum.
+    QuorumRejoin(QuorumRepairArgs),
 }
+
+/// Checks a node's directories with the broker's startup code, which this crate does not link. Returns notices, or the
+/// failure that a start would report.
+pub type StartupCheck = fn(&ottla_config::BrokerConfig) -> Result<Vec<String>, Failure>;
 
 impl Cli {
     /// Parses a command line, program name first. The default command is `server`: `ottla a.properties --override k=v`
@@ -71,6 +80,12 @@ impl Cli {
             Some(Command::Storage(StorageCommand::Info(args))) => {
                 Some(BinaryCommand::StorageInfo(args.clone()))
             }
+            Some(Command::Quorum(QuorumCommand::Recover(args))) => {
+                Some(BinaryCommand::QuorumRecover(args.clone()))
+            }
+            Some(Command::Quorum(QuorumCommand::Rejoin(args))) => {
+                Some(BinaryCommand::QuorumRejoin(args.clone()))
+            }
             Some(_) => None,
         }
     }
@@ -83,9 +98,9 @@ impl Cli {
 }
 
 /// Runs a command for which [`Cli::binary_command`] is `None`; reports its failure on stderr.
-pub async fn run(cli: Cli) -> Exit {
+pub async fn run(cli: Cli, check_startup: StartupCheck) -> Exit {
     let terminal = cli.terminal();
-    match dispatch(cli, terminal).await {
+    match dispatch(cli, terminal, check_startup).await {
         Ok(exit) => exit,
         Err(failure) => {
             terminal.report_failure(&failure);
@@ -94,7 +109,11 @@ pub async fn run(cli: Cli) -> Exit {
     }
 }
 
-async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
+async fn dispatch(
+    cli: Cli,
+    terminal: Terminal,
+    check_startup: StartupCheck,
+) -> Result<Exit, Failure> {
     let connection = &cli.connection;
     let result = match cli.command {
         Some(Command::Topic(command)) => commands::topic::run(command, connection, terminal).await,
@@ -110,7 +129,7 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Some(Command::Load(command)) => commands::load::run(command, connection, terminal).await,
         Some(Command::Txn(command)) => commands::txn::run(command, connection, terminal).await,
         Some(Command::Config(command)) => {
-            commands::config::run(command, connection, terminal).await
+            commands::config::run(command, connection, terminal, check_startup).await
         }
         Some(Command::Cluster(command)) => {
             commands::cluster::run(command, connection, terminal).await
@@ -118,7 +137,9 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Some(Command::Quorum(command)) => {
             commands::quorum::run(command, connection, terminal).await
         }
-        Some(Command::Doctor(args)) => commands::doctor::run(args, connection, terminal).await,
+        Some(Command::Doctor(args)) => {
+            commands::doctor::run(args, connection, terminal, check_startup).await
+        }
         Some(Command::Metrics(command)) => commands::metrics::run(command, terminal).await,
         Some(Command::Client(command)) => commands::client::run(command, terminal).await,
         Some(Command::Quota(command)) => commands::quota::run(command, connection, terminal).await,

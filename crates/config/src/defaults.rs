@@ -84,7 +84,7 @@ impl Loader {
             let text = |setting: Option<Setting>, default: &str| {
                 setting.map_or_else(|| default.to_owned(), |setting| setting.text.trim().to_owned())
             };
-            // Without a host, localhost is advertised.
+            // Without a host, the canonical hostname is advertised.
             let address = format!("PLAINTEXT://{}:{}", text(host, ""), text(port, "9092"));
             if !self.settings.contains(key) {
                 self.settings.set(key, &address, origin);

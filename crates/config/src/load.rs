@@ -430,8 +430,8 @@ impl Loader {
         for listener in &config.listeners.advertised {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(
-                    "listener {} is bound to all interfaces and advertised.listeners is not set: advertising \
-                     localhost, so clients and brokers on other machines cannot connect",
+                    "listener {} has no host in listeners or advertised.listeners: advertising \
+                     this machine's canonical hostname, which all clients and brokers must be able to resolve",
                     listener.name
                 )));
             }

@@ -109,7 +109,11 @@ pub struct MetaProperties {
 }
 
 impl MetaProperties {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses the file.
+    ///
+    /// # Errors
+    /// Returns the reason why the file is malformed.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let mut properties = BTreeMap::new();
         for line in text.lines().map(str::trim_start) {
             if line.is_empty() || line.starts_with(['#', '!']) {

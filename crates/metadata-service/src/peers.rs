@@ -43,6 +43,8 @@ pub(crate) struct Peers {
     context: PeerContext,
     runtime: tokio::runtime::Handle,
     queues: HashMap<NodeId, mpsc::Sender<Bytes>>,
+    /// Each peer's address when its last message was queued.
+    addresses: HashMap<NodeId, Option<HostPort>>,
 }
 
 /// Shared context of the per-peer tasks.
@@ -67,11 +69,18 @@ impl Peers {
             context: PeerContext { node, controllers, metrics, commands },
             runtime: tokio::runtime::Handle::current(),
             queues: HashMap::new(),
+            addresses: HashMap::new(),
         }
     }
 
     /// Queues a message, or drops it if the peer's queue is full.
     pub(crate) fn send(&mut self, to: NodeId, message: Bytes) {
+        let address = self.context.controllers.remote_address(&self.context.node, to);
+        if self.addresses.get(&to) != Some(&address) {
+            // Reconnect: another controller may have the old address now, and would keep the connection open.
+            self.addresses.insert(to, address);
+            self.queues.remove(&to);
+        }
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
             self.runtime.spawn(self.context.clone().send_loop(to, receiver));

@@ -12,8 +12,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use ottla_client::HostPort;
 use ottla_metadata::Bootstrap;
 use ottla_metadata::controller::{
     Activation, Controller, Output as Decision, Proposal, Response, Token,
@@ -31,24 +29,30 @@ use crate::publisher::Publisher;
 
 mod disk;
 mod fetch_snapshot;
+mod follow_recovery;
 mod handle;
 mod log_fetcher;
 mod membership;
 mod observer;
+mod probe;
 mod quorum_metrics;
+mod raft_logger;
 mod voters;
 
 pub use disk::{
-    MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention, WAL_FILE,
-    read_snapshot_part,
+    MetadataCopy, MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention,
+    WAL_FILE, check_not_superseded, finish_pending_replacement, has_pending_replacement,
+    install_recovered_metadata, is_observer_log, read_snapshot_part, set_metadata_aside,
 };
 pub(crate) use handle::Command;
 use handle::ControllerRequest;
 pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
 pub use membership::{MembershipArgs, spawn_membership_task};
 pub use observer::{ObserverArgs, start_observer};
+pub use probe::{ControllerReport, probe_controllers};
 use quorum_metrics::MetricsRecorder;
 pub use quorum_metrics::{ChannelMetrics, QuorumMetrics, RequestTimes};
+pub use raft_logger::TracingRaftLogger;
 use voters::VoterChanges;
 pub use voters::VoterRequest;
 
@@ -293,24 +297,6 @@ impl QuorumDriver {
                 self.handover_waiter = Some(waiter).filter(|_| self.quorum.resign(now));
             }
             Command::Stop => self.stopping = true,
-        }
-    }
-
-    /// Handles the hello message of a controller that has no contact with a leader. If this node is the leader, it
-    /// starts replicating the log to that controller.
-    fn handle_hello(&mut self, hello: Bytes) {
-        let now = self.now();
-        let follower = match self.quorum.handle_hello(now, hello) {
-            Ok(follower) => follower,
-            Err(error) => {
-                return tracing::warn!(%error, "rejected a hello message from a controller");
-            }
-        };
-        let Some(follower) = follower else { return };
-        tracing::info!(follower = %follower.key, "started replicating to a controller that had no leader");
-        if let Some(endpoint) = follower.endpoints.first() {
-            let address = HostPort::new(endpoint.host.clone(), endpoint.port);
-            self.controllers.learn_address(follower.key.node, address);
         }
     }
 

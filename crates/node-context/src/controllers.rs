@@ -13,6 +13,26 @@ use tokio::sync::watch;
 
 use crate::NodeContext;
 
+/// The controllers that have this cluster's id but belong to another quorum. Only the leader looks for them.
+#[derive(Debug, Default)]
+pub struct QuorumConflict(Mutex<Vec<String>>);
+
+impl QuorumConflict {
+    /// The start of [`Self::describe`]. Tools look for it in DescribeQuorum responses, so it must not change.
+    pub const PREFIX: &str = "another metadata quorum has the same cluster id";
+
+    /// Records the controllers' addresses; returns whether they changed.
+    pub fn set(&self, addresses: &[String]) -> bool {
+        std::mem::replace(&mut *self.0.lock(), addresses.to_vec()) != addresses
+    }
+
+    /// Describes the conflict, if there is one.
+    pub fn describe(&self) -> Option<String> {
+        let addresses = self.0.lock().join(", ");
+        (!addresses.is_empty()).then(|| format!("{}, at {addresses}", Self::PREFIX))
+    }
+}
+
 /// Quorum state, written by the quorum thread and read by all other components.
 #[derive(Debug)]
 pub struct ControllerView {
@@ -128,13 +148,15 @@ impl ControllerView {
         Some(HostPort::new(endpoint.host.clone(), endpoint.port))
     }
 
-    /// Addresses of all configured controllers and of the voters in the log.
+    /// Addresses of all configured controllers and of the voters in the log, and those learned from messages.
     pub fn all_addresses(&self, node: &NodeContext) -> Vec<HostPort> {
         let config = node.config.load();
         let configured = config.quorum.voters.iter().map(|voter| &voter.address);
         let mut all: Vec<_> = configured.chain(&config.quorum.bootstrap_servers).cloned().collect();
-        for endpoint in self.voters.load().iter().filter_map(|voter| voter.endpoints.first()) {
-            let address = HostPort::new(endpoint.host.clone(), endpoint.port);
+        let voters = self.voters.load();
+        let recorded = voters.iter().filter_map(|voter| voter.endpoints.first());
+        let recorded = recorded.map(|endpoint| HostPort::new(endpoint.host.clone(), endpoint.port));
+        for address in recorded.chain(self.learned.lock().values().cloned()) {
             if !all.contains(&address) {
                 all.push(address);
             }

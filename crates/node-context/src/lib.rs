@@ -16,7 +16,7 @@ mod outgoing_security;
 
 pub use brokers::{BrokerLink, BrokerLinks};
 pub use clock::Clock;
-pub use controllers::ControllerView;
+pub use controllers::{ControllerView, QuorumConflict};
 pub use downgrade::{Downgrade, send_downgraded};
 pub use forwarder::{ForwardError, Forwarder};
 pub use link::{Link, LinkTimeouts};

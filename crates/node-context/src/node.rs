@@ -10,7 +10,7 @@ use ottla_metrics::Registry;
 use ottla_types::{BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset};
 use tokio::sync::watch;
 
-use crate::{Clock, OutgoingSecurity};
+use crate::{Clock, OutgoingSecurity, QuorumConflict};
 
 /// A node's identity.
 #[derive(Clone, Debug)]
@@ -55,6 +55,8 @@ pub struct NodeContext {
     pub fatal: watch::Sender<Option<String>>,
     /// This broker's registration with the controller: its phase, epoch and last heartbeat.
     pub registration: Registration,
+    /// Other quorums with this cluster's id.
+    pub quorum_conflict: QuorumConflict,
 }
 
 impl NodeContext {
@@ -77,6 +79,7 @@ impl NodeContext {
             published: watch::channel(Offset::ZERO).0,
             fatal: watch::channel(None).0,
             registration: Registration::default(),
+            quorum_conflict: QuorumConflict::default(),
         }
     }
 

@@ -320,7 +320,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. The
     /// `unclean` directory gets no marker; the caller passes the metadata log directory if that log failed to close.
-    pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
+    ///
+    /// Returns false if a write failed during this call. Directories that are full or were already offline do not count.
+    pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) -> bool {
+        let was_online: Vec<bool> = self.dirs.iter().map(|dir| !dir.is_offline()).collect();
+        let mut failed = BTreeSet::new();
         let epoch =
             epoch.filter(|_| !self.has_lost_replicas_in_elr() && !self.has_refetching_replicas());
         self.close_moves();
@@ -344,6 +348,7 @@ impl<S: Storage> LogDirectories<S> {
             if !partition.close()
                 && let Some(clean) = clean.get_mut(partition.dir_index())
             {
+                failed.insert(partition.dir_index());
                 *clean = false;
             }
         }
@@ -353,9 +358,12 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
-        for (dir, clean) in self.dirs.iter().zip(&mut clean).filter(|(_, clean)| **clean) {
+        for ((dir_index, dir), clean) in
+            self.dirs.iter().enumerate().zip(&mut clean).filter(|(_, clean)| **clean)
+        {
             if let Err(error) = dir.handle.close_journal() {
                 tracing::error!(dir = dir.path, %error, "failed to remove the journal");
+                failed.insert(dir_index);
                 *clean = false;
             }
         }
@@ -374,6 +382,7 @@ impl<S: Storage> LogDirectories<S> {
                 self.has_metadata.load(Ordering::Acquire) && dir.are_all_logs_accounted_for();
             // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
             let done = checked && dir.checkpoints.lock().last_writes_succeeded();
+            failed.extend((checked && !done).then_some(dir_index));
             let Some(log) = dir.if_online().filter(|_| done) else { continue };
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
@@ -382,8 +391,13 @@ impl<S: Storage> LogDirectories<S> {
                 log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch })
             {
                 tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
+                failed.insert(dir_index);
             }
         }
+        self.dirs.iter().enumerate().zip(was_online).all(|((dir_index, dir), was_online)| {
+            let is_full = dir.handle.shortage() == Some(Shortage::Space);
+            !was_online || !dir.is_offline() && (is_full || !failed.contains(&dir_index))
+        })
     }
 }
 

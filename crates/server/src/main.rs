@@ -12,6 +12,8 @@
 mod escape;
 mod logging;
 mod node;
+mod quorum;
+mod restart;
 mod signals;
 mod startup_error;
 mod storage;
@@ -36,7 +38,7 @@ fn main() -> ExitCode {
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
     block_on(async {
         let exit = match cli.binary_command() {
-            None => ottla_cli::run(cli).await,
+            None => ottla_cli::run(cli, storage::check_startup).await,
             Some(local) => {
                 let terminal = cli.terminal();
                 run(local, terminal).await.unwrap_or_else(|failure| {
@@ -66,7 +68,9 @@ async fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit
         BinaryCommand::Server(args) => node::run_server(args).await,
         BinaryCommand::Dev(args) if args.is_cluster() => node::run_dev_cluster(args).await,
         BinaryCommand::Dev(args) => node::run_dev_node(args).await,
-        BinaryCommand::StorageFormat(args) => storage::format(&args, terminal),
+        BinaryCommand::StorageFormat(args) => storage::format(&args, terminal).await,
+        BinaryCommand::QuorumRecover(args) => quorum::recover(&args, terminal).await,
+        BinaryCommand::QuorumRejoin(args) => quorum::rejoin(&args, terminal).await,
         BinaryCommand::StorageInfo(args) => storage::print_storage_info(&args, terminal),
     }
 }

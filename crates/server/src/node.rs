@@ -4,12 +4,13 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ottla_broker::{Node, StartOptions};
+use ottla_broker::{Node, StartError, StartOptions};
 use ottla_cli::{DevArgs, DevFormat, Exit, Failure, ServerArgs, read_settings};
 
 use crate::logging;
+use crate::restart::{RETRY_BACKOFF, StartRetries, StoppingMarker};
 use crate::signals::ShutdownSignals;
-use crate::startup_error::{PortSource, startup_failure};
+use crate::startup_error::{PortSource, node_failure};
 
 /// Shutdown timeout; connections that are still open after it are closed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +39,14 @@ pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
     options.format = args.file.is_none();
     options.cluster_id = ottla_cli::cluster_id_from_env();
     options.formatting = crate::storage::format_options_from_env(&options.loaded.config)?;
+    if let (Some(formatting), Some(id)) = (&options.formatting, &options.cluster_id)
+        && let Some(warning) =
+            crate::storage::check_standalone(&options.loaded, formatting, id).await?
+    {
+        tracing::warn!("{warning}");
+    }
     options.log_levels = Some(levels);
+    let marker = StoppingMarker::new(&options.loaded.config);
     let Some(node) = start_node(options, PortSource::ListenersConfig, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
@@ -48,12 +56,12 @@ pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
     }
     tokio::select! {
         biased;
-        () = signals.wait_for_first_signal() => return Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
         () = node.ready() => announce_ready(&node),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = signals.wait_for_first_signal() => Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => Ok(shut_down(node, &marker, signals).await),
         reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
@@ -112,17 +120,18 @@ pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
     options.format = true;
     options.http_optional = true;
     options.log_levels = Some(levels);
+    let marker = StoppingMarker::new(&options.loaded.config);
     let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
     tokio::select! {
         biased;
-        () = signals.wait_for_first_signal() => return Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
         () = node.ready() => print_dev_endpoints(&node, &data.path, args.format),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = signals.wait_for_first_signal() => Ok(shut_down(node, signals).await),
+        () = signals.wait_for_first_signal() => Ok(shut_down(node, &marker, signals).await),
         reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
@@ -152,6 +161,30 @@ async fn start_node(
         Err(error) => tracing::warn!(%error, "failed to raise the open-file limit"),
     }
     options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
+    let marker = StoppingMarker::new(&options.loaded.config);
+    let mut retries = StartRetries::new(marker.clone());
+    loop {
+        match try_start(options.clone(), signals).await? {
+            None => return Ok(None),
+            Some(Ok(node)) => {
+                // The previous process may have been killed during its shutdown.
+                marker.remove();
+                return Ok(Some(node));
+            }
+            Some(Err(error)) if retries.should_retry(&error) => {}
+            Some(Err(error)) => return Err(node_failure(&error, &options.loaded.config, ports)),
+        }
+        if tokio::time::timeout(RETRY_BACKOFF, signals.wait_for_first_signal()).await.is_ok() {
+            return Ok(None);
+        }
+    }
+}
+
+/// Makes one attempt to start; `None` if a second signal aborted it.
+async fn try_start(
+    options: StartOptions,
+    signals: &mut ShutdownSignals,
+) -> Result<Option<Result<Node, StartError>>, Failure> {
     // Start in a separate task: log recovery blocks without yielding, and signals must be handled meanwhile.
     let mut starting = tokio::spawn(Node::start(options));
     let started = tokio::select! {
@@ -172,7 +205,7 @@ async fn start_node(
         }
     };
     match started {
-        Ok(started) => started.map(Some).map_err(|error| startup_failure(&error, ports)),
+        Ok(started) => Ok(Some(started)),
         Err(join_error) => Err(Failure::new(Exit::Failed, format!("startup failed: {join_error}"))),
     }
 }
@@ -205,11 +238,15 @@ fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat) {
     }
 }
 
-async fn shut_down(node: Node, mut signals: ShutdownSignals) -> Exit {
+async fn shut_down(node: Node, marker: &StoppingMarker, mut signals: ShutdownSignals) -> Exit {
     notify_systemd("STOPPING=1\nSTATUS=transferring leadership");
     tracing::info!("stopping; a second signal exits immediately");
     tokio::select! {
-        () = node.shutdown(SHUTDOWN_TIMEOUT) => {
+        is_clean = marker.keep_during(node.shutdown(SHUTDOWN_TIMEOUT)) => {
+            if !is_clean {
+                tracing::error!("shutdown did not complete cleanly; the next startup will recover the logs");
+                return Exit::Failed;
+            }
             tracing::info!("stopped");
             Exit::Ok
         }

@@ -1,10 +1,12 @@
 //! Maps startup and storage formatting errors to an exit code, a message and a hint.
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use ottla_broker::storage::StorageError;
 use ottla_broker::{BindError, StartError};
 use ottla_cli::{Exit, Failure, format_with_causes};
+use ottla_config::BrokerConfig;
 use ottla_log::DirectoryError;
 use ottla_types::{ErrorOrigin, TopicPartition};
 
@@ -17,8 +19,34 @@ pub(crate) enum PortSource {
     PortFlag,
 }
 
-/// The failure to report for a node that failed to start.
-pub(crate) fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
+/// The failure to report for a node that failed to start, with a hint that is safe for its kind of quorum.
+pub(crate) fn node_failure(
+    error: &StartError,
+    config: &BrokerConfig,
+    ports: PortSource,
+) -> Failure {
+    let failure = startup_failure(error, ports);
+    let hint = match error {
+        StartError::Storage(StorageError::NotFormatted { path, .. })
+            if path == Path::new(&config.dirs.metadata_log_dir)
+                && !path.join("ottla-quorum.state").exists() =>
+        {
+            ottla_cli::joining_node_hint(config)
+        }
+        StartError::Quorum(_) | StartError::Metadata(_)
+            if config.roles.controller && config.quorum.voters.len() > 1 =>
+        {
+            failure.hint.as_ref().map(|hint| format!("{hint} {STATIC_QUORUM_CAUTION}"))
+        }
+        _ => None,
+    };
+    Failure { hint: hint.or(failure.hint), ..failure }
+}
+
+const STATIC_QUORUM_CAUTION: &str = "Do not simply empty the directory: in a static quorum, voters with empty disks can \
+    outvote the others and erase the cluster's metadata.";
+
+fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
     let text = format_with_causes(error);
     let change_port_hint = match ports {
         PortSource::ListenersConfig => "set another port in `listeners`",

@@ -9,16 +9,17 @@ use ottla_cli::{
     BinaryCommand, Cli, Exit, Failure, FormatRequest, InitialVoters, Render, StorageFormatArgs,
     StorageFormatter, StorageInfoArgs, Terminal, Text, read_settings,
 };
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Loaded};
 use ottla_log::{DirectoryError, FsStorage, LogDirectory};
 use ottla_metadata::{Bootstrap, features::MetadataVersion};
 use ottla_types::{Uuid, WallTime};
 use serde::Serialize;
 
-use crate::startup_error::storage_failure;
+use crate::startup_error::{PortSource, node_failure, storage_failure};
 
-pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let config = read_config(&args.config)?;
+pub(crate) async fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let loaded = read_settings(Some(&args.config.config), &args.config.overrides, false)?;
+    let config = &loaded.config;
     if args.cluster_id.parse::<Uuid>().is_err() {
         let text =
             format!("Cluster ID string {} does not appear to be a valid UUID", args.cluster_id);
@@ -26,12 +27,55 @@ pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exi
             Failure::usage(text).with_hint("Generate one with `ottla storage random-uuid`.")
         );
     }
-    let options = format_options(args, &config)?;
+    let options = format_options(args, config)?;
+    if let Some(warning) = check_standalone(&loaded, &options, &args.cluster_id).await? {
+        terminal.warn(warning);
+    }
     let version = options.bootstrap.metadata_version().name();
-    let formatted_dirs = format_directories(&config, &options)?;
+    let formatted_dirs = format_directories(config, &options)?;
     let formatted = formatted_dirs.iter().map(|path| path.display().to_string()).collect();
     terminal.print(&FormatOutput { formatted, metadata_version: version })?;
     Ok(Exit::Ok)
+}
+
+/// Rejects `--standalone` if the cluster already has a quorum. Returns a warning if it may have one that is not running.
+pub(crate) async fn check_standalone(
+    loaded: &Loaded,
+    options: &FormatOptions,
+    cluster_id: &str,
+) -> Result<Option<String>, Failure> {
+    let config = &loaded.config;
+    let is_formatted = Path::new(&config.dirs.metadata_log_dir).join("meta.properties").exists();
+    if options.voters != InitialVoterSource::Standalone
+        || is_formatted
+        || storage::may_format_itself(config)
+    {
+        return Ok(None);
+    }
+    let warning = "--standalone creates a new quorum, so use it on only one controller; format the others in \
+                   controller.quorum.bootstrap.servers with --no-initial-controllers";
+    let running = match storage::find_running_controllers(loaded, cluster_id).await {
+        Ok(running) => running,
+        // Key stores may be installed only after formatting.
+        Err(error) => return Ok(Some(format!("{warning} (they were not contacted: {error})"))),
+    };
+    // A controller that is still waiting for its first quorum has epoch 0.
+    let Some(member) = running.iter().find(|report| report.epoch.0 > 0) else {
+        return Ok(Some(warning.to_owned()));
+    };
+    let text = format!(
+        "cluster {cluster_id} already has a quorum at {}; --standalone would create a second one",
+        member.address
+    );
+    Err(Failure::new(Exit::Conflict, text).with_hint(
+        "Format this node with --no-initial-controllers, start it, and run `ottla quorum add`.",
+    ))
+}
+
+/// The [`ottla_cli::StartupCheck`] of `config check` and `doctor`.
+pub(crate) fn check_startup(config: &BrokerConfig) -> Result<Vec<String>, Failure> {
+    storage::check_startup(config)
+        .map_err(|error| node_failure(&error, config, PortSource::ListenersConfig))
 }
 
 fn format_options(
@@ -218,7 +262,7 @@ impl StorageFormatter for LocalStorageFormatter {
     }
 }
 
-fn wall_time() -> WallTime {
+pub(crate) fn wall_time() -> WallTime {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     WallTime::from_millis(0).plus(now.unwrap_or_default())
 }

@@ -75,7 +75,7 @@ pub(super) fn with_bound_ports(
                 (0, Some((_, actual))) => actual.port(),
                 (port, _) => port,
             };
-            let host = listener.host.clone().unwrap_or_else(|| "localhost".to_owned());
+            let host = crate::storage::advertised_host(listener);
             AdvertisedListener {
                 name: listener.name.clone(),
                 host,

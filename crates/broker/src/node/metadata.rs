@@ -88,7 +88,7 @@ pub(super) fn open_metadata(
     };
     let quorum = Quorum::open(quorum_config, &disk, now)?;
     if quorum.has_adopted_directory() {
-        tracing::info!("taking over a metadata log written by another Kafka implementation");
+        tracing::info!("taking over a metadata log written by Kafka or by `ottla quorum recover`");
     }
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
@@ -149,7 +149,7 @@ fn static_voters(config: &BrokerConfig) -> VoterSet {
     VoterSet::new(voters.map(|voter| Voter::new(ReplicaKey::of_node(voter.id), Vec::new())))
 }
 
-fn quorum_config(
+pub(crate) fn quorum_config(
     config: &BrokerConfig,
     bound: &[BoundListener],
     cluster_id: &str,
@@ -167,6 +167,7 @@ fn quorum_config(
     }
     quorum.fetch_timeout = config.quorum.fetch_timeout;
     quorum.election_timeout = config.quorum.election_timeout;
+    quorum.logger = Some(Arc::new(quorum::TracingRaftLogger));
     quorum
 }
 

@@ -14,6 +14,7 @@ use crate::args::{ConnectionArgs, parse_key_value};
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text};
+use crate::run::StartupCheck;
 use crate::settings::{read_config_sources, validate_config};
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -44,7 +45,7 @@ pub(crate) enum ConfigCommand {
         /// Only list keys that contain this text
         pattern: Option<String>,
     },
-    /// Validate a server.properties, with any KAFKA_* environment variables, and print its errors and warnings
+    /// Validate a server.properties, with any KAFKA_* environment variables, and its formatted log directories
     Check {
         /// Path to server.properties
         file: PathBuf,
@@ -132,6 +133,7 @@ pub(crate) async fn run(
     command: ConfigCommand,
     connection: &ConnectionArgs,
     terminal: Terminal,
+    check_startup: StartupCheck,
 ) -> Result<Exit, Failure> {
     match command {
         ConfigCommand::Describe(args) => {
@@ -142,7 +144,7 @@ pub(crate) async fn run(
         ConfigCommand::Explain { key, config } => explain(&key, config.as_deref(), terminal),
         ConfigCommand::Keys { pattern } => list_keys(pattern.as_deref(), terminal),
         ConfigCommand::Check { file, overrides, strict, .. } => {
-            check(&file, &overrides, strict, terminal)
+            check(&file, &overrides, strict, terminal, check_startup)
         }
     }
 }
@@ -423,17 +425,25 @@ fn check(
     overrides: &[String],
     strict: bool,
     terminal: Terminal,
+    check_startup: StartupCheck,
 ) -> Result<Exit, Failure> {
     let input = read_config_sources(Some(file), overrides, strict)?;
-    let (problems, notices) = match validate_config(&input) {
-        Ok(loaded) => (Vec::new(), loaded.notices),
-        Err(rejected) => (rejected.problems, rejected.notices),
+    let (problems, notices, startup) = match validate_config(&input) {
+        Ok(loaded) => (Vec::new(), loaded.notices, check_startup(&loaded.config)),
+        Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
     };
-    let report = CheckReport {
+    let mut report = CheckReport {
         file: file.display().to_string(),
         problems: problems.iter().map(ToString::to_string).collect(),
         notices: notices.iter().map(ToString::to_string).collect(),
     };
+    match startup {
+        Ok(notices) => report.notices.extend(notices),
+        Err(Failure { message, hint: Some(hint), .. }) => {
+            report.problems.push(format!("{message}. {hint}"))
+        }
+        Err(failure) => report.problems.push(failure.message),
+    }
     terminal.print(&report)?;
-    Ok(if problems.is_empty() { Exit::Ok } else { Exit::Failed })
+    Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
 }

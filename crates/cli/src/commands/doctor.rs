@@ -20,6 +20,7 @@ use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
+use crate::run::StartupCheck;
 use crate::terminal::Terminal;
 
 pub use endpoint::describe_port_owner;
@@ -130,13 +131,14 @@ pub(crate) async fn run(
     args: DoctorArgs,
     connection: &ConnectionArgs,
     terminal: Terminal,
+    check_startup: StartupCheck,
 ) -> Result<Exit, Failure> {
     let mut connection = connection.clone();
     connection.timeout = connection.timeout.min(REQUEST_TIMEOUT.as_secs());
     let mut report = Report { brokers: String::new(), healthy: false, findings: Vec::new() };
     let mut node = None;
     if let Some(file) = &args.config {
-        node = node::check(file, &args.overrides, &mut report)?;
+        node = node::check(file, &args.overrides, check_startup, &mut report)?;
         let address = node.as_ref().and_then(LocalNode::client_address);
         match address {
             Some(address) if !connection.brokers_given => connection.brokers = address.to_string(),

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ottla_cli_support::ControllerFile;
-use ottla_client::{ClientError, HostPort, QuorumReplica};
+use ottla_client::{Admin, ClientError, HostPort, QuorumReplica};
+use ottla_node_context::QuorumConflict;
+use ottla_protocol::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_types::{ErrorCode, NodeId, Uuid};
 use serde::Serialize;
 
-use crate::args::ConnectionArgs;
+use crate::args::{ConnectionArgs, StorageInfoArgs};
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_or_dash};
@@ -24,6 +26,44 @@ pub(crate) enum QuorumCommand {
     Add(AddArgs),
     /// Remove a voter from a dynamic quorum; the controller continues as an observer
     Remove(RemoveArgs),
+    /// Make a stopped controller the only voter of a quorum that has lost its majority; metadata may be lost
+    Recover(QuorumRecoverArgs),
+    /// Set a stopped controller's metadata aside, so that it can join a quorum that was recovered without it
+    Rejoin(QuorumRepairArgs),
+}
+
+/// Arguments of `ottla quorum rejoin`, which `ottla quorum recover` shares.
+#[derive(Clone, Debug, Args)]
+#[non_exhaustive]
+pub struct QuorumRepairArgs {
+    #[command(flatten)]
+    #[allow(missing_docs, reason = "flattened")]
+    pub config: StorageInfoArgs,
+
+    /// Show what would be done, without changing the metadata
+    #[arg(long)]
+    pub dry_run: bool,
+
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+/// Arguments of `ottla quorum recover`.
+#[derive(Clone, Debug, Args)]
+#[non_exhaustive]
+pub struct QuorumRecoverArgs {
+    #[command(flatten)]
+    #[allow(missing_docs, reason = "flattened")]
+    pub repair: QuorumRepairArgs,
+
+    /// Copy of another controller's or broker's metadata log directory (repeatable); the newest metadata is used
+    #[arg(long, value_name = "DIR")]
+    pub from: Vec<PathBuf>,
+
+    /// Elect leaders from the recorded ISRs instead of comparing the replicas' logs; an outdated ISR loses records
+    #[arg(long)]
+    pub keep_isr: bool,
 }
 
 /// Arguments of `ottla quorum add`.
@@ -140,7 +180,30 @@ pub(crate) async fn run(
         QuorumCommand::Describe => describe(connection, terminal).await,
         QuorumCommand::Add(args) => add(&args, connection, terminal).await,
         QuorumCommand::Remove(args) => remove(&args, connection, terminal).await,
+        QuorumCommand::Recover(_) | QuorumCommand::Rejoin(_) => {
+            Err(Failure::usage("this command is only available in the `ottla` binary"))
+        }
     }
+}
+
+/// What to do about the result of [`find_quorum_conflict`].
+pub(crate) const QUORUM_CONFLICT_ADVICE: &str = "These are separate clusters, for example because several controllers \
+    were formatted with --standalone. See \"Several quorums with one cluster id\" in docs/quorum.md.";
+
+/// Asks the quorum leader, through a broker, whether it has found another quorum with this cluster's id; returns its
+/// description of the conflict.
+pub(crate) async fn find_quorum_conflict(admin: &Admin) -> Result<Option<String>, ClientError> {
+    let topic = TopicData {
+        topic_name: "__cluster_metadata".into(),
+        partitions: vec![PartitionData { partition_index: 0 }],
+    };
+    let connection = admin.client().connect_to_any_broker().await?;
+    let response = connection.send(&DescribeQuorumRequest { topics: vec![topic] }).await?;
+    Ok(response
+        .error_message
+        .as_deref()
+        .filter(|text| text.starts_with(QuorumConflict::PREFIX))
+        .map(str::to_owned))
 }
 
 async fn add(

@@ -29,6 +29,29 @@ pub(crate) fn run(command: &StorageCommand, terminal: Terminal) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
+/// The hint for an unformatted node whose config names other controllers; `None` for a single-node cluster. Such a node
+/// must not be told to create a cluster of its own.
+pub fn joining_node_hint(config: &ottla_config::BrokerConfig) -> Option<String> {
+    let quorum = &config.quorum;
+    let caution = if !config.roles.controller {
+        ""
+    } else if quorum.voters.len() > 1 {
+        " If this controller has run before, format it only while the other voters are all running and have a leader: \
+         in a static quorum, voters with empty disks can outvote the others and erase the cluster's metadata. \
+         Otherwise see \"Recover from a lost majority\" in docs/quorum.md."
+    } else if quorum.voters.is_empty() && quorum.bootstrap_servers.len() > 1 {
+        " Add --no-initial-controllers to join an existing quorum; for a new one, see \"Bootstrap a quorum\" in \
+         docs/quorum.md."
+    } else {
+        return None;
+    };
+    Some(format!(
+        "If the directory should contain data, check log.dirs and that its disk is mounted. To format it, run `ottla \
+         storage format --cluster-id ID --ignore-formatted --config FILE` with the same ID on all nodes; in a \
+         container, set CLUSTER_ID.{caution}"
+    ))
+}
+
 #[derive(Serialize)]
 struct RandomUuidOutput {
     uuid: String,

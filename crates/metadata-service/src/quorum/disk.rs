@@ -26,13 +26,22 @@ use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
 use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
 use parking_lot::Mutex;
 
+mod copy;
 mod log;
 mod observer_log;
+mod replace;
 mod retention;
 mod snapshot;
 mod space;
 
+pub use copy::MetadataCopy;
 use log::{LogOpenOptions, MetadataLog};
+pub use observer_log::is_observer_log;
+pub(super) use replace::mark_superseded;
+pub use replace::{
+    check_not_superseded, finish_pending_replacement, has_pending_replacement,
+    install_recovered_metadata, set_metadata_aside,
+};
 pub use retention::Retention;
 pub(crate) use snapshot::PartialSnapshot;
 pub use space::MetadataSpace;
@@ -102,6 +111,8 @@ pub enum MetadataDiskError {
         "the metadata log ends at offset {end}, but the committed batch starts at offset {base}"
     )]
     Gap { end: Offset, base: Offset },
+    #[error("the quorum was recovered without this controller; run `ottla quorum rejoin` on it")]
+    Superseded,
 }
 
 impl From<ApplyError> for MetadataDiskError {
@@ -148,14 +159,11 @@ impl MetadataDisk {
         retention: Retention,
     ) -> Result<(Self, DiskContents), MetadataDiskError> {
         let space = Arc::new(MetadataSpace::new(root.path(), root.reserve().clone()));
+        space.write_using_reserve(|| finish_pending_replacement(root))?;
         let (storage, root) = (root.storage().clone(), root.path());
-        let directory = root.join(format!("{METADATA_TOPIC}-0"));
-        let mut disk = DiskContents {
-            state: read_small_file(&storage, &root.join(STATE_FILE))?,
-            wal: read_small_file(&storage, &root.join(WAL_FILE))?,
-            quorum_state: read_small_file(&storage, &directory.join(QUORUM_STATE_FILE))?,
-            ..Default::default()
-        };
+        check_not_superseded(root)?;
+        let directory = log_path(root);
+        let mut disk = read_quorum_files(&storage, root)?;
         snapshot::delete_partial(&storage, &directory)?;
         let snapshots = snapshot::list(&storage, &directory)?;
         let newest = snapshots.last().map(|(id, _)| *id);
@@ -408,6 +416,20 @@ impl MetadataDisk {
         }
         closed.is_ok()
     }
+}
+
+/// The metadata partition's directory in the metadata log directory `root`.
+fn log_path(root: &Path) -> PathBuf {
+    root.join(format!("{METADATA_TOPIC}-0"))
+}
+
+fn read_quorum_files(storage: &FsStorage, root: &Path) -> Result<DiskContents, MetadataDiskError> {
+    Ok(DiskContents {
+        state: read_small_file(storage, &root.join(STATE_FILE))?,
+        wal: read_small_file(storage, &root.join(WAL_FILE))?,
+        quorum_state: read_small_file(storage, &log_path(root).join(QUORUM_STATE_FILE))?,
+        ..Default::default()
+    })
 }
 
 fn io_error(path: &Path, source: io::Error) -> MetadataDiskError {

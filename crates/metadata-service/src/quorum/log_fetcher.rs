@@ -104,7 +104,7 @@ fn build_request(
     }
 }
 
-fn parse_response(response: FetchResponse) -> Result<FetchResult, FetchError> {
+pub(super) fn parse_response(response: FetchResponse) -> Result<FetchResult, FetchError> {
     check_error_code(response.error_code)?;
     let endpoints = response.node_endpoints.iter().filter_map(|node| {
         let port = u16::try_from(node.port).ok()?;

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_client::HostPort;
 use ottla_codec::Str;
 use ottla_net::Outbound;
 use ottla_node_context::{ControllerView, Downgrade, Forwarder, NodeContext};
@@ -17,7 +18,10 @@ use ottla_protocol::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, add_raft_voter_request,
     update_raft_voter_request,
 };
-use ottla_quorum::{KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter, VoterSet};
+use ottla_quorum::{
+    KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter, VoterSet,
+    is_recovery_between,
+};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
@@ -25,6 +29,9 @@ use super::fetch_snapshot::FetchError;
 use super::log_fetcher::LogFetcher;
 use super::{QuorumHandle, QuorumStatus};
 use crate::peers::{connect, send_hello};
+
+mod addresses;
+mod other_quorums;
 
 const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
 /// How many periodic checks a voter without a leader waits for an election before it asks other controllers who the
@@ -35,6 +42,7 @@ const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(5);
 const NO_LEADER_WARNING_BACKOFF: Duration = Duration::from_secs(25);
 
 /// Arguments for starting the membership task.
+#[derive(Clone)]
 pub struct MembershipArgs {
     /// This node.
     pub node: Arc<NodeContext>,
@@ -46,6 +54,29 @@ pub struct MembershipArgs {
     pub quorum: QuorumHandle,
 }
 
+impl MembershipArgs {
+    /// All known controller addresses, except those that are evidently this node's.
+    fn other_addresses(&self) -> Vec<HostPort> {
+        let local = self.controllers.address(&self.node, self.node.id());
+        let is_local = |at: &HostPort| {
+            local.as_ref().is_some_and(|local| {
+                local.port == at.port && (at.host == local.host || at.host == "localhost")
+            })
+        };
+        let mut addresses = self.controllers.all_addresses(&self.node);
+        addresses.retain(|at| at.port != 0 && !is_local(at) && !self.is_advertised(at));
+        addresses
+    }
+
+    fn is_advertised(&self, address: &HostPort) -> bool {
+        self.quorum
+            .local_voter
+            .endpoints
+            .iter()
+            .any(|it| it.host == address.host && it.port == address.port)
+    }
+}
+
 /// Spawns the membership task. Abort the handle to stop it.
 pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
     let local_voter = args.quorum.local_voter.clone();
@@ -53,7 +84,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
     let warnings =
         warn_while_leaderless(args.node.clone(), args.controllers.clone(), args.quorum.clone());
     let task = MembershipTask {
-        args,
+        args: args.clone(),
         local_voter,
         fetcher,
         hello_connection: None,
@@ -62,7 +93,12 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         update_accepted_in_epoch: None,
     };
     tokio::spawn(async move {
-        tokio::join!(task.run(), warnings);
+        tokio::join!(
+            task.run(),
+            warnings,
+            addresses::announce_while_out_of_contact(&args),
+            other_quorums::watch_for_other_quorums(&args)
+        );
     })
 }
 
@@ -188,6 +224,13 @@ impl MembershipTask {
                 return;
             }
         };
+        // Do not ask the leader on the other side of a forced recovery to replicate to this node.
+        let (status, epoch) = (self.args.quorum.status(), fetched.response.epoch);
+        if is_recovery_between(epoch, status.epoch)
+            || is_recovery_between(status.epoch, epoch) && !status.voters.is_empty()
+        {
+            return;
+        }
         let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
         let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
         let Some((leader, address)) = found else { return };

@@ -239,6 +239,9 @@ impl ObserverDriver {
     }
 
     fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
+        if let Err(reason) = self.args.prepare_for_snapshot(id) {
+            return self.fail_fatally(reason);
+        }
         let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
         let directory = self.args.disk.directory.clone();
@@ -257,7 +260,9 @@ impl ObserverDriver {
             self.observer.on_fetch_failed();
             return self.send_fetch(BACKOFF);
         };
+        let previous = self.args.disk.image.clone();
         exit_on_error("installing a metadata snapshot", self.args.disk.install_snapshot(id));
+        self.args.log_changes_since_recovery(&previous);
         tracing::info!(%id, "installed a metadata snapshot from the controllers");
         self.args.control = control;
         self.resume_fetching();

@@ -205,7 +205,10 @@ impl Fixture {
             result.stderr
         );
         // Drop the messages about waiting, whose number depends on the machine's load.
-        let output = result.stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
+        let output = result
+            .stderr
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("still ") && !line.contains("; waiting up to "));
         let output =
             self.insert_placeholders(&format!("{}{}", result.stdout, output.collect::<String>()));
         Ok(format!("# {situation}\n$ ottla {line}\n{output}exit code {code}\n\n"))

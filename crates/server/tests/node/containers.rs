@@ -40,12 +40,15 @@ fn containers_with_the_same_cluster_id_form_a_cluster() {
 fn format_arguments_are_read_from_storage_format_args() {
     binary();
     // The bootstrap server is not this node, so the node does not default to `--standalone`.
-    let servers = "controller.quorum.bootstrap.servers=127.0.0.1:1\n";
+    let servers = format!(
+        "controller.quorum.bootstrap.servers=127.0.0.1:{}\n",
+        ottla_testkit::free_port().unwrap()
+    );
     let options = NodeOptions::default().with_property("controller.quorum.voters", "");
     let node = Node::prepare(options).unwrap();
     let file = properties_path(&node);
     let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, text + servers).unwrap();
+    std::fs::write(&file, text + &servers).unwrap();
     let start = |arguments: &str| {
         let mut command = command(&["server", &file]);
         command.env("CLUSTER_ID", "alone").env("STORAGE_FORMAT_ARGS", arguments);

@@ -10,6 +10,11 @@ use crate::brokers::{create_topic, describe_quorum};
 use crate::controllers::{CLUSTER_ID, wait_for_voters};
 use crate::support::{binary, check_failure, command, properties_path, run_ok, run_ottla};
 
+mod addresses;
+mod recovery;
+mod startup;
+mod support;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn dynamic_quorum_options() -> NodeOptions {
@@ -70,6 +75,7 @@ fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
     let mut file = std::fs::OpenOptions::new().append(true).open(second.properties_file())?;
     writeln!(file, "process.roles=broker,controller")?;
     writeln!(file, "listeners={listeners}\nadvertised.listeners={listeners}")?;
+    run_ok(&["config", "check", &properties_path(&second)], "")?;
     second.restart()?;
     ensure!(second.data_dir().join("__cluster_metadata-0.observer-stray").is_dir());
 

@@ -97,7 +97,13 @@ fn quorum_response(
         ..Default::default()
     };
     let nodes = if version >= 2 { voter_nodes(node, quorum) } else { Vec::new() };
-    DescribeQuorumResponse { topics: vec![metadata_topic(data)], nodes, ..Default::default() }
+    let mut response =
+        DescribeQuorumResponse { topics: vec![metadata_topic(data)], nodes, ..Default::default() };
+    // Kafka's clients ignore the message of a response without an error code.
+    if let Some(conflict) = node.quorum_conflict.describe().filter(|_| version >= 2) {
+        response.error_message = Some(Str::from(conflict));
+    }
+    response
 }
 
 /// Converts a replica's state to its wire form. The directory id is included since version 2.

@@ -1,6 +1,6 @@
 //! Checks a local node from its configuration. The node need not be running.
 //!
-//! Only reads files and queries the OS. It opens no logs and takes no locks, so a running node is unaffected.
+//! Only reads files and queries the OS. It takes no locks, so a running node is unaffected.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -9,8 +9,10 @@ use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Input, Loaded, properties};
 use ottla_types::WallTime;
 
-use super::{Report, Verdict, certificates, describe_port_owner};
+use super::{Finding, Report, Verdict, certificates, describe_port_owner};
+use crate::commands::storage::joining_node_hint;
 use crate::exit::Failure;
+use crate::run::StartupCheck;
 use crate::settings::{config_hint, read_config_sources, validate_config};
 
 /// The local node described by a configuration file.
@@ -31,6 +33,7 @@ pub(super) struct LocalNode {
 pub(super) fn check(
     file: &Path,
     overrides: &[String],
+    check_startup: StartupCheck,
     report: &mut Report,
 ) -> Result<Option<LocalNode>, Failure> {
     let input = read_config_sources(Some(file), overrides, false)?;
@@ -61,6 +64,20 @@ pub(super) fn check(
             ),
             "Remove the other cluster's directory from log.dirs.",
         );
+    }
+    // The start would only repeat a failure that is already reported.
+    if report.findings.iter().all(|finding| finding.verdict != Verdict::Failed) {
+        match check_startup(&node.config) {
+            Ok(notes) => notes
+                .into_iter()
+                .for_each(|note| report.add("metadata log", Verdict::Skipped, note)),
+            Err(Failure { message, hint, .. }) => report.findings.push(Finding {
+                check: "metadata log",
+                verdict: Verdict::Failed,
+                detail: message,
+                advice: hint,
+            }),
+        }
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     certificates::check(
@@ -101,7 +118,7 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     let dir = Path::new(path);
     if !dir.exists() {
         let detail = format!("{path} does not exist");
-        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(node));
         return None;
     }
     if !dir.is_dir() {
@@ -136,10 +153,14 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     check_meta_properties(dir, node, report)
 }
 
-fn unformatted_dir_advice(file: &str) -> String {
+fn unformatted_dir_advice(LocalNode { config, file, .. }: &LocalNode) -> String {
+    if let Some(hint) = joining_node_hint(config) {
+        return hint;
+    }
+    let standalone = if config.quorum.voters.is_empty() { " --standalone" } else { "" };
     format!(
         "If the directory should contain data, fix log.dirs or mount the disk. For a new single-node cluster, run \
-         `ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --config {file}`."
+         `ottla storage format --cluster-id $(ottla storage random-uuid){standalone} --config {file}`."
     )
 }
 
@@ -149,7 +170,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
     let path = dir.display();
     let Ok(text) = std::fs::read_to_string(dir.join("meta.properties")) else {
         let detail = format!("{path} is not formatted");
-        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(node));
         return None;
     };
     let entries = properties::parse(&text).unwrap_or_default();

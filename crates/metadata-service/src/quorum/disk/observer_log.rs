@@ -4,10 +4,13 @@
 //! and the node replicates the metadata again as a non-voting controller. A voter that has lost its quorum files leaves
 //! similar files but must not start, so any sign that the node has been a controller prevents the rename.
 
-use ottla_log::Storage as _;
-use ottla_partitions::METADATA_TOPIC;
+use std::path::Path;
+
+use ottla_log::{FsStorage, Storage as _};
+use ottla_metadata::ClusterImage;
 use ottla_quorum::{DiskContents, QuorumConfig, QuorumState};
 
+use super::replace::stray_path;
 use super::{MetadataDisk, MetadataDiskError, io_error, snapshot};
 
 impl MetadataDisk {
@@ -22,18 +25,10 @@ impl MetadataDisk {
         contents: &DiskContents,
         config: &QuorumConfig,
     ) -> Result<Option<Self>, MetadataDiskError> {
-        let node = config.own.node;
-        // A controller's registration remains in the metadata after the controller is removed from the voters.
-        let was_only_a_broker =
-            self.image.broker(node).is_some() && !self.image.controllers().contains_key(&node);
-        if !was_only_a_broker || may_have_voted(contents, config) {
+        if !is_observer_log(&self.storage, &self.root, &self.image, contents, config)? {
             return Ok(Some(self));
         }
-        let stray = self.root.join(format!("{METADATA_TOPIC}-0.observer-stray"));
-        if !snapshot::list_directory(&self.storage, &stray)?.is_empty() {
-            // The node has already been started as a controller once.
-            return Ok(Some(self));
-        }
+        let stray = stray_path(&self.root, "observer");
         let Self { storage, root, directory, space, log, .. } = self;
         drop(log);
         // The rename is atomic: after a crash, the node finds either the whole log or none.
@@ -48,6 +43,27 @@ impl MetadataDisk {
         );
         Ok(None)
     }
+}
+
+/// Whether [`MetadataDisk::set_aside_observer_log`] would rename the metadata log in `root`.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn is_observer_log(
+    storage: &FsStorage,
+    root: &Path,
+    image: &ClusterImage,
+    contents: &DiskContents,
+    config: &QuorumConfig,
+) -> Result<bool, MetadataDiskError> {
+    let node = config.own.node;
+    // A controller's registration remains in the metadata after the controller is removed from the voters.
+    let was_only_a_broker =
+        image.broker(node).is_some() && !image.controllers().contains_key(&node);
+    // If the renamed log exists, the node has already been started as a controller once.
+    Ok(was_only_a_broker
+        && !may_have_voted(contents, config)
+        && snapshot::list_directory(storage, &stray_path(root, "observer"))?.is_empty())
 }
 
 /// Whether the files or the config leave open that this node is or was a voter. That is always so in a static quorum,

@@ -107,7 +107,7 @@ const HEADER_CHUNK_SIZE: usize = 4 << 10;
 
 /// Calls `each` for every batch until it returns false. Returns whether there are trailing bytes that do not form a
 /// batch.
-fn for_each_batch(
+pub(super) fn for_each_batch(
     storage: &FsStorage,
     path: &Path,
     chunk_size: usize,

@@ -1,0 +1,126 @@
+//! Reads a node's copy of the metadata without locking, repairing or changing any file.
+
+use std::path::Path;
+
+use ottla_log::FsStorage;
+use ottla_metadata::ClusterImage;
+use ottla_metadata::features::check_supported;
+use ottla_quorum::{DiskContents, LogEnds, OpenError, QuorumState, SnapshotId};
+use ottla_record::Batch;
+use ottla_types::{Offset, Timestamp};
+
+use super::{
+    MetadataDiskError, REPLAY_BYTES, apply_batch, log_path, parse_batch, read_quorum_files,
+    snapshot,
+};
+
+/// The contents of a metadata log directory.
+#[derive(Debug)]
+pub struct MetadataCopy {
+    /// What the quorum would start from.
+    pub contents: DiskContents,
+    /// The metadata.
+    pub image: ClusterImage,
+    /// Append time of the newest record in `image`.
+    pub last_timestamp: Timestamp,
+    /// Whether the log continues with a torn or corrupt batch, or after a gap.
+    pub has_unreadable_tail: bool,
+}
+
+impl MetadataCopy {
+    /// Reads the newest snapshot in the metadata log directory `root`, and the intact batches after it.
+    ///
+    /// # Errors
+    /// Fails on an I/O error, a corrupt snapshot, an invalid record or an unsupported feature level.
+    pub fn read(root: &Path) -> Result<Self, MetadataDiskError> {
+        let (storage, directory) = (FsStorage::default(), log_path(root));
+        let mut copy = Self {
+            contents: DiskContents::default(),
+            image: ClusterImage::new(),
+            last_timestamp: Timestamp::NONE,
+            has_unreadable_tail: false,
+        };
+        if let Some((id, _)) = snapshot::list(&storage, &directory)?.pop() {
+            let loaded = snapshot::load(&storage, &directory, id)?;
+            (copy.image, copy.last_timestamp) = (loaded.image, loaded.last_timestamp);
+            (copy.contents.snapshot, copy.contents.control) = (Some(id), loaded.control);
+        }
+        copy.replay_segments(&storage, &directory)?;
+        copy.image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
+        let end = copy.image.end();
+        let log = LogEnds { end, last_epoch: (end > Offset::ZERO).then(|| copy.image.epoch()) };
+        // Read last: on a running node, the write-ahead log must not be older than the metadata log.
+        let DiskContents { state, wal, quorum_state, .. } = read_quorum_files(&storage, root)?;
+        copy.contents = DiskContents { state, wal, quorum_state, log, ..copy.contents };
+        Ok(copy)
+    }
+
+    /// Applies the entries that are only in the write-ahead log, which the other voters may have committed. The inner
+    /// error means that the write-ahead log is unusable, and leaves the image unchanged.
+    ///
+    /// # Errors
+    /// Fails on an invalid record.
+    pub fn apply_write_ahead_log(&mut self) -> Result<Result<(), OpenError>, MetadataDiskError> {
+        let entries = match self.contents.entries_after_log() {
+            Ok(entries) => entries,
+            Err(error) => return Ok(Err(error)),
+        };
+        for entry in entries {
+            self.apply(&parse_batch(entry.batch, entry.base)?)?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// The end offset and last epoch of the image.
+    pub fn end(&self) -> SnapshotId {
+        SnapshotId { end: self.image.end(), epoch: self.image.epoch() }
+    }
+
+    /// If a forced recovery wrote this copy and no node has started on it, the end of the log that it came from.
+    pub fn recovered_from(&self) -> Option<SnapshotId> {
+        let election = QuorumState::parse(self.contents.quorum_state.as_ref()?).ok()?;
+        let is_unused = election.leader.is_none() && self.contents.state.is_none();
+        self.contents.snapshot.filter(|id| is_unused && *id == self.end())?.before_recovery()
+    }
+
+    fn replay_segments(
+        &mut self,
+        storage: &FsStorage,
+        directory: &Path,
+    ) -> Result<(), MetadataDiskError> {
+        let mut segments: Vec<_> = snapshot::list_directory(storage, directory)?
+            .into_iter()
+            .filter_map(|it| Some((Offset(it.name.strip_suffix(".log")?.parse().ok()?), it.path)))
+            .collect();
+        segments.sort_unstable();
+        let start = self.image.end();
+        let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
+        for (_, path) in segments.iter().skip(first) {
+            let is_torn = snapshot::for_each_batch(storage, path, REPLAY_BYTES, |batch| {
+                if self.image.end() == start
+                    && batch.as_ref().is_ok_and(|it| it.header().base_offset < start)
+                {
+                    return Ok(true);
+                }
+                match batch.and_then(|batch| Batch::parse_checked(batch.into_bytes())) {
+                    Ok(batch) if batch.header().base_offset == self.image.end() => {
+                        self.apply(&batch)?
+                    }
+                    _ => self.has_unreadable_tail = true,
+                }
+                Ok(!self.has_unreadable_tail)
+            })?;
+            self.has_unreadable_tail |= is_torn;
+            if self.has_unreadable_tail {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Result<(), MetadataDiskError> {
+        self.contents.control.observe(batch)?;
+        self.last_timestamp = batch.header().max_timestamp;
+        apply_batch(&mut self.image, batch)
+    }
+}

@@ -1,0 +1,71 @@
+//! Asks controllers for their epoch and leader. It needs no running node, so offline commands use it too.
+
+use std::time::Duration;
+
+use ottla_client::{HostPort, Security};
+use ottla_codec::Str;
+use ottla_node_context::{Link, LinkTimeouts, send_downgraded};
+use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_types::{LeaderEpoch, NodeId, Uuid};
+use tokio::task::JoinSet;
+
+use super::fetch_snapshot::FetchError;
+use super::log_fetcher::{FetchResult, parse_response};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What one controller knows about its quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControllerReport {
+    /// The address that was asked.
+    pub address: HostPort,
+    /// The controller's epoch.
+    pub epoch: LeaderEpoch,
+    /// The leader of that epoch.
+    pub leader: Option<NodeId>,
+    /// The leader's advertised address.
+    pub leader_address: Option<HostPort>,
+}
+
+/// Asks all addresses at once. Those without a reachable controller of this cluster are left out of the result.
+pub async fn probe_controllers(
+    addresses: Vec<HostPort>,
+    cluster_id: &str,
+    security: &Security,
+) -> Vec<ControllerReport> {
+    let mut probes = JoinSet::new();
+    for address in addresses {
+        let (cluster_id, security) = (Str::from(cluster_id), security.clone());
+        probes.spawn(async move {
+            let probed = probe(&address, cluster_id, &security).await;
+            probed.inspect_err(
+                |error| tracing::debug!(%address, %error, "failed to probe a controller"),
+            )
+        });
+    }
+    let mut reports: Vec<_> = probes.join_all().await.into_iter().flatten().collect();
+    reports.sort_by_cached_key(|report| report.address.to_string());
+    reports
+}
+
+async fn probe(
+    address: &HostPort,
+    cluster_id: Str,
+    security: &Security,
+) -> Result<ControllerReport, FetchError> {
+    // No leader has epoch 0, so every controller rejects this Fetch and returns its own epoch and leader.
+    let partition =
+        FetchPartition { current_leader_epoch: 0, last_fetched_epoch: 0, ..Default::default() };
+    let topic =
+        FetchTopic { topic_id: Uuid::ONE, partitions: [partition].into(), ..Default::default() };
+    let request =
+        FetchRequest { cluster_id: Some(cluster_id), topics: [topic].into(), ..Default::default() };
+    let timeouts = LinkTimeouts { connect: TIMEOUT, request: TIMEOUT };
+    let connection =
+        Link::new("quorum-probe".to_owned()).connect(address, timeouts, security).await?;
+    let FetchResult { response, endpoints } =
+        parse_response(send_downgraded(&connection, &request).await?)?;
+    let (epoch, leader) = (response.epoch, response.leader);
+    let leader_address = endpoints.into_iter().find(|it| Some(it.0) == leader).map(|it| it.1);
+    Ok(ControllerReport { address: address.clone(), epoch, leader, leader_address })
+}

@@ -1,0 +1,184 @@
+//! `ottla quorum recover` and `ottla quorum rejoin`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Node, ProgramOutput, wait_until};
+use serde_json::{Value, json};
+
+use super::TIMEOUT;
+use super::support::{format, format_quorum, launch, prepare, run_on, set, wait_for_output};
+use crate::brokers::{create_topic, start_all};
+use crate::controllers::{corrupt_file, wait_for_voters};
+use crate::support::{check_failure, properties_path, run_ottla};
+
+#[test]
+fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> Result<()> {
+    let mut nodes = prepare(&["controller", "controller", "controller", "broker", "broker"], 3)?;
+    format_quorum(&nodes, 3)?;
+    start_all(&mut nodes)?;
+    run_on(&nodes[4], "topic create orders -p 1 -r 2", "")?;
+    run_on(&nodes[4], "produce orders", "a\n")?;
+    let wal = nodes[0].data_dir().join("ottla-quorum.wal");
+    wait_until("the topic on node 1", TIMEOUT, || contains(&wal, "orders"))?;
+    check_failure("running", &repair(&nodes[0], &["recover", "--yes"])?, 7, &["is locked"])?;
+    nodes[0].stop()?;
+    check_failure("not lost", &repair(&nodes[0], &["recover", "--yes"])?, 7, &["is running"])?;
+    check_failure("a voter", &repair(&nodes[0], &["rejoin", "--yes"])?, 7, &["no controller"])?;
+
+    // Node 1 misses all of this, and still has broker 4 in the ISR.
+    nodes[3].stop()?;
+    run_on(&nodes[4], "produce orders", "b\n")?;
+    create_topic(&nodes[4], "late", "1")?;
+    run_on(&nodes[4], "produce late", "late-record\n")?;
+    nodes[1..3].iter_mut().try_for_each(Node::kill9)?;
+
+    let before = fs::read(&wal)?;
+    let plan = repair_json(&nodes[0], &["recover", "--dry-run"])?;
+    ensure!(
+        plan["not_compared"] == json!([2, 3, 4, 5]) && plan["copies"][0]["topics"] == 1,
+        "{plan}"
+    );
+    check_failure(
+        "unconfirmed",
+        &repair(&nodes[0], &["recover"])?,
+        2,
+        &["or later is lost", "--yes"],
+    )?;
+    let done = repair_json(&nodes[0], &["recover", "--yes"])?;
+    let backup = Path::new(done["backup"].as_str().context("no backup")?);
+    ensure!(fs::read(backup.join("ottla-quorum.wal"))? == before);
+    ensure!(repair_json(&nodes[0], &["recover", "--yes"])?["outcome"] == "unchanged");
+    nodes[0].restart()?;
+
+    // A broker that was left running exits instead of deleting the topic that the quorum has lost.
+    wait_for_output(nodes[4].process()?, "was recovered while this broker was running")?;
+    ensure!(nodes[4].process()?.wait(TIMEOUT)?.code() == Some(1));
+    nodes[4].kill9()?;
+    // The outdated replica is back first, and must not lead.
+    nodes[3].restart()?;
+    nodes[4].restart()?;
+    run_on(&nodes[4], "produce orders", "c\n")?;
+    wait_for_records(&nodes[3], "orders", "a\nb\nc\n")?;
+    wait_for_output(nodes[4].process()?, "lacks a topic")?;
+    let stray = find_entry(&nodes[4].data_dir(), "late-0.")?;
+    ensure!(contains(&stray.join("00000000000000000000.log"), "late-record"));
+    find_entry(&nodes[4].data_dir(), "__cluster_metadata-0.offset")?;
+
+    for mut old in [launch(&nodes[1], "old")?, launch(&nodes[2], "old")?] {
+        wait_for_output(&old, "ottla quorum rejoin")?;
+        ensure!(old.wait(TIMEOUT)?.code() == Some(1));
+    }
+    let restarted = run_ottla(&["server", &properties_path(&nodes[1])])?;
+    check_failure("superseded", &restarted, 1, &["failed to open", "ottla quorum rejoin"])?;
+    grow_to_three_voters(&mut nodes)?;
+    nodes[0].kill9()?;
+    create_topic(&nodes[3], "after", "1")
+}
+
+#[test]
+fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
+    let mut nodes = prepare(&["broker,controller"; 3], 3)?;
+    let voters = crate::brokers::quorum_voters_config(&nodes);
+    for node in &nodes {
+        set(node, "controller.quorum.voters", &voters)?;
+        format(node, &[])?;
+    }
+    start_all(&mut nodes)?;
+    run_on(&nodes[0], "topic create orders -p 1 -r 3", "")?;
+    run_on(&nodes[0], "produce orders", "a\n")?;
+    nodes.iter_mut().try_for_each(Node::kill9)?;
+    check_failure("static", &repair(&nodes[0], &["recover", "--yes"])?, 2, &["bootstrap.servers"])?;
+    nodes.iter().try_for_each(|node| set(node, "controller.quorum.voters", ""))?;
+    // A power failure can take the whole metadata log, which the write-ahead log then replaces.
+    fs::write(nodes[0].data_dir().join("__cluster_metadata-0/00000000000000000000.log"), "torn")?;
+    let done = repair_json(&nodes[0], &["recover", "--yes"])?;
+    ensure!(done["skipped"].to_string().contains("from offset 0"), "{done}");
+    nodes[0].restart()?;
+    run_on(&nodes[0], "partition elect --unclean --yes", "")?;
+    wait_for_records(&nodes[0], "orders", "a\n")?;
+    grow_to_three_voters(&mut nodes)?;
+    wait_until("a healthy cluster", TIMEOUT, || run_on(&nodes[2], "cluster health", "").is_ok())
+}
+
+#[test]
+fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
+    let mut nodes = prepare(&["controller", "broker"], 1)?;
+    format_quorum(&nodes, 1)?;
+    start_all(&mut nodes)?;
+    create_topic(&nodes[1], "orders", "1")?;
+    let copy = nodes[1].data_dir().display().to_string();
+    let recover = ["recover", "--yes", "--keep-isr", "--from", &copy];
+    let log = nodes[0].data_dir().join("__cluster_metadata-0");
+    // First the controller's disk is lost, then the recovered quorum's snapshot is corrupt.
+    for (round, expected) in ["a\n", "a\na\n"].into_iter().enumerate() {
+        run_on(&nodes[1], "produce orders", "a\n")?;
+        nodes.iter_mut().try_for_each(Node::kill9)?;
+        if round == 0 {
+            fs::remove_dir_all(nodes[0].data_dir())?;
+            format(&nodes[0], &["--no-initial-controllers"])?;
+            check_failure("empty", &repair(&nodes[0], &recover[..2])?, 1, &["--from"])?;
+            check_failure("broker", &repair(&nodes[1], &recover[..2])?, 2, &["controller role"])?;
+            let foreign = nodes[0].dir().display().to_string();
+            fs::write(
+                nodes[0].dir().join("meta.properties"),
+                "version=1\nnode.id=2\ncluster.id=other\n",
+            )?;
+            check_failure(
+                "foreign",
+                &repair(&nodes[0], &["recover", "--yes", "--from", &foreign])?,
+                1,
+                &["another cluster"],
+            )?;
+        } else {
+            corrupt_file(&find_entry(&log, ".checkpoint")?)?;
+        }
+        ensure!(repair_json(&nodes[0], &recover)?["copies"][0]["node"] == 2);
+        ensure!(repair_json(&nodes[0], &recover)?["outcome"] == "unchanged");
+        let mode = find_entry(&log, ".checkpoint")?.metadata()?.permissions().mode();
+        ensure!(mode & 0o007 == 0, "other users can read the credentials in the snapshot");
+        start_all(&mut nodes)?;
+        wait_for_records(&nodes[1], "orders", expected)?;
+    }
+    Ok(())
+}
+
+fn grow_to_three_voters(nodes: &mut [Node]) -> Result<()> {
+    for index in [1, 2] {
+        for outcome in ["changed", "unchanged"] {
+            ensure!(repair_json(&nodes[index], &["rejoin", "--yes"])?["outcome"] == outcome);
+        }
+        nodes[index].restart()?;
+        run_on(&nodes[0], &format!("quorum add {}", properties_path(&nodes[index])), "")?;
+    }
+    wait_for_voters(&nodes[0], &[1, 2, 3])
+}
+
+fn repair(node: &Node, arguments: &[&str]) -> Result<ProgramOutput> {
+    run_ottla(&[&["quorum"], arguments, &["--json", "-c", &properties_path(node)]].concat())
+}
+
+fn repair_json(node: &Node, arguments: &[&str]) -> Result<Value> {
+    let result = repair(node, arguments)?;
+    ensure!(result.code == Some(0), "{arguments:?}: {}", result.stderr);
+    Ok(serde_json::from_str(&result.stdout)?)
+}
+
+fn wait_for_records(node: &Node, topic: &str, expected: &str) -> Result<()> {
+    let read = || run_on(node, &format!("consume {topic} --from-beginning --exit-at-end"), "");
+    wait_until("the records", TIMEOUT, || read().is_ok_and(|text| text == expected))
+        .with_context(|| format!("{:?}", read()))
+}
+
+fn contains(file: &Path, text: &str) -> bool {
+    fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+}
+
+fn find_entry(directory: &Path, part: &str) -> Result<PathBuf> {
+    let found = fs::read_dir(directory)?
+        .flatten()
+        .find(|it| it.file_name().to_string_lossy().contains(part));
+    found.map(|entry| entry.path()).with_context(|| format!("no {part} in {}", directory.display()))
+}
