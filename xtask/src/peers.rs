@@ -58,26 +58,27 @@ enum FetchError {
     Other(String),
 }
 
+const JAVA_PROGRAMS: &[(&str, &str)] = &[
+    ("java", "openjdk-17-jdk-headless"),
+    ("javac", "openjdk-17-jdk-headless"),
+    ("mvn", "maven"),
+    ("sha256sum", "coreutils"),
+];
+
 const PEERS: &[Peer] = &[
     Peer {
         name: "java",
         description: "Apache Kafka 4.3.1: broker, tools, clients (Maven)",
-        required_programs: &[
-            ("java", "openjdk-17-jdk-headless"),
-            ("javac", "openjdk-17-jdk-headless"),
-            ("mvn", "maven"),
-            ("sha256sum", "coreutils"),
-        ],
+        required_programs: JAVA_PROGRAMS,
         required_in_ci: true,
-        fetch: |workspace| {
-            jars::KAFKA.fetch(workspace)?;
-            ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
-            // Class data sharing only speeds up the tests, so an error is not fatal.
-            if let Err(error) = Java::find().and_then(|java| java.create_class_archives()) {
-                eprintln!("failed to set up Java class data sharing: {error:#}");
-            }
-            Ok(())
-        },
+        fetch: |workspace| fetch_kafka(workspace, &jars::KAFKA, Java::find),
+    },
+    Peer {
+        name: "kafka-4.4",
+        description: "Apache Kafka 4.4.0: broker, tools, clients (Maven)",
+        required_programs: JAVA_PROGRAMS,
+        required_in_ci: true,
+        fetch: |workspace| fetch_kafka(workspace, &jars::KAFKA_4_4, Java::kafka_4_4),
     },
     Peer {
         name: "python",
@@ -200,9 +201,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         install_system(arguments)?;
     }
     if arguments.update_lock {
-        for (jars, name) in [(jars::KAFKA, "java"), (jars::CLIENTS, "kafka-clients")] {
+        for jars in [jars::KAFKA, jars::KAFKA_4_4, jars::CLIENTS] {
             if arguments.names.is_empty()
-                || arguments.names.iter().any(|requested| requested == name)
+                || arguments.names.iter().any(|requested| requested == jars.name)
             {
                 jars.update_lock(&workspace)?;
             }
@@ -251,6 +252,20 @@ pub(crate) fn fetch_image_base(workspace: &Workspace, architecture: &str) -> Res
         clients::fetch_image_base(workspace, architecture).map_err(FetchError::into_error);
     fetched.context("failed to fetch the image's libraries, which requires Debian's apt-get")?;
     Ok(workspace::peers_dir(workspace).join(format!("image-{architecture}")))
+}
+
+fn fetch_kafka(
+    workspace: &Workspace,
+    jars: &jars::JarSet,
+    find: fn() -> Result<Java>,
+) -> Result<(), FetchError> {
+    jars.fetch(workspace)?;
+    ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
+    // Class data sharing only speeds up the tests, so an error is not fatal.
+    if let Err(error) = find().and_then(|java| java.create_class_archives()) {
+        eprintln!("failed to set up Java class data sharing: {error:#}");
+    }
+    Ok(())
 }
 
 impl FetchError {

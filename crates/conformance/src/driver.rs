@@ -30,8 +30,12 @@ pub struct ClientError {
 impl Driver {
     /// Starts the kafka-clients (Java) driver, whose clients connect to `bootstrap`.
     pub fn start(bootstrap: &str) -> Result<Self> {
-        let java = Java::find()?;
-        let classes = compiled_classes(&java)?;
+        Self::start_with(Java::find()?, bootstrap)
+    }
+
+    /// Like [`Self::start`], with the clients of another Kafka release.
+    pub fn start_with(java: Java, bootstrap: &str) -> Result<Self> {
+        let classes = compiled_classes()?;
         // The driver is short-lived but holds many records: disable the optimizing JIT and allow a large heap.
         let java = java.with_flags(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx1g"]);
         Self::spawn(java.command(&[&classes], "Driver").arg(bootstrap))
@@ -76,12 +80,15 @@ impl Driver {
 
 /// Returns the driver's class directory. Compiles the driver at most once per process, and only if a source file has
 /// changed.
-fn compiled_classes(java: &Java) -> Result<PathBuf> {
+fn compiled_classes() -> Result<PathBuf> {
     static COMPILED: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     let result = COMPILED.get_or_init(|| {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/driver");
         let classes = peers_dir().join("java/driver");
-        java.compile(&sources, &classes).map(|()| classes).map_err(|e| format!("{e:#}"))
+        Java::find()
+            .and_then(|java| java.compile(&sources, &classes))
+            .map(|()| classes)
+            .map_err(|e| format!("{e:#}"))
     });
     result.clone().map_err(anyhow::Error::msg)
 }

@@ -34,9 +34,15 @@ pub use well_behaved::WellBehavedClient;
 #[macro_export]
 macro_rules! ensure_java {
     () => {
-        if let Err(why) = ::ottla_testkit::Java::find() {
+        $crate::ensure_java!(find, "java");
+    };
+    (kafka_4_4) => {
+        $crate::ensure_java!(kafka_4_4, "kafka-4.4");
+    };
+    ($find:ident, $peer:literal) => {
+        if let Err(why) = ::ottla_testkit::Java::$find() {
             let test = ::std::thread::current().name().unwrap_or("?").to_string();
-            ::ottla_testkit::report_skip(&test, "java", &why.to_string());
+            ::ottla_testkit::report_skip(&test, $peer, &why.to_string());
             return Ok(());
         }
     };

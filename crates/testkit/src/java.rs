@@ -53,6 +53,11 @@ impl Java {
         Self::with_jars(peers_dir().join("java/libs"))
     }
 
+    /// Like [`Self::find`], with the jars of Kafka 4.4.
+    pub fn kafka_4_4() -> Result<Self> {
+        Self::with_jars(peers_dir().join("kafka-4.4/libs"))
+    }
+
     pub(crate) fn with_jars(libs: PathBuf) -> Result<Self> {
         let jars = std::fs::read_dir(&libs).map_or(0, Iterator::count);
         if jars == 0 {
@@ -119,7 +124,7 @@ impl Java {
             .into_iter()
             .chain([create_archive_flag(&broker)])
             .collect();
-        let options = NodeOptions { jvm, ..NodeOptions::default() };
+        let options = NodeOptions { jvm, kafka: Some(self.clone()), ..NodeOptions::default() };
         let mut node = Node::start(NodeKind::Kafka, options)?;
         let mut java = self.clone();
         java.flags.push(create_archive_flag(&tools));

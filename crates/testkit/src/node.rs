@@ -57,6 +57,8 @@ impl NodeKind {
 pub struct NodeOptions {
     /// Properties that are added or replaced; an empty value removes a property.
     pub properties: Vec<(String, String)>,
+    /// The Kafka release to run, if not that of [`Java::find`].
+    pub kafka: Option<Java>,
     /// JVM arguments, for Kafka.
     pub jvm: Vec<String>,
     /// Arguments after the properties file, for example `--override`.
@@ -70,6 +72,11 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
+    /// Default options with which [`NodeKind::Kafka`] is Kafka 4.4.
+    pub fn kafka_4_4() -> Result<Self> {
+        Ok(Self { kafka: Some(Java::kafka_4_4()?), ..Self::default() })
+    }
+
     /// Adds a property.
     #[must_use]
     pub fn with_property(mut self, name: &str, value: &str) -> Self {
@@ -278,7 +285,8 @@ impl Node {
     }
 
     fn java(&self) -> Result<Java> {
-        self.program.clone().map_or_else(Java::find, Java::with_jars)
+        let default = || self.options.kafka.clone().map_or_else(Java::find, Ok);
+        self.program.clone().map_or_else(default, Java::with_jars)
     }
 
     /// Starts a stopped node with the program that it ran last; returns the startup time.

@@ -22,6 +22,14 @@ pub(super) const KAFKA: JarSet = JarSet {
     versions: &[],
 };
 
+/// Apache Kafka 4.4, without Connect.
+pub(super) const KAFKA_4_4: JarSet = JarSet {
+    name: "kafka-4.4",
+    pom: "crates/conformance/java/kafka-4.4/pom.xml",
+    lock: "crates/conformance/java/kafka-4.4/jars.lock",
+    versions: &[],
+};
+
 /// Only the client library, in the versions of the client matrix.
 pub(super) const CLIENTS: JarSet = JarSet {
     name: "kafka-clients",
@@ -36,7 +44,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
 /// A set of jars that is fetched together.
 pub(super) struct JarSet {
     /// The subdirectory of the peers directory.
-    name: &'static str,
+    pub(super) name: &'static str,
     pom: &'static str,
     lock: &'static str,
     /// Values for the pom's `kafka.version`, each fetched into its own directory; empty if the pom has a fixed version.

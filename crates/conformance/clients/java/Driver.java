@@ -51,7 +51,6 @@ import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
-import org.apache.kafka.common.utils.AppInfoParser;
 
 public final class Driver {
     static final ObjectMapper JSON = new ObjectMapper();
@@ -81,7 +80,11 @@ public final class Driver {
         access.put("bootstrap.servers", bootstrap);
         this.admin = AdminClient.create(properties());
         commands.put("connect", this::connect);
-        commands.put("version", a -> AppInfoParser.getVersion());
+        commands.put("version", a -> {
+            var build = new java.util.Properties();
+            build.load(KafkaProducer.class.getResourceAsStream("/kafka/kafka-version.properties"));
+            return build.getProperty("version");
+        });
         commands.put("create", this::create);
         commands.put("describe", this::describe);
         commands.put("topics", a -> new TreeSet<>(admin.listTopics().names().get()));

@@ -133,6 +133,13 @@ fn kafka_clients_4() -> Result<()> {
     check_library_capabilities(&java("kafka-clients/libs/4.3.1/*"), "kafka-clients 4")
 }
 
+#[test]
+fn kafka_clients_4_4() -> Result<()> {
+    let (peer, marker) = ("kafka-4.4", "kafka-4.4/checked-jars.lock");
+    let language = DriverLanguage { peer, marker, ..java("kafka-4.4/libs/*") };
+    check_library_capabilities(&language, "kafka-clients 4.4")
+}
+
 /// Tests every capability with one library and compares the results with its row in docs/compatibility.md.
 fn check_library_capabilities(language: &DriverLanguage, library: &str) -> Result<()> {
     if !is_downloaded(language, library) {
