@@ -138,6 +138,8 @@ impl GroupHandle {
             (GroupId::from(group), topics::streams_settings(&config.streams, overrides))
         });
         settings.core.streams_of_group = Arc::new(streams.collect());
+        // From 4.4-IV1, no broker can be rolled back to a release that needs the padding.
+        settings.core.pads_null_marker = image.feature("metadata.version") < 32;
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));

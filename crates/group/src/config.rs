@@ -65,6 +65,8 @@ pub struct GroupConfig {
     /// The maximum number of pending member ids (issued but not yet used) per group. Each occupies memory until its
     /// session times out. Kafka has no such limit.
     pub pending_members_max: usize,
+    /// Whether member records must stay readable for Ottla 0.1.1 as well as Kafka; see `docs/formats/group.md`.
+    pub pads_null_marker: bool,
 }
 
 /// The directions in which a non-empty group may migrate between the classic and consumer protocols.
@@ -201,6 +203,7 @@ impl Default for GroupConfig {
             share_initialize_retry_interval: Duration::from_secs(30),
             streams_group_size_max: usize::MAX,
             streams: StreamsSettings::default(),
+            pads_null_marker: true,
             streams_of_group: Arc::default(),
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 3600),

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use ottla_types::{MonoTime, TopicId};
 
 use crate::api::{GroupKind, Record, TopicView};
+use crate::config::GroupConfig;
 use crate::editor::EditableGroup;
 use crate::effects::Effects;
 use crate::journal::JournalOp;
@@ -141,8 +142,14 @@ impl EditableGroup for ConsumerGroup {
         Group::Consumer(Box::new(self))
     }
 
-    fn encode(&self, change: &Change) -> Record {
-        records::write(&self.id, change)
+    fn encode(&self, change: &Change, config: &GroupConfig) -> Record {
+        let mut record = records::write(&self.id, change);
+        if config.pads_null_marker
+            && matches!(change, Change::Subscription(_, Some(it)) if it.classic.is_none())
+        {
+            record.value = record.value.as_deref().map(records::pad_null_marker);
+        }
+        record
     }
 
     fn is_group_tombstone(change: &Change) -> bool {

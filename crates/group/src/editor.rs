@@ -5,6 +5,7 @@
 //! Log replay applies the same changes without an editor.
 
 use crate::api::{GroupKind, Record, Response};
+use crate::config::GroupConfig;
 use crate::effects::Effects;
 use crate::journal::{Completion, JournalOp};
 use crate::registry::Group;
@@ -24,7 +25,7 @@ pub(crate) trait EditableGroup: Sized + 'static {
     /// Wraps the group for the registry.
     fn into_group(self) -> Group;
 
-    fn encode(&self, change: &Self::Change) -> Record;
+    fn encode(&self, change: &Self::Change, config: &GroupConfig) -> Record;
 
     /// Whether the change is the tombstone that removes the group itself.
     fn is_group_tombstone(change: &Self::Change) -> bool;
@@ -56,7 +57,7 @@ pub(crate) struct GroupEditor<'a, G> {
 impl<G: EditableGroup> GroupEditor<'_, G> {
     /// Applies a change and queues its record.
     pub(crate) fn apply(&mut self, change: G::Change) {
-        self.records.push(self.group.encode(&change));
+        self.records.push(self.group.encode(&change, &self.fx.config));
         let undo = self.group.apply(change);
         self.ops.push(self.group.to_journal_op(undo));
     }

@@ -16,6 +16,7 @@ use ottla_types::{MonoTime, PartitionIndex, TopicId, Uuid};
 use crate::api::{
     ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupKind, PartitionSet, Record,
 };
+use crate::config::GroupConfig;
 use crate::editor::EditableGroup;
 use crate::effects::Effects;
 use crate::generated::{
@@ -78,7 +79,7 @@ impl EditableGroup for ShareGroup {
         Group::Share(Box::new(self))
     }
 
-    fn encode(&self, change: &Change) -> Record {
+    fn encode(&self, change: &Change, _: &GroupConfig) -> Record {
         records::write(&self.id, change)
     }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use ottla_types::MonoTime;
 
 use crate::api::{Endpoints, GroupKind, Record, Task, TaskOffsets, TaskRole, Tasks};
+use crate::config::GroupConfig;
 use crate::editor::EditableGroup;
 use crate::effects::Effects;
 use crate::generated::{
@@ -82,7 +83,7 @@ impl EditableGroup for StreamsGroup {
         Group::Streams(Box::new(self))
     }
 
-    fn encode(&self, change: &Change) -> Record {
+    fn encode(&self, change: &Change, _: &GroupConfig) -> Record {
         records::write(&self.id, change)
     }
 

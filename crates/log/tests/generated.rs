@@ -5,6 +5,5 @@ ottla_testkit::codec_tests! {
     tables: &[include_str!("../schemas/storage.schema")],
     round_trips: 100,
     corrupt_inputs: 50_000,
-    // `AbortedTxn` has no golden bytes: they come from Kafka 4.3.1, and Kafka 4.4 added that message.
-    golden: (include_str!("golden/generated.txt"), &["AbortedTxn"]),
+    golden: (include_str!("golden/generated.txt"), &[]),
 }

@@ -5,6 +5,5 @@ ottla_testkit::codec_tests! {
     tables: &[include_str!("../schemas/metadata.schema")],
     round_trips: 100,
     corrupt_inputs: 100_000,
-    // Kafka 4.4 added these messages, and the golden bytes are from 4.3.1.
-    golden: (include_str!("golden/generated.txt"), &["UnregisterControllerRecord"]),
+    golden: (include_str!("golden/generated.txt"), &[]),
 }

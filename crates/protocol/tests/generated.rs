@@ -5,11 +5,5 @@ ottla_testkit::codec_tests! {
     tables: &[include_str!("../schemas/rpc.schema"), include_str!("../schemas/data.schema")],
     round_trips: 50,
     corrupt_inputs: 700_000,
-    // The listed messages have no golden bytes: Kafka 4.4 added them, and the file was recorded from 4.3.1.
-    golden: (include_str!("golden/generated.txt"), &[
-        "StreamsGroupTopologyDescriptionUpdateRequest",
-        "StreamsGroupTopologyDescriptionUpdateResponse",
-        "UnregisterControllerRequest",
-        "UnregisterControllerResponse",
-    ]),
+    golden: (include_str!("golden/generated.txt"), &[]),
 }

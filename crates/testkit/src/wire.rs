@@ -59,7 +59,13 @@ impl MessageVersion<'_> {
 
     /// The JSON that Kafka's `...JsonConverter` classes read and write.
     pub fn to_json(self, value: &Value) -> serde_json::Value {
-        self.json_of(&Type::Struct(self.message.name.clone()), value)
+        self.json_of(&Type::Struct(self.message.name.clone()), value, false)
+    }
+
+    /// Like [`Self::to_json`], but includes the tagged fields that have their defaults, so that the reader's own
+    /// defaults do not apply.
+    pub fn to_explicit_json(self, value: &Value) -> serde_json::Value {
+        self.json_of(&Type::Struct(self.message.name.clone()), value, true)
     }
 
     /// The encoded message.
@@ -76,24 +82,46 @@ impl MessageVersion<'_> {
         out
     }
 
-    /// Returns `value` with all fields of these names reset to their defaults, at any depth.
-    pub fn reset_fields(self, value: &Value, names: &[&str]) -> Value {
-        self.reset_fields_in(&Type::Struct(self.message.name.clone()), value, names)
+    /// Values that each differ from the default in one field, at any depth. Together they give every field each of
+    /// its null, empty and extreme values.
+    pub fn edge_values(self) -> Vec<Value> {
+        self.edge_values_of(&Type::Struct(self.message.name.clone()))
     }
 
-    fn reset_fields_in(self, ty: &Type, value: &Value, names: &[&str]) -> Value {
-        match (ty, value) {
-            (Type::Array(element), Value::Array(values)) => Value::Array(
-                values.iter().map(|v| self.reset_fields_in(element, v, names)).collect(),
-            ),
-            (Type::Struct(name), Value::Struct(_)) => {
-                let reset = |(field, value): (&Field, &Value)| match names.contains(&&*field.name) {
-                    true => self.default_of(field),
-                    false => self.reset_fields_in(&field.ty, value, names),
-                };
-                Value::Struct(Self::fields(self.struct_named(name), value).map(reset).collect())
+    fn edge_values_of(self, ty: &Type) -> Vec<Value> {
+        let signed = |max: i64| [-max - 1, -1, 0, max].map(Value::Number).into();
+        match ty {
+            Type::Plain("bool") => [false, true].map(Value::Bool).into(),
+            Type::Plain("string") => [String::new(), "\0é😀".repeat(20)].map(Value::Text).into(),
+            Type::Plain("bytes" | "records") => [vec![], vec![0xff; 128]].map(Value::Bytes).into(),
+            Type::Plain("float64") => [0.0, -0.125].map(Value::Float).into(),
+            Type::Plain("uuid") => [[0; 16], [0xff; 16]].map(Value::Uuid).into(),
+            Type::Plain("uint16") => [0, 0xffff].map(Value::Number).into(),
+            Type::Plain("uint32") => [0, 0xffff_ffff].map(Value::Number).into(),
+            Type::Plain("int8") => signed(i8::MAX.into()),
+            Type::Plain("int16") => signed(i16::MAX.into()),
+            Type::Plain("int32") => signed(i32::MAX.into()),
+            Type::Plain(_) => signed(i64::MAX),
+            Type::Array(element) => {
+                let single = self.edge_values_of(element).into_iter().map(|value| vec![value]);
+                single.chain([Vec::new()]).map(Value::Array).collect()
             }
-            _ => value.clone(),
+            Type::Struct(name) => {
+                let fields = &self.struct_named(name).fields;
+                let defaults = Vec::from_iter(fields.iter().map(|field| self.default_of(field)));
+                let mut all = vec![Value::Struct(defaults.clone())];
+                for (at, field) in fields.iter().enumerate().filter(|it| self.has_field(it.1)) {
+                    let null = field.nullable.contains(self.version).then_some(Value::Null);
+                    for value in self.edge_values_of(&field.ty).into_iter().chain(null) {
+                        if value != defaults[at] {
+                            let mut values = defaults.clone();
+                            values[at] = value;
+                            all.push(Value::Struct(values));
+                        }
+                    }
+                }
+                all
+            }
         }
     }
 
@@ -258,7 +286,7 @@ fn random_text(random: &mut Random) -> String {
 
 /// JSON output.
 impl MessageVersion<'_> {
-    fn json_of(self, ty: &Type, value: &Value) -> serde_json::Value {
+    fn json_of(self, ty: &Type, value: &Value, explicit: bool) -> serde_json::Value {
         match (ty, value) {
             (_, Value::Null) => serde_json::Value::Null,
             (_, Value::Bool(value)) => (*value).into(),
@@ -268,16 +296,18 @@ impl MessageVersion<'_> {
             (_, Value::Bytes(value)) => to_base64(value).into(),
             (_, Value::Uuid(value)) => base64(value, URL_SAFE, false).into(),
             (Type::Array(element), Value::Array(values)) => {
-                values.iter().map(|value| self.json_of(element, value)).collect()
+                values.iter().map(|value| self.json_of(element, value, explicit)).collect()
             }
             (Type::Struct(name), value) => {
                 let definition = self.struct_named(name);
                 let present = Self::fields(definition, value).filter(|(field, value)| {
                     self.has_field(field)
-                        && (self.tag(field).is_none() || **value != self.default_of(field))
+                        && (explicit
+                            || self.tag(field).is_none()
+                            || **value != self.default_of(field))
                 });
                 let pairs = present.map(|(field, value)| {
-                    (to_camel_case(&field.name), self.json_of(&field.ty, value))
+                    (to_camel_case(&field.name), self.json_of(&field.ty, value, explicit))
                 });
                 serde_json::Value::Object(pairs.collect())
             }
@@ -352,7 +382,8 @@ impl MessageVersion<'_> {
         if let Type::Struct(_) = field.ty
             && field.nullable.contains(self.version)
         {
-            out.push(if *value == Value::Null { 0xff } else { 1 });
+            let null = if self.tag(field).is_some() { 0 } else { 0xff };
+            out.push(if *value == Value::Null { null } else { 1 });
             if *value == Value::Null {
                 return;
             }

@@ -5,4 +5,5 @@ ottla_testkit::codec_tests! {
     tables: &[include_str!("../schemas/transaction-coordinator.schema")],
     round_trips: 100,
     corrupt_inputs: 100_000,
+    golden: (include_str!("golden/generated.txt"), &[]),
 }

@@ -336,7 +336,7 @@ fn emit_field_write(message: &Message, field: &Field, place: &str) -> String {
     if nullable.is_empty() {
         return write_value(message, &field.ty, &field.name, place, false);
     }
-    let write = write_nullable(message, &field.ty, &field.name, place);
+    let write = write_nullable(message, field, place);
     match version_condition(nullable, field.versions.intersection(message.versions)) {
         None => write,
         Some(condition) => {
@@ -377,7 +377,9 @@ fn write_value(message: &Message, ty: &Type, name: &str, place: &str, by_ref: bo
     }
 }
 
-fn write_nullable(message: &Message, ty: &Type, name: &str, place: &str) -> String {
+fn write_nullable(message: &Message, field: &Field, place: &str) -> String {
+    let (ty, name) = (&field.ty, field.name.as_str());
+    let null_struct = if field.tag.is_some() { 0 } else { -1 };
     let flexible = field_flexible_condition(message, name);
     match ty {
         Type::Plain("string") => {
@@ -400,7 +402,7 @@ fn write_nullable(message: &Message, ty: &Type, name: &str, place: &str) -> Stri
             )
         }
         Type::Struct(_) => format!(
-            "match &{place} {{ None => s.put_i8(-1), \
+            "match &{place} {{ None => s.put_i8({null_struct}), \
              Some(inner) => {{ s.put_i8(1); inner.encode(version, s)?; }} }}\n"
         ),
         Type::Plain(plain) => unreachable!("{name}: {plain} cannot be null"),

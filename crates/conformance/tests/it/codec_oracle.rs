@@ -1,7 +1,8 @@
 //! Checks our codec against Apache Kafka's generated codec: the same JSON maps to the same bytes, in both directions.
 //!
-//! Compares random values of every message in every version that Kafka 4.3.1 supports. With `OTTLA_GOLDEN` set, it also
-//! writes Kafka's bytes to the crates' golden files.
+//! Compares edge values and random values of every message and record in every version, with Kafka 4.4.0. The JSON that
+//! Kafka encodes lists every field: if it omitted defaults, a wrong default in our tables would go unnoticed. With
+//! `OTTLA_GOLDEN` set, the test also writes Kafka's bytes to the crates' golden files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,36 +20,6 @@ use serde_json::Value as Json;
 
 const ORACLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/java/codec-oracle/CodecOracle.java");
 const ORACLE_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Fields that Kafka 4.4 added to existing versions; 4.3.1 skips them.
-const NEWER_FIELDS: &[(&str, &[&str])] = &[
-    ("ConsumerGroupCurrentMemberAssignmentValue", &["AssignmentEpochs"]),
-    ("StreamsGroupCurrentMemberAssignmentValue", &["AssignmentEpochs"]),
-    (
-        "StreamsGroupMetadataValue",
-        &[
-            "LastAssignmentConfigs",
-            "StoredDescriptionTopologyEpoch",
-            "FailedDescriptionTopologyEpoch",
-        ],
-    ),
-];
-
-/// Fields of old versions that Kafka 4.4 renamed: message, new name, name in 4.3.1.
-const RENAMED_FIELDS: &[(&str, &str, &str)] = &[
-    ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLagLegacy", "acceptableRecoveryLag"),
-    ("TxnOffsetCommitRequest", "generationIdOrMemberEpoch", "generationId"),
-];
-
-/// Messages that Kafka 4.3.1 does not have in any version.
-const ABSENT_MESSAGES: &[&str] = &[
-    "AbortedTxn",
-    "StreamsGroupTopologyDescriptionUpdateRequest",
-    "StreamsGroupTopologyDescriptionUpdateResponse",
-    "UnregisterControllerRecord",
-    "UnregisterControllerRequest",
-    "UnregisterControllerResponse",
-];
 
 fn decode_and_reencode<M: Message + std::fmt::Debug>(
     bytes: Vec<u8>,
@@ -72,7 +43,7 @@ struct CodecCrate {
     table: CodecTable,
 }
 
-fn codec_crates() -> [CodecCrate; 5] {
+fn codec_crates() -> [CodecCrate; 7] {
     macro_rules! owner {
         ($name:literal, $messages:path, $package:literal, $($table:literal)*) => {{
             let tables = [$(include_str!(concat!("../../../", $name, "/schemas/", $table)),)*];
@@ -87,6 +58,18 @@ fn codec_crates() -> [CodecCrate; 5] {
             group,
             "org.apache.kafka.coordinator.group.generated",
             "group-coordinator.schema"
+        ),
+        owner!(
+            "txn",
+            txn,
+            "org.apache.kafka.coordinator.transaction.generated",
+            "transaction-coordinator.schema"
+        ),
+        owner!(
+            "share",
+            share,
+            "org.apache.kafka.coordinator.share.generated",
+            "share-coordinator.schema"
         ),
         owner!("record", record, "org.apache.kafka.common.message", "control.schema"),
         owner!(
@@ -114,6 +97,8 @@ macro_rules! codecs {
 codecs_of!(protocol, ottla_protocol);
 codecs_of!(metadata, ottla_metadata);
 codecs_of!(group, ottla_group);
+codecs_of!(txn, ottla_txn);
+codecs_of!(share, ottla_share);
 codecs_of!(record, ottla_record);
 codecs_of!(log, ottla_log);
 
@@ -121,7 +106,7 @@ codecs_of!(log, ottla_log);
 struct Case<'a> {
     krate: &'a CodecCrate,
     shape: MessageVersion<'a>,
-    json: Json,
+    value: Value,
     encoded: String,
 }
 
@@ -133,7 +118,11 @@ impl Case<'_> {
             "request" | "response" | "header" => "Data",
             _ => "",
         };
-        format!("{}.{}{suffix}", self.krate.package, message.name)
+        let package = match message.name.as_str() {
+            "AbortedTxn" => "org.apache.kafka.common.message",
+            _ => self.krate.package,
+        };
+        format!("{package}.{}{suffix}", message.name)
     }
 
     fn oracle_input_line(&self) -> String {
@@ -141,7 +130,7 @@ impl Case<'_> {
             "{}\t{}\t{}\t{}\n",
             self.java_class_name(),
             self.shape.version,
-            self.json,
+            self.shape.to_explicit_json(&self.value),
             self.encoded
         )
     }
@@ -149,24 +138,22 @@ impl Case<'_> {
 
 #[test]
 fn every_message_encodes_like_kafka() -> Result<()> {
-    ensure_java!();
+    ensure_java!(kafka_4_4);
     let crates = codec_crates();
     let (seed, values) = (seed(3), case_count(20));
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-conformance --test it codec_oracle"
     ));
-    let cases = random_cases(&crates, seed, values)?;
+    let cases = test_cases(&crates, seed, values)?;
     let responses = run_oracle(&cases)?;
-    let mut compared: BTreeMap<&str, u64> = BTreeMap::new();
+
     let mut differences: BTreeMap<&str, String> = BTreeMap::new();
     for (case, response) in cases.iter().zip(responses.lines()) {
         let name = case.shape.message.name.as_str();
-        match check_same_encoding(case, response) {
-            Ok(present) => *compared.entry(name).or_default() += u64::from(present),
-            Err(error) => {
-                let text = || format!("{name} v{}: {error:#}\n{}", case.shape.version, case.json);
-                differences.entry(name).or_insert_with(text);
-            }
+        if let Err(error) = check_same_encoding(case, response) {
+            differences
+                .entry(name)
+                .or_insert_with(|| format!("{}{error:#}", case.oracle_input_line()));
         }
     }
     let mismatches: Vec<String> = differences.into_values().collect();
@@ -176,25 +163,20 @@ fn every_message_encodes_like_kafka() -> Result<()> {
         mismatches.len(),
         mismatches.join("\n")
     );
-    let missing: Vec<&str> =
-        compared.iter().filter(|(_, count)| **count < values).map(|(name, _)| *name).collect();
-    ensure!(missing == ABSENT_MESSAGES, "messages that were never compared: {missing:?}");
-    eprintln!("{} values of {} messages", compared.values().sum::<u64>(), compared.len());
+    eprintln!("{} values compared", cases.len());
     match std::env::var_os("OTTLA_GOLDEN") {
         Some(_) => write_golden(&cases, &responses),
         None => Ok(()),
     }
 }
 
-fn random_cases(crates: &[CodecCrate], seed: u64, values: u64) -> Result<Vec<Case<'_>>> {
+fn test_cases(crates: &[CodecCrate], seed: u64, values: u64) -> Result<Vec<Case<'_>>> {
     let mut random = Random::new(seed);
     let mut cases = Vec::new();
     for krate in crates {
         for (shape, codec) in krate.table.message_versions() {
-            for at in 0..=values {
-                let value =
-                    if at == 0 { shape.default_value() } else { shape.random_value(&mut random) };
-                let value = without_newer_fields(shape, value);
+            let random_values = (0..values).map(|_| shape.random_value(&mut random));
+            for value in random_values.chain(shape.edge_values()) {
                 let recoded = (codec.recode)(shape.encode(&value), shape.version);
                 let recoded =
                     recoded.map_err(|error| anyhow::anyhow!("{}: {error}", codec.name))?;
@@ -204,40 +186,17 @@ fn random_cases(crates: &[CodecCrate], seed: u64, values: u64) -> Result<Vec<Cas
                     codec.name,
                     shape.version
                 );
-                cases.push(Case {
-                    krate,
-                    shape,
-                    json: with_4_3_field_names(shape, shape.to_json(&value)),
-                    encoded: to_hex(&recoded.bytes),
-                });
+                cases.push(Case { krate, shape, value, encoded: to_hex(&recoded.bytes) });
             }
         }
     }
     Ok(cases)
 }
 
-fn without_newer_fields(shape: MessageVersion<'_>, value: Value) -> Value {
-    match NEWER_FIELDS.iter().find(|(message, _)| *message == shape.message.name) {
-        Some((_, fields)) => shape.reset_fields(&value, fields),
-        None => value,
-    }
-}
-
-fn with_4_3_field_names(shape: MessageVersion<'_>, mut json: Json) -> Json {
-    let renamed = RENAMED_FIELDS.iter().filter(|(message, ..)| *message == shape.message.name);
-    for (_, new, old) in renamed {
-        let Some(fields) = json.as_object_mut() else { continue };
-        if let Some(value) = fields.remove(*new) {
-            fields.insert((*old).to_owned(), value);
-        }
-    }
-    json
-}
-
 fn run_oracle(cases: &[Case<'_>]) -> Result<String> {
     let mut input = String::new();
     cases.iter().for_each(|case| input.push_str(&case.oracle_input_line()));
-    let output = Java::find()?.run(ORACLE, &[], &input, ORACLE_TIMEOUT)?;
+    let output = Java::kafka_4_4()?.run(ORACLE, &[], &input, ORACLE_TIMEOUT)?;
     ensure!(output.code == Some(0), "the oracle exited with {:?}\n{}", output.code, output.stderr);
     ensure!(
         output.stdout.lines().count() == cases.len(),
@@ -248,15 +207,12 @@ fn run_oracle(cases: &[Case<'_>]) -> Result<String> {
     Ok(output.stdout)
 }
 
-/// Returns whether Kafka supports this message version. Fails if the encodings differ.
-fn check_same_encoding(case: &Case<'_>, response: &str) -> Result<bool> {
+fn check_same_encoding(case: &Case<'_>, response: &str) -> Result<()> {
     match response.split('\t').collect::<Vec<_>>()[..] {
-        ["absent"] => Ok(false),
         ["ok", bytes, json] => {
             ensure!(bytes == case.encoded, "Kafka writes {bytes}\nwe write     {}", case.encoded);
             let decoded: Json = serde_json::from_str(json)?;
-            check_decoded(case.shape, &case.json, &decoded)?;
-            Ok(true)
+            check_decoded(case.shape, &case.shape.to_json(&case.value), &decoded)
         }
         _ => bail!("{response}"),
     }
@@ -297,6 +253,6 @@ fn write_golden(cases: &[Case<'_>], responses: &str) -> Result<()> {
 }
 
 const GOLDEN_HEADER: &str = "\
-# message version bytes, written by Apache Kafka 4.3.1. Renewed by:
+# message version bytes, written by Apache Kafka 4.4.0. Renewed by:
 # OTTLA_GOLDEN=1 cargo test -p ottla-conformance --test it codec_oracle
 ";

@@ -104,6 +104,15 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
     Record { key, value }
 }
 
+/// Re-encodes the null `ClassicMemberMetadata` that ends a member record, so that Ottla 0.1.1 can read it too.
+///
+/// Kafka ignores the tag's size and expects a varint 0. Ottla 0.1.1 expects one negative byte, and ignores the bytes
+/// after the message. The two-byte varint `80 00` with a tag size of 1 satisfies both.
+pub(crate) fn pad_null_marker(value: &[u8]) -> Bytes {
+    let rest = value.strip_suffix(&[0]).expect("the record must end with a null marker");
+    [rest, &[0x80, 0]].concat().into()
+}
+
 fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
     let Subscription { instance, rack, client_id, client_host, topics, regex, assignor, .. } =
         subscription;
@@ -239,7 +248,10 @@ fn to_member_id(name: &str) -> MemberId {
 
 fn read_member(value: ConsumerGroupMemberMetadataValue) -> Subscription {
     let to_string = |text: Str| text.to_string();
-    let classic = value.classic_member_metadata.map(|classic| ClassicMetadata {
+    // A classic member has at least one protocol. Ottla 0.1.1 and earlier omit the tag of other members, and an omitted
+    // tag decodes as an empty struct.
+    let classic = value.classic_member_metadata.filter(|it| !it.supported_protocols.is_empty());
+    let classic = classic.map(|classic| ClassicMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         protocols: classic
             .supported_protocols

@@ -70,7 +70,7 @@ impl Message for ConsumerGroupCurrentMemberAssignmentValue {
 }
 
 /// `TopicPartitions` of [`ConsumerGroupCurrentMemberAssignmentValue`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct TopicPartitions {
     /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
@@ -82,8 +82,18 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
     /// For each partition, the epoch in which it was assigned to the member.
     ///
-    /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
+    /// Versions 0+, may be null in 0+, tag 0 in 0+.
     pub assignment_epochs: Option<Vec<i32>>,
+}
+
+impl Default for TopicPartitions {
+    fn default() -> Self {
+        Self {
+            topic_id: Default::default(),
+            partitions: Default::default(),
+            assignment_epochs: Some(Default::default()),
+        }
+    }
 }
 
 impl TopicPartitions {
@@ -109,7 +119,8 @@ impl TopicPartitions {
     fn encode<S: Sink>(&self, version: i16, s: &mut S) -> Result<(), EncodeError> {
         s.put(&self.topic_id.0);
         wire::put_i32s(s, "Partitions", true, &self.partitions)?;
-        let has_assignment_epochs = self.assignment_epochs.is_some();
+        let has_assignment_epochs =
+            self.assignment_epochs.as_ref().is_none_or(|value| !value.is_empty());
         s.put_uvarint(u32::from(has_assignment_epochs));
         if has_assignment_epochs {
             let mut size = Counter::default();

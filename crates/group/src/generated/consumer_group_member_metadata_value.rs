@@ -38,9 +38,9 @@ pub struct ConsumerGroupMemberMetadataValue {
     ///
     /// Versions 0+, may be null in 0+.
     pub server_assignor: Option<Str>,
-    /// Additional metadata of a member that uses the classic protocol; null for other members.
+    /// Additional metadata of a member that uses the classic protocol; null or without protocols for other members.
     ///
-    /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
+    /// Versions 0+, may be null in 0+, tag 0 in 0+.
     pub classic_member_metadata: Option<ClassicMemberMetadata>,
 }
 
@@ -55,7 +55,7 @@ impl Default for ConsumerGroupMemberMetadataValue {
             subscribed_topic_regex: Some(Default::default()),
             rebalance_timeout_ms: -1,
             server_assignor: Some(Default::default()),
-            classic_member_metadata: None,
+            classic_member_metadata: Some(Default::default()),
         }
     }
 }
@@ -114,7 +114,7 @@ impl Message for ConsumerGroupMemberMetadataValue {
         )?;
         s.put_i32(self.rebalance_timeout_ms);
         wire::put_nullable_string(s, "ServerAssignor", true, self.server_assignor.as_ref())?;
-        let has_classic_member_metadata = self.classic_member_metadata.is_some();
+        let has_classic_member_metadata = self.classic_member_metadata != Some(Default::default());
         s.put_uvarint(u32::from(has_classic_member_metadata));
         if has_classic_member_metadata {
             let mut size = Counter::default();
@@ -133,7 +133,7 @@ impl ConsumerGroupMemberMetadataValue {
         s: &mut S,
     ) -> Result<(), EncodeError> {
         match &self.classic_member_metadata {
-            None => s.put_i8(-1),
+            None => s.put_i8(0),
             Some(inner) => {
                 s.put_i8(1);
                 inner.encode(version, s)?;

@@ -116,7 +116,7 @@ impl Message for StreamsGroupCurrentMemberAssignmentValue {
 }
 
 /// `TaskIds` of [`StreamsGroupCurrentMemberAssignmentValue`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct TaskIds {
     /// Id of the subtopology, an independent part of the topology.
     ///
@@ -128,8 +128,18 @@ pub struct TaskIds {
     pub partitions: Vec<i32>,
     /// For each partition, the epoch in which it was assigned to the member.
     ///
-    /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
+    /// Versions 0+, may be null in 0+, tag 0 in 0+.
     pub assignment_epochs: Option<Vec<i32>>,
+}
+
+impl Default for TaskIds {
+    fn default() -> Self {
+        Self {
+            subtopology_id: Default::default(),
+            partitions: Default::default(),
+            assignment_epochs: Some(Default::default()),
+        }
+    }
 }
 
 impl TaskIds {
@@ -155,7 +165,8 @@ impl TaskIds {
     fn encode<S: Sink>(&self, version: i16, s: &mut S) -> Result<(), EncodeError> {
         wire::put_string(s, "SubtopologyId", true, &self.subtopology_id)?;
         wire::put_i32s(s, "Partitions", true, &self.partitions)?;
-        let has_assignment_epochs = self.assignment_epochs.is_some();
+        let has_assignment_epochs =
+            self.assignment_epochs.as_ref().is_none_or(|value| !value.is_empty());
         s.put_uvarint(u32::from(has_assignment_epochs));
         if has_assignment_epochs {
             let mut size = Counter::default();

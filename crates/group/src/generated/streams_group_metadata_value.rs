@@ -19,7 +19,7 @@ pub struct StreamsGroupMetadataValue {
     pub validated_topology_epoch: i32,
     /// Configs with which the last assignment was computed.
     ///
-    /// Versions 0+, may be null in 0+, tag 1 in 0+, default `null`.
+    /// Versions 0+, may be null in 0+, tag 1 in 0+.
     pub last_assignment_configs: Option<Vec<LastAssignmentConfig>>,
     /// Epoch of the topology whose description is stored; -1 if there is none.
     ///
@@ -37,7 +37,7 @@ impl Default for StreamsGroupMetadataValue {
             epoch: 0,
             metadata_hash: 0,
             validated_topology_epoch: -1,
-            last_assignment_configs: None,
+            last_assignment_configs: Some(Default::default()),
             stored_description_topology_epoch: -1,
             failed_description_topology_epoch: -1,
         }
@@ -82,7 +82,8 @@ impl Message for StreamsGroupMetadataValue {
         s.put_i32(self.epoch);
         s.put_i64(self.metadata_hash);
         let has_validated_topology_epoch = self.validated_topology_epoch != -1;
-        let has_last_assignment_configs = self.last_assignment_configs.is_some();
+        let has_last_assignment_configs =
+            self.last_assignment_configs.as_ref().is_none_or(|value| !value.is_empty());
         let has_stored_description_topology_epoch = self.stored_description_topology_epoch != -1;
         let has_failed_description_topology_epoch = self.failed_description_topology_epoch != -1;
         s.put_uvarint(

@@ -65,7 +65,7 @@ fn encode_tasks(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
             |(subtopology_id, partitions)| {
                 let epochs =
                     role.expand_to_tasks(&subtopology_id, &partitions).map(|task| held[&task].0);
-                let assignment_epochs = Some(epochs.collect()).filter(|_| role == TaskRole::Active);
+                let assignment_epochs = Some(epochs.filter(|_| role == TaskRole::Active).collect());
                 current::TaskIds { subtopology_id, partitions, assignment_epochs }
             },
         );
