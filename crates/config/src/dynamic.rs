@@ -150,6 +150,12 @@ impl Layers {
         &self.merged
     }
 
+    /// `ottla.coordinator.skip.undecodable.partitions`.
+    pub fn partitions_skipping_undecodable_records(&self) -> Vec<String> {
+        crate::reader::Reader::new(&self.static_config)
+            .list("ottla.coordinator.skip.undecodable.partitions")
+    }
+
     /// The effective configuration.
     ///
     /// # Errors

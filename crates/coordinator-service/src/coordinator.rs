@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use dashmap::DashMap;
 pub(crate) use kind::{CoordinatorKind, Request, Response};
+pub use load::LoadProblems;
 use ottla_log::Admission;
 use ottla_metadata::ImageDelta;
 use ottla_metrics::WindowedStats;
@@ -54,6 +55,8 @@ pub(crate) struct ShardEnv<K: CoordinatorKind> {
     timers: Timers,
     /// Recent partition load times, in milliseconds.
     load_times: WindowedStats,
+    /// The partitions that are loaded even if they contain undecodable records.
+    skips_undecodable: Vec<String>,
     context: K,
 }
 
@@ -83,9 +86,10 @@ impl<A: Send + 'static> CoordinatorResponse<A> {
 
 impl<K: CoordinatorKind> Coordinator<K> {
     /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
-    pub(crate) fn start(clock: Clock, context: K) -> Self {
+    pub(crate) fn start(node: &NodeContext, context: K) -> Self {
         let env = Arc::new(ShardEnv {
-            clock,
+            clock: node.clock,
+            skips_undecodable: node.layers.load().partitions_skipping_undecodable_records(),
             runtime: Handle::current(),
             timers: Timers::default(),
             load_times: WindowedStats::default(),
@@ -185,6 +189,16 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// Average and maximum recent partition load time, in milliseconds.
     pub(crate) fn load_times(&self) -> Option<(f64, f64)> {
         self.0.env.load_times.read(self.0.env.clock.now().since(MonoTime::ZERO))
+    }
+
+    pub(crate) fn load_problems(&self) -> LoadProblems {
+        let mut sum = LoadProblems::default();
+        for shard in self.shards() {
+            let problems = shard.load_problems.lock();
+            sum.skipped_records += problems.skipped_records;
+            sum.failed_partitions += problems.failed_partitions;
+        }
+        sum
     }
 
     /// All shards, in partition order.

@@ -92,7 +92,7 @@ impl GroupHandle {
     }
 
     fn with_settings(replicas: &Arc<ReplicaManager>, settings: GroupSettings) -> Self {
-        let shards = Coordinator::start(replicas.node.clock, GroupContext::new(settings));
+        let shards = Coordinator::start(&replicas.node, GroupContext::new(settings));
         Self { replicas: replicas.clone(), shards }
     }
 
@@ -243,6 +243,10 @@ impl GroupHandle {
             .iter()
             .map(|shard| self.submit_to_partition(shard.index(), request.clone()))
             .collect()
+    }
+
+    pub(crate) fn load_problems(&self) -> crate::LoadProblems {
+        self.shards.load_problems()
     }
 
     /// Average and maximum recent partition load time, in milliseconds.

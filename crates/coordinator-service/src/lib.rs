@@ -16,7 +16,7 @@ use ottla_metadata::ImageDelta;
 use ottla_node_context::{BrokerLinks, Forwarder, SharedImage};
 use ottla_partitions::ReplicaManager;
 
-pub use coordinator::CoordinatorResponse;
+pub use coordinator::{CoordinatorResponse, LoadProblems};
 pub use error_code::{group_error_code, group_wire_code, txn_error_code};
 pub use group::{GroupHandle, GroupMetrics, OFFSETS_TOPIC};
 pub use producer_ids::ProducerIds;
@@ -61,6 +61,15 @@ impl Coordinators {
         self.groups.apply_delta(delta, image);
         self.transactions.apply(delta, image);
         self.shares.apply(delta, image);
+    }
+
+    /// The name and the load problems of each coordinator.
+    pub fn load_problems(&self) -> [(&'static str, LoadProblems); 3] {
+        [
+            ("group", self.groups.load_problems()),
+            ("share", self.shares.store.load_problems()),
+            ("transaction", self.transactions.load_problems()),
+        ]
     }
 
     /// Rejects pending requests on shutdown; nothing more is appended.

@@ -75,7 +75,7 @@ impl TransactionHandle {
         };
         let marker_sender = Arc::new(marker_sender);
         let context = TransactionContext::new(settings, &marker_sender, producer_ids.clone());
-        let shards = Coordinator::start(node.clock, context);
+        let shards = Coordinator::start(node, context);
         Self { replicas: replicas.clone(), shards, _marker_sender: marker_sender }
     }
 
@@ -119,6 +119,10 @@ impl TransactionHandle {
     /// Average and maximum recent partition load time, in milliseconds.
     pub fn load_times(&self) -> Option<(f64, f64)> {
         self.shards.load_times()
+    }
+
+    pub(crate) fn load_problems(&self) -> crate::LoadProblems {
+        self.shards.load_problems()
     }
 
     /// Submits a request to the shard of its transactional id.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Message, Reader, Str, encode_with_prefix};
+use ottla_coordinator::SkipReason;
 use ottla_types::{Generation, LeaderEpoch, PartitionIndex, Timestamp, TopicId, WallTime};
 
 use crate::api::{CommittedOffset, OffsetValue, Record};
@@ -181,14 +182,18 @@ pub(crate) enum ReplayedRecord {
     Streams { group: GroupId, change: streams::Change },
 }
 
-/// Decodes a record; returns `None` if its type is unknown.
-///
-/// # Errors
-/// Fails if a record of a known type is corrupt or has an unknown version.
+/// Decodes a record.
 pub(crate) fn read(
+    key: Option<&Bytes>,
+    value: Option<&Bytes>,
+) -> Result<ReplayedRecord, SkipReason> {
+    decode(key.ok_or_else(SkipReason::null_key)?, value).map_err(SkipReason::undecodable)?
+}
+
+fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Result<Option<ReplayedRecord>, DecodeError> {
+) -> Result<Result<ReplayedRecord, SkipReason>, DecodeError> {
     let mut reader = Reader::new(key.clone());
     let id = reader.i16("record id")?;
     let replayed = match id {
@@ -210,41 +215,41 @@ pub(crate) fn read(
         }
         GROUP_METADATA => {
             let group = GroupId::from(&*GroupMetadataKey::decode(&mut reader, 0)?.group);
-            Some(match value.map(read_versioned::<GroupMetadataValue>).transpose()? {
+            Ok(match value.map(read_versioned::<GroupMetadataValue>).transpose()? {
                 None => ReplayedRecord::GroupTombstone(group),
                 Some(value) => ReplayedRecord::Group(Box::new(read_group(group, value))),
             })
         }
         id if consumer::is_consumer_record(id) => {
             let (group, change) = consumer::read(id, &mut reader, value)?;
-            Some(ReplayedRecord::Consumer { group, change })
+            Ok(ReplayedRecord::Consumer { group, change })
         }
         share::records::MEMBER..=share::records::PARTITIONS => {
             let (group, change) = share::records::read(id, &mut reader, value)?;
-            Some(ReplayedRecord::Share { group, change })
+            Ok(ReplayedRecord::Share { group, change })
         }
         streams::records::METADATA | streams::records::MEMBER..=streams::records::TOPOLOGY => {
             let (group, change) = streams::records::read(id, &mut reader, value)?;
-            Some(ReplayedRecord::Streams { group, change })
+            Ok(ReplayedRecord::Streams { group, change })
         }
-        _ => None,
+        _ => Err(SkipReason::UnknownType(id)),
     };
     Ok(replayed)
 }
 
 pub(crate) fn read_versioned<M: Message>(value: &Bytes) -> Result<M, DecodeError> {
-    let mut reader = Reader::new(value.clone());
+    // No memory budget: a record that was written must load, and the batch size already bounds it.
+    let mut reader = Reader::with_budget(value.clone(), usize::MAX);
     let version = reader.i16("value version")?;
     M::decode(&mut reader, version)
 }
 
-/// Returns `None` if the partition index is invalid.
 fn read_offset(
     group: &str,
     topic: &str,
     partition: i32,
     value: Option<OffsetCommitValue>,
-) -> Option<ReplayedRecord> {
+) -> Result<ReplayedRecord, SkipReason> {
     let expires = |value: &OffsetCommitValue| match value.expire_timestamp {
         -1 => None,
         at => Some(Timestamp(at)),
@@ -257,10 +262,11 @@ fn read_offset(
         expires_at: expires(&value),
         topic_id: TopicId(value.topic_id),
     });
-    Some(ReplayedRecord::Offset {
+    Ok(ReplayedRecord::Offset {
         group: group.into(),
         topic: topic.into(),
-        partition: PartitionIndex::from_wire(partition)?,
+        partition: PartitionIndex::from_wire(partition)
+            .ok_or(SkipReason::Inapplicable("negative partition index"))?,
         value,
     })
 }

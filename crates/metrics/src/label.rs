@@ -58,6 +58,8 @@ labels! {
     }
     /// The commit ID of the build.
     pub struct Commit { commit: "commit" }
+    /// A coordinator: group, share or transaction.
+    pub struct Coordinator { kind: "coordinator" }
     /// The type of a delayed operation.
     pub struct DelayedOperation { operation: "delayedOperation" }
     /// A log directory.

@@ -488,6 +488,10 @@ areas! {
             "Total number of consumer group rebalances (group epoch bumps).";
         STREAMS_GROUP_REBALANCES = gauge("kafka.server", "group-coordinator-metrics", "streams-group-rebalance-count").attribute().rate("streams-group-rebalance-rate").shape(MetricType::Counter),
             "Total number of streams group rebalances (group epoch bumps).";
+        COORDINATOR_SKIPPED_RECORDS = Definition::new("ottla_coordinator_skipped_records", MetricType::Gauge).tags(label::Coordinator::NAMES),
+            "Number of records that the coordinator could not decode or apply when it loaded its current partitions.";
+        COORDINATOR_FAILED_PARTITIONS = Definition::new("ottla_coordinator_failed_partitions", MetricType::Gauge).tags(label::Coordinator::NAMES),
+            "Number of partitions that the coordinator leads but does not serve, because they failed to load.";
         COORDINATOR_LOAD_AVG = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-avg").attribute(),
             "Average time to load a partition of the offsets topic, in milliseconds, over about one minute.";
         COORDINATOR_LOAD_MAX = gauge("kafka.server", "group-coordinator-metrics", "partition-load-time-max").attribute(),

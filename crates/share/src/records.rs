@@ -1,8 +1,8 @@
 //! Kafka's `__share_group_state` records: snapshots, and the updates between them.
 
 use bytes::Bytes;
-use ottla_codec::{DecodeError, Message, Reader, Str, encode_with_prefix};
-use ottla_coordinator::Record;
+use ottla_codec::{Message, Reader, Str, encode_with_prefix};
+use ottla_coordinator::{Record, SkipReason};
 use ottla_types::{LeaderEpoch, PartitionIndex, TopicId, WallTime};
 
 use crate::api::{ShareKey, StateEpoch};
@@ -47,11 +47,15 @@ macro_rules! wire_batches {
 }
 
 macro_rules! update_of {
-    ($value:expr) => {{
+    ($value:expr, $skip_part:expr) => {{
         let all = $value.state_batches.iter();
         let all =
             all.map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
-        Update::from_wire($value.start_offset, $value.delivery_complete_count, all)
+        let update = Update::from_wire($value.start_offset, $value.delivery_complete_count, all);
+        if update.batches.len() < $value.state_batches.len() {
+            $skip_part(SkipReason::Inapplicable("invalid state batch; the others were applied"));
+        }
+        update
     }};
 }
 
@@ -105,13 +109,15 @@ fn encode_prefixed(prefix: i16, message: &impl Message) -> Bytes {
     encode_with_prefix(prefix, message, 0).expect("a group id must fit its length field")
 }
 
-/// Decodes a record; returns `None` if this release does not know the record type.
+/// Decodes a record. Kafka stores state batches without validating them, so invalid ones are only reported to
+/// `skip_part`; at worst their records are redelivered.
 pub(crate) fn decode_record(
-    key: Bytes,
+    key: Option<Bytes>,
     value: Option<Bytes>,
-) -> Result<Option<(ShareKey, Change)>, DecodeError> {
-    let mut reader = Reader::new(key);
-    let id = reader.i16("record id")?;
+    mut skip_part: impl FnMut(SkipReason),
+) -> Result<(ShareKey, Change), SkipReason> {
+    let mut reader = Reader::new(key.ok_or_else(SkipReason::null_key)?);
+    let id = reader.i16("record id").map_err(SkipReason::undecodable)?;
     let change = match (id, value) {
         (SNAPSHOT, None) => Change::Deleted,
         (SNAPSHOT, Some(value)) => {
@@ -119,7 +125,7 @@ pub(crate) fn decode_record(
             let stored = PersistedState {
                 state_epoch: StateEpoch(value.state_epoch),
                 leader_epoch: LeaderEpoch::from_wire(value.leader_epoch).unwrap_or_default(),
-                records: update_of!(value),
+                records: update_of!(value, skip_part),
             };
             let [created, written] =
                 [value.create_timestamp, value.write_timestamp].map(WallTime::from_millis);
@@ -128,19 +134,21 @@ pub(crate) fn decode_record(
         (UPDATE, Some(value)) => {
             let value: ShareUpdateValue = read_versioned(value)?;
             let leader_epoch = LeaderEpoch::from_wire(value.leader_epoch);
-            let update = update_of!(value);
+            let update = update_of!(value, skip_part);
             Change::Update { snapshot_epoch: value.snapshot_epoch, leader_epoch, update }
         }
-        _ => return Ok(None),
+        (UPDATE, None) => return Err(SkipReason::Inapplicable("tombstone of an update")),
+        _ => return Err(SkipReason::UnknownType(id)),
     };
-    let key = ShareSnapshotKey::decode(&mut reader, 0)?;
+    let key = ShareSnapshotKey::decode(&mut reader, 0).map_err(SkipReason::undecodable)?;
     let (group, topic) = (key.group_id.as_str().into(), TopicId(key.topic_id));
     let partition = PartitionIndex::from_wire(key.partition);
-    Ok(partition.map(|partition| (ShareKey { group, topic, partition }, change)))
+    let partition = partition.ok_or(SkipReason::Inapplicable("negative partition index"))?;
+    Ok((ShareKey { group, topic, partition }, change))
 }
 
-fn read_versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
+fn read_versioned<M: Message>(value: Bytes) -> Result<M, SkipReason> {
     let mut reader = Reader::new(value);
-    let version = reader.i16("value version")?;
-    M::decode(&mut reader, version)
+    let version = reader.i16("value version").map_err(SkipReason::undecodable)?;
+    M::decode(&mut reader, version).map_err(SkipReason::undecodable)
 }

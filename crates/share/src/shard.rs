@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use ottla_coordinator::{Committed, Journal, Machine, Phase, Step, Writer};
+use ottla_coordinator::{Committed, Journal, Machine, Phase, SkippedRecords, Step, Writer};
 use ottla_record::{Batch, BatchError, DecompressLimits};
 use ottla_types::{AppendFailure, AppendId, LeaderEpoch, MonoTime, Now, Offset, Token, TopicId};
 
@@ -84,7 +84,7 @@ pub struct ShareShard {
     deleted_topics: Vec<TopicId>,
     /// The maximum size of an append. It is halved whenever the log rejects an append as too large.
     append_bytes: usize,
-    skipped_records: u64,
+    skipped_records: SkippedRecords,
 }
 
 impl ShareShard {
@@ -102,14 +102,13 @@ impl ShareShard {
             prune_at: None,
             deleted_topics: Vec::new(),
             append_bytes: APPEND_BYTES_MAX,
-            skipped_records: 0,
+            skipped_records: SkippedRecords::default(),
         }
     }
 
-    /// The number of log records that were skipped during the load because they could not be decoded. The caller must
-    /// report them, since the state may be incomplete.
-    pub fn skipped_records(&self) -> u64 {
-        self.skipped_records
+    /// The records that were not applied during the load.
+    pub fn skipped_records(&self) -> &SkippedRecords {
+        &self.skipped_records
     }
 
     /// Removes the state of all groups for these topics.
@@ -336,17 +335,16 @@ impl Machine for ShareShard {
         }
         for record in batch.records(&DecompressLimits::default())? {
             let record = record?;
-            // As in Kafka, records written by a newer release are skipped.
-            if let Some(Ok(Some((key, change)))) =
-                record.key.map(|key| records::decode_record(key, record.value))
-            {
-                let replaces = self.apply(&key, change);
-                self.track_committed_snapshot(
-                    key,
-                    replaces.map(|exists| (batch.header().base_offset, exists)),
-                );
-            } else {
-                self.skipped_records += 1;
+            let mut skip = |reason| self.skipped_records.push(record.offset, reason);
+            match records::decode_record(record.key, record.value, &mut skip) {
+                Ok((key, change)) => {
+                    let replaces = self.apply(&key, change);
+                    self.track_committed_snapshot(
+                        key,
+                        replaces.map(|exists| (batch.header().base_offset, exists)),
+                    );
+                }
+                Err(reason) => skip(reason),
             }
         }
         Ok(())

@@ -67,6 +67,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::OFFSET_COUNT, &[], move |s| {
         usize_to_f64(group_metrics(s).offsets)
     });
+    register_load_problems(telemetry);
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
     // Kafka reports NaN if no coordinator partition was loaded recently.
     register_gauge(telemetry, &names::COORDINATOR_LOAD_AVG, &[], move |s| {
@@ -149,4 +150,15 @@ fn register_legacy_names(telemetry: &Arc<Telemetry>) {
             usize_to_f64(metric(&group_metrics(s)))
         });
     }
+}
+
+fn register_load_problems(telemetry: &Arc<Telemetry>) {
+    let definitions = [&names::COORDINATOR_SKIPPED_RECORDS, &names::COORDINATOR_FAILED_PARTITIONS];
+    crate::register_gauge_table(telemetry, &definitions, |s| {
+        let rows = s.coordinators.load_problems().into_iter().map(|(kind, it)| {
+            let values = vec![u64_to_f64(it.skipped_records), u64_to_f64(it.failed_partitions)];
+            (label::Coordinator { kind: Arc::from(kind) }.pairs().into(), values)
+        });
+        rows.collect()
+    });
 }

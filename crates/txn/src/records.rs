@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_codec::{Reader, Str, decode_exact, encode_with_prefix};
+use ottla_codec::{Message, Reader, Str, encode_with_prefix};
+use ottla_coordinator::SkipReason;
 use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition, WallTime};
 
 use crate::api::Record;
@@ -62,27 +63,26 @@ fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
     log_value
 }
 
-/// Decodes a record; `None` if it is corrupt or was written by a newer Kafka version.
+/// Decodes a record. As in Kafka, bytes after the key or the value are ignored.
 pub(crate) fn decode(
-    key: &Bytes,
+    key: Option<&Bytes>,
     value: Option<&Bytes>,
-) -> Option<(TransactionalId, Option<TransactionMetadata>)> {
-    let (id, key) = split_version_prefix(key)?;
+) -> Result<(TransactionalId, Option<TransactionMetadata>), SkipReason> {
+    let mut key = Reader::new(key.ok_or_else(SkipReason::null_key)?.clone());
+    let id = key.i16("record id").map_err(SkipReason::undecodable)?;
     if id != TRANSACTION_LOG {
-        return None;
+        return Err(SkipReason::UnknownType(id));
     }
-    let key: TransactionLogKey = decode_exact(key, 0).ok()?;
+    let key = TransactionLogKey::decode(&mut key, 0).map_err(SkipReason::undecodable)?;
     let id = TransactionalId::from(&*key.transactional_id);
-    let Some(value) = value else { return Some((id, None)) };
-    let (version, value) = split_version_prefix(value)?;
-    let value = decode_exact(value, version).ok()?;
-    Some((id, Some(stage_from_log_value(value)?)))
-}
-
-fn split_version_prefix(bytes: &Bytes) -> Option<(i16, Bytes)> {
-    let mut reader = Reader::new(bytes.clone());
-    let prefix = reader.i16("prefix").ok()?;
-    Some((prefix, bytes.slice(2..)))
+    let Some(value) = value else { return Ok((id, None)) };
+    // No memory budget: a record that was written must load, and the batch size already bounds it.
+    let mut value = Reader::with_budget(value.clone(), usize::MAX);
+    let version = value.i16("value version").map_err(SkipReason::undecodable)?;
+    let value =
+        TransactionLogValue::decode(&mut value, version).map_err(SkipReason::undecodable)?;
+    let invalid = || SkipReason::undecodable("invalid status, producer, timeout or partition");
+    Ok((id, Some(stage_from_log_value(value).ok_or_else(invalid)?)))
 }
 
 fn stage_from_log_value(value: TransactionLogValue) -> Option<TransactionMetadata> {

@@ -15,7 +15,7 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ottla_coordinator::Phase;
+use ottla_coordinator::{Phase, SkippedRecords};
 use ottla_types::{MonoTime, Offset, ProducerId};
 
 use crate::api::{Markers, Output, ProducerIdAndEpoch, Request, Response, TxnError};
@@ -107,7 +107,7 @@ pub struct TxnShard {
     /// Ids whose markers are written, but whose completion record failed to append.
     completion_retries: BTreeSet<TransactionalId>,
     timers: Timers,
-    skipped_records: u64,
+    skipped_records: SkippedRecords,
     failed_appends: u64,
 }
 
@@ -129,7 +129,7 @@ impl TxnShard {
             waiting: WaitingRequests::default(),
             completion_retries: BTreeSet::new(),
             timers: Timers::default(),
-            skipped_records: 0,
+            skipped_records: SkippedRecords::default(),
             failed_appends: 0,
         }
     }
@@ -139,22 +139,31 @@ impl TxnShard {
         self.config = config;
     }
 
-    /// Applies a record from the log. Unreadable records (corrupt, or written by a newer Kafka version) are counted and
-    /// skipped.
+    /// Applies a record from the log. A record that cannot be applied is added to [`Self::skipped_records`] with offset
+    /// 0; [`ottla_coordinator::replay`] reports the real offset.
     ///
     /// # Panics
     /// If the shard is not loading.
     pub fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) {
+        self.replay_at(Offset::ZERO, key, value);
+    }
+
+    /// The records that were not applied during the load.
+    pub fn skipped_records(&self) -> &SkippedRecords {
+        &self.skipped_records
+    }
+
+    fn replay_at(&mut self, offset: Offset, key: Option<&Bytes>, value: Option<&Bytes>) {
         assert!(
             self.phase == Phase::Loading,
             "records can be replayed only while the shard is loading"
         );
-        match key.and_then(|key| records::decode(key, value)) {
-            None => self.skipped_records += 1,
-            Some((id, None)) => {
+        match records::decode(key, value) {
+            Err(reason) => self.skipped_records.push(offset, reason),
+            Ok((id, None)) => {
                 self.ids.remove(&id);
             }
-            Some((id, stage)) => {
+            Ok((id, stage)) => {
                 self.ids.insert(id, TxnEntry { stage, has_pending_change: false });
             }
         }
@@ -301,7 +310,7 @@ impl TxnShard {
             ending: self.ids.values().filter(ending).count(),
             unfinished: self.completion_retries.len(),
             uncommitted: self.journal.changes(),
-            skipped_records: self.skipped_records,
+            skipped_records: self.skipped_records.count(),
             failed_appends: self.failed_appends,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::Machine;
+use ottla_coordinator::{Machine, SkippedRecords};
 use ottla_record::Compression;
 
 use super::Shard;
@@ -23,8 +23,8 @@ pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
     /// Number of bytes to read at a time while loading a partition.
     fn load_buffer_size(&self) -> usize;
 
-    /// Number of records that `machine` skipped while it replayed the log.
-    fn skipped_records(machine: &Self::Machine) -> u64;
+    /// The records that `machine` skipped while it replayed the log.
+    fn skipped_records(machine: &Self::Machine) -> &SkippedRecords;
 
     /// Compression codec for the topic's records.
     fn compression(&self) -> Compression {

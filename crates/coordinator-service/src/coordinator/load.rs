@@ -16,6 +16,15 @@ use tokio::task::JoinError;
 
 use super::{CoordinatorKind, Shard};
 
+/// What went wrong while loading the partitions that a coordinator currently leads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LoadProblems {
+    /// Records that were not applied.
+    pub skipped_records: u64,
+    /// Partitions that are not served because they failed to load.
+    pub failed_partitions: u64,
+}
+
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
     #[error("the partition no longer exists on this broker")]
@@ -28,6 +37,11 @@ enum LoadError {
     Batch(#[from] BatchError),
     #[error("the partition is unavailable: {0}")]
     Unavailable(ErrorCode),
+    #[error(
+        "the record at offset {0} cannot be decoded and may hold committed state; to load the partition without it, \
+         add the partition to ottla.coordinator.skip.undecodable.partitions"
+    )]
+    Undecodable(Offset),
 }
 
 impl LoadError {
@@ -37,7 +51,7 @@ impl LoadError {
         match self {
             Self::PartitionRemoved | Self::Unavailable(_) => ErrorOrigin::Client,
             Self::Read(error) => error.blame(),
-            Self::MissingBatch(_) | Self::Batch(_) => ErrorOrigin::Disk,
+            Self::MissingBatch(_) | Self::Batch(_) | Self::Undecodable(_) => ErrorOrigin::Disk,
         }
     }
 }
@@ -49,11 +63,6 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let outcome = match replay_with_retry(&shard).await {
         Ok(Ok((machine, end))) => match wait_until_committed(shard.partition(), end).await {
             Ok(()) => {
-                let skipped = K::skipped_records(&machine);
-                if 0 < skipped {
-                    let partition = shard.partition().topic_partition();
-                    tracing::error!(%partition, skipped, "skipped undecodable records while loading {}; their state is missing", K::SUBJECT);
-                }
                 shard.finish_loading(machine, end);
                 let now = env.clock.now();
                 let took = now.since(started);
@@ -79,6 +88,8 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
         Some(error) => tracing::error!(%partition, %error, source, "failed to load {subject}"),
         None => tracing::error!(%partition, "loading {subject} panicked"),
     }
+    let has_failed = outcome.is_none_or(|error| error.blame() != ErrorOrigin::Client);
+    shard.load_problems.lock().failed_partitions = has_failed.into();
     shard.close();
 }
 
@@ -94,9 +105,30 @@ async fn replay_with_retry<K: CoordinatorKind>(
             move || replay_log(&partition, chunk_size, &mut machine).map(|end| (machine, end));
         match tokio::task::spawn_blocking(reading).await? {
             Err(error) if Shortage::of(&error).is_some() && !shard.is_closed() => {}
-            outcome => return Ok(outcome),
+            Err(error) => return Ok(Err(error)),
+            Ok(loaded) => return Ok(check_skipped_records(shard, &loaded.0).map(|()| loaded)),
         }
         tokio::time::sleep(SHORTAGE_BACKOFF).await;
+    }
+}
+
+/// Reports the records that the replay skipped. Fails if committed state may be missing, unless the operator accepts
+/// that.
+fn check_skipped_records<K: CoordinatorKind>(
+    shard: &Shard<K>,
+    machine: &K::Machine,
+) -> Result<(), LoadError> {
+    let (partition, skipped) = (shard.partition().topic_partition(), K::skipped_records(machine));
+    let total = skipped.count();
+    shard.load_problems.lock().skipped_records = total;
+    for (offset, reason) in skipped.samples() {
+        tracing::error!(%partition, %offset, %reason, total, "failed to apply a record while loading {}", K::SUBJECT);
+    }
+    match skipped.first_undecodable() {
+        Some(offset) if !shard.env().skips_undecodable.contains(&partition.to_string()) => {
+            Err(LoadError::Undecodable(offset))
+        }
+        _ => Ok(()),
     }
 }
 

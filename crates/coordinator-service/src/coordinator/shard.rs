@@ -15,12 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::kind::{CoordinatorKind, Request, Response};
-use super::{CoordinatorResponse, ShardEnv};
+use super::{CoordinatorResponse, LoadProblems, ShardEnv};
 
 pub(crate) struct Shard<K: CoordinatorKind> {
     partition: Arc<Partition>,
     env: Arc<ShardEnv<K>>,
     state: Mutex<State<K>>,
+    pub(super) load_problems: Mutex<LoadProblems>,
 }
 
 type ShardDriver<K> = Driver<<K as CoordinatorKind>::Machine, oneshot::Sender<Response<K>>>;
@@ -42,7 +43,7 @@ impl<K: CoordinatorKind> Shard<K> {
     ) -> Arc<Self> {
         let driver = Driver::new(env.context.new_machine(), epoch);
         let state = Mutex::new(State { driver, has_watcher: false, deadline: None });
-        Arc::new(Self { partition, env, state })
+        Arc::new(Self { partition, env, state, load_problems: Mutex::default() })
     }
 
     pub(crate) fn index(&self) -> PartitionIndex {

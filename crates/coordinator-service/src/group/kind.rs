@@ -58,8 +58,8 @@ impl CoordinatorKind for GroupContext {
         self.settings.load().compression
     }
 
-    fn skipped_records(machine: &GroupShard) -> u64 {
-        machine.stats().counters.skipped_records
+    fn skipped_records(machine: &GroupShard) -> &ottla_coordinator::SkippedRecords {
+        machine.skipped_records()
     }
 
     fn not_coordinator_response(request: Request) -> Response {

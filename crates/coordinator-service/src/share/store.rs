@@ -54,7 +54,7 @@ impl CoordinatorKind for ShareContext {
         Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
     }
 
-    fn skipped_records(machine: &ShareShard) -> u64 {
+    fn skipped_records(machine: &ShareShard) -> &ottla_coordinator::SkippedRecords {
         machine.skipped_records()
     }
 
@@ -75,7 +75,7 @@ impl ShareStore {
         Self {
             replicas: replicas.clone(),
             links: BrokerLinks::new(node.clone(), "shares"),
-            shards: Coordinator::start(node.clock, ShareContext(node.config.load().shares.clone())),
+            shards: Coordinator::start(node, ShareContext(node.config.load().shares.clone())),
         }
     }
 
@@ -99,6 +99,10 @@ impl ShareStore {
 
     pub(super) fn close(&self) {
         self.shards.close();
+    }
+
+    pub(crate) fn load_problems(&self) -> crate::LoadProblems {
+        self.shards.load_problems()
     }
 
     /// Connections to other brokers.

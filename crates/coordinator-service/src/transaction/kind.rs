@@ -58,8 +58,8 @@ impl CoordinatorKind for TransactionContext {
         self.settings.load().load_buffer_size
     }
 
-    fn skipped_records(machine: &TxnShard) -> u64 {
-        machine.stats().skipped_records
+    fn skipped_records(machine: &TxnShard) -> &ottla_coordinator::SkippedRecords {
+        machine.skipped_records()
     }
 
     fn not_coordinator_response(request: Request) -> Response {

@@ -1,6 +1,8 @@
 //! Edits, rolls back and replays consumer, share and streams groups; see [`crate::editor`].
 
-use super::GroupShard;
+use ottla_coordinator::SkipReason;
+
+use super::{GroupShard, LoggedRecord};
 use crate::api::GroupKind;
 use crate::editor::{EditableGroup, GroupEditor};
 use crate::journal::JournalOp;
@@ -47,7 +49,7 @@ impl GroupShard {
         &mut self,
         id: &GroupId,
         change: G::Change,
-        is_tombstone: bool,
+        record: &LoggedRecord,
     ) {
         if let Some(group) = self.groups.get_as::<G>(id) {
             if G::is_group_tombstone(&change) {
@@ -60,21 +62,21 @@ impl GroupShard {
             }
             return;
         }
+        // Compaction may have removed the records that a tombstone deletes.
+        if record.value.is_none() {
+            return;
+        }
         let existing = self.groups.get(id);
         // In a compacted log, offset records may come first and create a simple group, which is replaced here.
         let is_vacant =
             existing.is_none_or(|it| matches!(it, Group::Classic(group) if group.is_simple()));
-        if is_vacant && !is_tombstone {
+        if is_vacant {
             let mut group = G::new(id.clone());
             group.apply(change);
             self.groups.replay_set(id.clone(), group.into_group());
             return;
         }
-        let counts_as_skipped = match G::KIND {
-            GroupKind::Consumer => matches!(existing, Some(Group::Share(_) | Group::Streams(_))),
-            _ => !is_tombstone,
-        };
-        self.fx.counters.skipped_records += u64::from(counts_as_skipped);
+        self.skip_record(record, SkipReason::Inapplicable("the group has another type"));
     }
 
     pub(super) fn finish_loading<G: EditableGroup>(&mut self, now: Now) {

@@ -1,6 +1,7 @@
 //! Loading: rebuilds the state from the records of the partition.
 
 use bytes::Bytes;
+use ottla_coordinator::{SkipReason, SkippedRecords};
 use ottla_types::{Offset, ProducerId};
 
 use super::{GroupShard, Phase};
@@ -26,8 +27,7 @@ pub struct LoggedRecord {
 }
 
 impl GroupShard {
-    /// Applies a record from the log. Undecodable records (corrupt, or written by a newer Kafka version) are counted
-    /// and skipped.
+    /// Applies a record from the log. A record that cannot be applied is added to [`Self::skipped_records`].
     ///
     /// # Panics
     /// Panics if the shard is not loading.
@@ -36,11 +36,20 @@ impl GroupShard {
             self.phase == Phase::Loading,
             "records can only be replayed while the shard is loading"
         );
-        let decoded = record.key.as_ref().map(|key| records::read(key, record.value.as_ref()));
-        match decoded {
-            Some(Ok(Some(replayed))) => self.apply(record, replayed),
-            _ => self.fx.counters.skipped_records += 1,
+        match records::read(record.key.as_ref(), record.value.as_ref()) {
+            Ok(replayed) => self.apply(record, replayed),
+            Err(reason) => self.skip_record(record, reason),
         }
+    }
+
+    /// The records that were not applied during the load.
+    pub fn skipped_records(&self) -> &SkippedRecords {
+        &self.fx.skipped
+    }
+
+    pub(super) fn skip_record(&mut self, record: &LoggedRecord, reason: SkipReason) {
+        self.fx.counters.skipped_records += 1;
+        self.fx.skipped.push(record.offset, reason);
     }
 
     fn apply(&mut self, record: &LoggedRecord, replayed: ReplayedRecord) {
@@ -61,13 +70,13 @@ impl GroupShard {
                 }
             }
             ReplayedRecord::Consumer { group, change } => {
-                self.replay_change::<ConsumerGroup>(&group, change, record.value.is_none())
+                self.replay_change::<ConsumerGroup>(&group, change, record)
             }
             ReplayedRecord::Share { group, change } => {
-                self.replay_change::<ShareGroup>(&group, change, record.value.is_none())
+                self.replay_change::<ShareGroup>(&group, change, record)
             }
             ReplayedRecord::Streams { group, change } => {
-                self.replay_change::<StreamsGroup>(&group, change, record.value.is_none())
+                self.replay_change::<StreamsGroup>(&group, change, record)
             }
         }
     }

@@ -159,6 +159,7 @@ fn undecodable_records_are_counted() {
     let records = [record(&[0]), record(&[0, 0]), record(&[0, 99])];
     fixture.log.append(fixture.now, Writer::Coordinator, &records).unwrap();
     fixture.reload();
-    assert_eq!(fixture.driver.machine().skipped_records(), 3);
+    let skipped = fixture.driver.machine().skipped_records();
+    assert_eq!((skipped.count(), skipped.first_undecodable()), (3, Some(Offset(1))));
     assert_eq!(fixture.call(&StateRequest::Read(None)).unwrap().records.start, Some(Offset(0)));
 }

@@ -21,7 +21,7 @@ impl Machine for TxnShard {
         if !batch.header().attributes.is_control() {
             for record in batch.records(&DecompressLimits::default())? {
                 let record = record?;
-                self.replay(record.key.as_ref(), record.value.as_ref());
+                self.replay_at(record.offset, record.key.as_ref(), record.value.as_ref());
             }
         }
         Ok(())

@@ -274,6 +274,25 @@ static CLIENTS: &[Alert] = &[
              topic is missing or rejects them. See the node's log for the topic and the cause.",
     },
     Alert {
+        name: "OttlaCoordinatorLoadFailed",
+        severity: Severity::Critical,
+        pending_for: "1m",
+        expression: promql("% > 0", &[&COORDINATOR_FAILED_PARTITIONS]),
+        summary: "The {{ $labels.coordinator }} coordinator on {{ $labels.instance }} failed to load {{ $value }} \
+             partitions",
+        description: "A coordinator cannot read a partition of its internal topic. The groups or transactional ids of \
+             that partition are unavailable.",
+    },
+    Alert {
+        name: "OttlaCoordinatorRecordsSkipped",
+        severity: Severity::Warning,
+        pending_for: "1m",
+        expression: promql("% > 0", &[&COORDINATOR_SKIPPED_RECORDS]),
+        summary: "The {{ $labels.coordinator }} coordinator on {{ $labels.instance }} skipped {{ $value }} records",
+        description: "A coordinator could not decode or apply records of its internal topic. See the node's log for \
+             the partition, the offsets and the reasons.",
+    },
+    Alert {
         name: "OttlaStreamsGroupNotReady",
         severity: Severity::Warning,
         pending_for: "10m",
