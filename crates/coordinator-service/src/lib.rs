@@ -21,8 +21,9 @@ pub use error_code::{group_error_code, group_wire_code, txn_error_code};
 pub use group::{GroupHandle, GroupMetrics, OFFSETS_TOPIC};
 pub use producer_ids::ProducerIds;
 pub use share::{
-    AcquireRequest, Delivery, SHARE_TOPIC, ShareHandle, ShareMeters, SharePartitionHandle,
-    SharePartitionManager, SharePartitionMetrics, ShareSessions, ShareStore, TopicIdPartition,
+    AcquireRequest, Delivery, Revalidation, SHARE_TOPIC, ShareGroupMeters, ShareHandle,
+    ShareMeters, SharePartitionHandle, SharePartitionManager, SharePartitionMetrics, ShareSessions,
+    ShareStore, TopicIdPartition,
 };
 pub use transaction::{
     PartitionVerification, ProducerQueueTicket, ProducerQueues, TRANSACTION_TOPIC,

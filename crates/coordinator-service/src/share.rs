@@ -26,9 +26,9 @@ use ottla_types::{Offset, PartitionIndex, TopicId};
 use crate::error_code::share_rejection;
 use crate::group::{GroupHandle, configured_groups};
 pub use manager::{SharePartitionManager, SharePartitionMetrics};
-pub use meters::ShareMeters;
+pub use meters::{ShareGroupMeters, ShareMeters};
 pub use sessions::{ShareSessions, TopicIdPartition};
-pub use share_partition::{AcquireRequest, Delivery, SharePartitionHandle};
+pub use share_partition::{AcquireRequest, Delivery, Revalidation, SharePartitionHandle};
 pub use store::ShareStore;
 
 /// The share coordinator's internal topic.
@@ -111,6 +111,7 @@ impl ShareHandle {
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
             }
         }
+        self.partitions.revalidate_group(&group.as_str().into()).await;
         let request = ShareRequest::CompleteInitialization { work, done };
         let ShareResponse::Work(superseded) = self.groups.submit_share(group, request).await?
         else {
@@ -158,6 +159,7 @@ impl ShareHandle {
             .store
             .call_for_each_partition(group, &work.partitions, |_, _| StateRequest::Delete)
             .await;
+        self.partitions.revalidate_group(&group.as_str().into()).await;
         let failures: Vec<_> = outcomes
             .into_iter()
             .filter_map(|(key, result)| Some((key.topic, result.err()?)))

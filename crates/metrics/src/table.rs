@@ -423,13 +423,17 @@ areas! {
             "Number of share sessions on this broker.";
         SHARE_SESSION_PARTITIONS = gauge("kafka.server", "ShareSessionCache", "SharePartitionsCount"),
             "Number of partitions in all share sessions on this broker.";
+        SHARE_SESSION_EVICTIONS = meter("kafka.server", "ShareSessionCache", "ShareSessionEvictionsPerSec"),
+            "Number of share sessions that ended because their connection closed.";
+        SHARE_FETCHES_EXPIRED = meter("kafka.server", "DelayedShareFetchMetrics", "ExpiresPerSec"),
+            "Number of ShareFetch requests that waited for their maximum wait time.";
         SHARE_FETCHES = meter("kafka.server", "BrokerTopicMetrics", "TotalShareFetchRequestsPerSec").tags(label::Topic::NAMES),
             "Number of ShareFetch requests, counted once per partition.";
-        FAILED_SHARE_FETCHES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareFetchRequestsPerSec"),
+        FAILED_SHARE_FETCHES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareFetchRequestsPerSec").tags(label::Topic::NAMES),
             "Number of failed ShareFetch requests, counted once per partition.";
         SHARE_ACKNOWLEDGES = meter("kafka.server", "BrokerTopicMetrics", "TotalShareAcknowledgementRequestsPerSec").tags(label::Topic::NAMES),
             "Number of requests with share acknowledgements, counted once per partition.";
-        FAILED_SHARE_ACKNOWLEDGES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareAcknowledgementRequestsPerSec"),
+        FAILED_SHARE_ACKNOWLEDGES = meter("kafka.server", "BrokerTopicMetrics", "FailedShareAcknowledgementRequestsPerSec").tags(label::Topic::NAMES),
             "Number of requests with failed share acknowledgements, counted once per partition.";
         SHARE_RECORDS = meter("kafka.server", "ShareGroupMetrics", "RecordAcknowledgementsPerSec").tags(label::AckType::NAMES),
             "Number of records acknowledged by share consumers, by type: accept, release, reject or renew.";
@@ -440,14 +444,42 @@ areas! {
         SHARE_IN_FLIGHT = gauge("kafka.server", "SharePartitionMetrics", "InFlightMessageCount").tags(label::SharePartition::NAMES),
             "Number of in-flight records of the share-partition: the offsets from its start offset through the last \
              delivered record.";
+        SHARE_IN_FLIGHT_BATCHES = gauge("kafka.server", "SharePartitionMetrics", "InFlightBatchCount").tags(label::SharePartition::NAMES),
+            "Number of runs of in-flight records that the share-partition tracks together.";
+        SHARE_BATCH_RECORDS = histogram("kafka.server", "SharePartitionMetrics", "InFlightBatchMessageCount").tags(label::SharePartition::NAMES),
+            "Number of records in each offset range that is delivered for the first time.";
+        SHARE_FETCH_LOCK_TIME = histogram("kafka.server", "SharePartitionMetrics", "FetchLockTimeMs").tags(label::SharePartition::NAMES),
+            "Time a fetch held the share-partition's lock, in milliseconds.";
+        SHARE_FETCH_LOCK_RATIO = histogram("kafka.server", "SharePartitionMetrics", "FetchLockRatio").tags(label::SharePartition::NAMES),
+            "Percentage of the time since the previous fetch that a fetch held the share-partition's lock.";
+        SHARE_FETCH_RATIO = histogram("kafka.server", "ShareGroupMetrics", "RequestTopicPartitionsFetchRatio").tags(label::ShareGroup::NAMES),
+            "Percentage of a ShareFetch request's partitions that were loaded and below their in-flight limit.";
+        SHARE_ACQUIRE_TIME = histogram("kafka.server", "ShareGroupMetrics", "TopicPartitionsAcquireTimeMs").tags(label::ShareGroup::NAMES),
+            "Time a ShareFetch request waited for a loaded partition below its in-flight limit, in milliseconds.";
         SHARE_LAG = Definition::new("ottla_share_group_lag", MetricType::Gauge).tags(label::GroupPartition::NAMES),
             "Number of records that the share group has not finished processing; reported by the partition leader from \
              the group's first fetch until its share sessions there have ended.";
         DEAD_LETTERS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueRecordCount").tags(label::ShareGroup::NAMES),
             "Number of records written to the dead-letter topic.";
+        DEAD_LETTER_REQUESTS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueTotalProduceRequestsPerSec").tags(label::ShareGroup::NAMES),
+            "Number of Produce requests to the dead-letter topic.";
+        FAILED_DEAD_LETTER_REQUESTS = meter("kafka.server", "ShareGroupMetrics", "DeadLetterQueueFailedProduceRequestsPerSec").tags(label::ShareGroup::NAMES),
+            "Number of failed Produce requests to the dead-letter topic.";
         DEAD_LETTERS_LOST = Definition::new("ottla_dead_letters_lost_total", MetricType::Counter),
             "Number of records archived without a dead-letter record, for example because the dead-letter topic is \
              missing or rejected the write.";
+        SHARE_STATE_WRITES = gauge("kafka.server", "share-coordinator-metrics", "write-total").attribute().rate("write-rate").shape(MetricType::Counter),
+            "Total number of share-partition state writes that this coordinator received.";
+        SHARE_STATE_WRITE_AVG = gauge("kafka.server", "share-coordinator-metrics", "write-latency-avg").attribute(),
+            "Average time to commit a share-partition state write, in milliseconds, over about one minute.";
+        SHARE_STATE_WRITE_MAX = gauge("kafka.server", "share-coordinator-metrics", "write-latency-max").attribute(),
+            "Maximum time to commit a share-partition state write, in milliseconds, over about one minute.";
+        SHARE_STATE_LOAD_AVG = gauge("kafka.server", "share-coordinator-metrics", "partition-load-time-avg").attribute(),
+            "Average time to load a share state topic partition, in milliseconds, over about one minute.";
+        SHARE_STATE_LOAD_MAX = gauge("kafka.server", "share-coordinator-metrics", "partition-load-time-max").attribute(),
+            "Maximum time to load a share state topic partition, in milliseconds, over about one minute.";
+        SHARE_STATE_PRUNED = gauge("kafka.server", "share-coordinator-metrics", "last-pruned-offset").tags(label::Partition::NAMES).attribute(),
+            "Offset below which the records of a share state topic partition have been deleted.";
         SHARE_COORDINATOR_PARTITIONS = gauge("kafka.server", "share-coordinator-metrics", "num-partitions").tags(label::State::NAMES).attribute(),
             "Number of `__share_group_state` partitions that this broker coordinates, by state.";
     }

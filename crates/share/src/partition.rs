@@ -154,6 +154,11 @@ impl SharePartition {
         self.spans.start..self.spans.end
     }
 
+    /// The number of runs of in-flight records that are tracked together.
+    pub fn in_flight_batches(&self) -> usize {
+        self.spans.by_start.len()
+    }
+
     /// Whether the in-flight limit allows a new record to be delivered.
     pub fn has_room(&self, rules: &SharePartitionConfig) -> bool {
         self.spans.len() < rules.in_flight_max.into()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::SharePartitionMetrics;
+use ottla_coordinator_service::{SHARE_TOPIC, SharePartitionMetrics, ShareStore};
 use ottla_metrics::{Columns, Row, label, table as names};
 
 use crate::gauges::{u64_to_f64, usize_to_f64};
@@ -16,6 +16,13 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::SHARE_SESSION_PARTITIONS, &[], move |s| {
         usize_to_f64(sessions(s).1)
     });
+    for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
+        let purgatory = label::DelayedOperation { operation: "ShareFetch" }.pairs();
+        register_gauge(telemetry, definition, &purgatory, |s| {
+            usize_to_f64(s.coordinators.shares.partitions.meters.waiting_fetches())
+        });
+    }
+    register_store(telemetry);
     for (index, state) in ["loading", "active", "failed"].into_iter().enumerate() {
         register_gauge(
             telemetry,
@@ -28,17 +35,28 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             },
         );
     }
-    register_gauge_table(telemetry, &[&names::SHARE_IN_FLIGHT], |s| {
-        rows_per_share_partition(
-            s,
-            |SharePartitionMetrics { group, topic, partition, in_flight, .. }| {
-                (
-                    label::SharePartition { group, topic, partition }.pairs().into(),
-                    vec![u64_to_f64(in_flight)],
-                )
-            },
-        )
-    });
+    register_gauge_table(
+        telemetry,
+        &[&names::SHARE_IN_FLIGHT, &names::SHARE_IN_FLIGHT_BATCHES],
+        |s| {
+            rows_per_share_partition(
+                s,
+                |SharePartitionMetrics {
+                     group,
+                     topic,
+                     partition,
+                     in_flight,
+                     in_flight_batches,
+                     ..
+                 }| {
+                    (
+                        label::SharePartition { group, topic, partition }.pairs().into(),
+                        vec![u64_to_f64(in_flight), usize_to_f64(in_flight_batches)],
+                    )
+                },
+            )
+        },
+    );
     register_gauge_table(telemetry, &[&names::SHARE_LAG], |s| {
         rows_per_share_partition(
             s,
@@ -49,6 +67,34 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
                 )
             },
         )
+    });
+}
+
+fn register_store(telemetry: &Arc<Telemetry>) {
+    let register_times = |average, maximum, read: fn(&ShareStore) -> Option<(f64, f64)>| {
+        // Kafka reports NaN if there is no recent sample.
+        let read =
+            move |s: &Telemetry| read(&s.coordinators.shares.store).unwrap_or((f64::NAN, f64::NAN));
+        register_gauge(telemetry, average, &[], move |s| read(s).0);
+        register_gauge(telemetry, maximum, &[], move |s| read(s).1);
+    };
+    register_times(
+        &names::SHARE_STATE_WRITE_AVG,
+        &names::SHARE_STATE_WRITE_MAX,
+        ShareStore::write_times,
+    );
+    register_times(
+        &names::SHARE_STATE_LOAD_AVG,
+        &names::SHARE_STATE_LOAD_MAX,
+        ShareStore::load_times,
+    );
+    register_gauge_table(telemetry, &[&names::SHARE_STATE_PRUNED], |s| {
+        let rows =
+            s.coordinators.shares.store.pruned_offsets().into_iter().map(|(index, offset)| {
+                let (topic, partition) = (Arc::from(SHARE_TOPIC), Arc::from(index.to_string()));
+                (label::Partition { topic, partition }.pairs().into(), vec![u64_to_f64(offset.0)])
+            });
+        rows.collect()
     });
 }
 

@@ -53,6 +53,8 @@ pub(super) async fn write(
     if !is_enabled {
         return Some(end);
     }
+    let meter =
+        |metric| manager.replicas.node.metrics.meter(metric, &label::ShareGroup { group }.pairs());
     let mut attempt = async || {
         let destination = resolve_destination(manager, handle).await?;
         let (source, target, letters) = (handle.clone(), destination.clone(), pending.to_vec());
@@ -62,18 +64,16 @@ pub(super) async fn write(
             tokio::task::spawn_blocking(move || build_batch(&source, &target, &letters, now)).await;
         let (bytes, batch_end) = batch.map_err(|_| WriteFailure::Retriable)??;
         end = batch_end;
-        send(manager, destination, bytes).await
+        let sent = send(manager, destination, bytes).await;
+        meter(&table::DEAD_LETTER_REQUESTS).mark(1);
+        meter(&table::FAILED_DEAD_LETTER_REQUESTS).mark(sent.is_err().into());
+        sent
     };
     let result = attempt().await;
     let ranges = pending.iter().map(|it| &it.records.offsets).filter(|it| it.start < end);
     let records = ranges.map(|it| it.end.min(end).since(it.start)).sum();
     match result {
-        Ok(()) => manager
-            .replicas
-            .node
-            .metrics
-            .meter(&table::DEAD_LETTERS, &label::ShareGroup { group }.pairs())
-            .mark(records),
+        Ok(()) => meter(&table::DEAD_LETTERS).mark(records),
         Err(WriteFailure::Retriable) => return None,
         Err(WriteFailure::Permanent(why)) => {
             manager.meters.lost_dead_letters.add(records);

@@ -1,21 +1,23 @@
 //! This broker's share-partitions. Each is loaded on a member's first fetch and unloaded when its group has no share
 //! sessions left.
 //!
-//! Lock order: the share-partition map, then one share-partition, then the sessions or a partition.
+//! Lock order: the metered groups, the share-partition map, one share-partition, then the sessions or a partition.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use ottla_config::ShareGroupConfig;
 use ottla_metadata::{ClusterImage, ImageDelta};
+use ottla_metrics::{Definition, label};
 use ottla_node_context::{BrokerLinks, Forwarder};
 use ottla_partitions::{FetchIsolation, OffsetSpec, Rejection, ReplicaManager};
-use ottla_share::{Group, Member, Revision, ShareKey};
+use ottla_share::{Group, Member, PersistedState, Revision, ShareKey, StateRequest};
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 
-use super::meters::ShareMeters;
+use super::meters::{ShareGroupMeters, ShareMeters};
+use super::task::REVALIDATION_INTERVAL;
 use super::{SharePartitionHandle, ShareSessions, ShareStore, TopicIdPartition, group_configs};
 
 /// Manages the share-partitions that this broker leads.
@@ -30,6 +32,8 @@ pub struct SharePartitionManager {
     pub(super) dead_letter_links: BrokerLinks,
     pub(super) store: Arc<ShareStore>,
     by_group: Mutex<HashMap<Group, HashMap<TopicIdPartition, Arc<SharePartitionHandle>>>>,
+    /// The groups that have metric series, each with the share-partition that it loaded last.
+    metered_groups: Mutex<HashMap<Group, ShareKey>>,
     /// The default group config, and the configs of groups with overrides.
     configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
 }
@@ -45,6 +49,8 @@ pub struct SharePartitionMetrics {
     pub partition: Arc<str>,
     /// Number of offsets from the share-partition's start offset through the last delivered record.
     pub in_flight: u64,
+    /// Number of runs of in-flight records that share a state.
+    pub in_flight_batches: usize,
     /// Number of records below the high watermark that are neither acknowledged nor archived.
     pub lag: u64,
 }
@@ -64,6 +70,7 @@ impl SharePartitionManager {
             replicas: replicas.clone(),
             store: store.clone(),
             by_group: Mutex::default(),
+            metered_groups: Mutex::default(),
             configs: ArcSwap::from_pointee((defaults, HashMap::new())),
         }
     }
@@ -116,17 +123,77 @@ impl SharePartitionManager {
     pub fn metrics(&self) -> Vec<SharePartitionMetrics> {
         let to_metrics = |handle: Arc<SharePartitionHandle>| {
             let end = handle.partition.high_watermark();
-            let (in_flight, lag) =
-                handle.with_active_partition(|core| (core.in_flight(), core.lag(end)))?;
+            let (in_flight, in_flight_batches, lag) = handle.with_active_partition(|core| {
+                (core.in_flight(), core.in_flight_batches(), core.lag(end))
+            })?;
             Some(SharePartitionMetrics {
                 group: Arc::from(&*handle.key.group),
                 topic: Arc::from(handle.partition.topic().as_str()),
                 partition: Arc::from(handle.key.partition.to_string()),
                 in_flight: in_flight.end.since(in_flight.start),
+                in_flight_batches,
                 lag,
             })
         };
         self.all_handles().into_iter().filter_map(to_metrics).collect()
+    }
+
+    /// Creates a loaded share-partition's series. They outlive it, so that counters survive a restart of the members.
+    pub(super) fn register_group_meters(self: &Arc<Self>, handle: &SharePartitionHandle) {
+        let (key, mut groups) = (&handle.key, self.metered_groups.lock());
+        let registry = &self.replicas.node.metrics;
+        handle
+            .group_meters
+            .get_or_init(|| ShareGroupMeters::new(registry, key, handle.partition.topic()));
+        if groups.insert(key.group.clone(), key.clone()).is_none() {
+            tokio::spawn(remove_meters_after_deletion(Arc::downgrade(self), key.group.clone()));
+        }
+    }
+
+    /// Removes a group's series if none of its share-partitions is loaded and its state is gone. Returns whether it did.
+    async fn remove_meters_if_deleted(&self, group: &Group) -> bool {
+        let is_loaded = || self.by_group.lock().contains_key(group);
+        let key = self.metered_groups.lock().get(group).cloned();
+        let Some(key) = key.filter(|_| !is_loaded()) else { return false };
+        let node = &self.replicas.node;
+        let has_topic = node.image.load().topic_by_id(key.topic).is_some();
+        let is_uninitialized = |state: PersistedState| state.records.start.is_none();
+        if has_topic
+            && !self.store.call(&key, StateRequest::Summarize).await.is_ok_and(is_uninitialized)
+        {
+            return false;
+        }
+        let mut groups = self.metered_groups.lock();
+        if is_loaded() {
+            return false;
+        }
+        groups.remove(group);
+        node.metrics.remove_by_label("group", group);
+        true
+    }
+
+    /// Unloads the group's share-partitions whose state was reset or deleted.
+    pub(super) async fn revalidate_group(&self, group: &Group) {
+        for pending in
+            Vec::from_iter(self.handles_of(group).iter().filter_map(|it| it.revalidate()))
+        {
+            pending.wait().await;
+        }
+    }
+
+    /// Counts a partition for which a request failed, broker-wide and for its topic.
+    pub fn record_failure(&self, metric: &'static Definition, (topic, _): TopicIdPartition) {
+        let node = &self.replicas.node;
+        node.metrics.meter(metric, &[]).mark(1);
+        if let Some(topic) = node.image.load().topic_by_id(topic) {
+            node.metrics
+                .meter(metric, &label::Topic { topic: topic.name.as_str() }.pairs())
+                .mark(1);
+        }
+    }
+
+    fn handles_of(&self, group: &Group) -> Vec<Arc<SharePartitionHandle>> {
+        self.by_group.lock().get(group).into_iter().flat_map(HashMap::values).cloned().collect()
     }
 
     fn all_handles(&self) -> Vec<Arc<SharePartitionHandle>> {
@@ -177,9 +244,7 @@ impl SharePartitionManager {
     pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<SharePartitionHandle>, Revision)> {
         self.sessions.lock().remove(id);
         let (group, member) = id;
-        let handles = Vec::from_iter(
-            self.by_group.lock().get(group).into_iter().flat_map(HashMap::values).cloned(),
-        );
+        let handles = self.handles_of(group);
         let config = self.config(group);
         handles
             .into_iter()
@@ -190,6 +255,7 @@ impl SharePartitionManager {
     /// Closes the sessions that a connection opened.
     pub fn on_disconnect(&self, connection: u64) {
         let sessions = self.sessions.lock().opened_by(connection);
+        self.meters.evicted_sessions.mark(sessions.len() as u64);
         sessions.iter().for_each(|id| drop(self.end_session(id)));
     }
 
@@ -210,6 +276,17 @@ impl SharePartitionManager {
 
     pub(super) fn unload(&self, handle: &Arc<SharePartitionHandle>, reason: Rejection) {
         remove(&mut self.by_group.lock(), handle, reason);
+    }
+}
+
+/// Polls, because only the group's coordinator learns that the group was deleted.
+async fn remove_meters_after_deletion(manager: Weak<SharePartitionManager>, group: Group) {
+    loop {
+        tokio::time::sleep(REVALIDATION_INTERVAL).await;
+        let Some(manager) = manager.upgrade() else { return };
+        if manager.remove_meters_if_deleted(&group).await {
+            return;
+        }
     }
 }
 

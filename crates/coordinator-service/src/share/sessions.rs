@@ -90,6 +90,11 @@ impl ShareSessions {
         self.by_member.contains_key(id)
     }
 
+    /// Whether the member's session includes the partition.
+    pub fn has_partition(&self, id: &(Group, Member), partition: TopicIdPartition) -> bool {
+        self.by_member.get(id).is_some_and(|session| session.partitions.contains(&partition))
+    }
+
     /// The number of sessions and their total number of partitions.
     pub fn session_and_partition_counts(&self) -> (usize, usize) {
         (

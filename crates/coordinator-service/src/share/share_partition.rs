@@ -1,7 +1,8 @@
 //! A share-partition on its leader. Requests are handled under its lock; [its task](super::task) persists the state.
 
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use ottla_codec::{FileRange, RecordData};
 use ottla_config::ShareGroupConfig;
@@ -13,9 +14,10 @@ use ottla_share::{
 };
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
 
-use super::meters::SharePartitionMeters;
+use super::meters::{ShareGroupMeters, SharePartitionMeters};
 use super::{SharePartitionManager, task};
 use crate::error_code::share_rejection;
 
@@ -27,6 +29,7 @@ pub struct SharePartitionHandle {
     pub(super) epoch: LeaderEpoch,
     pub(super) state: Mutex<State>,
     meters: SharePartitionMeters,
+    pub(super) group_meters: OnceLock<ShareGroupMeters>,
     /// Wakes the share-partition's background task.
     pub(super) wakeup: Notify,
     /// The last persisted revision, and the error that closed the share-partition, if any.
@@ -37,6 +40,9 @@ pub(super) struct State {
     pub(super) phase: Phase,
     /// Fetches waiting for records to be released or for in-flight capacity.
     waiters: Vec<Weak<RequestWaiter>>,
+    /// Callers waiting for the task to compare the cached state with the share coordinator's.
+    pub(super) revalidations: Vec<oneshot::Sender<()>>,
+    last_fetch: Instant,
 }
 
 pub(super) enum Phase {
@@ -71,6 +77,19 @@ pub struct Delivery {
     pub acquired: Vec<AcquiredRange>,
 }
 
+/// A pending comparison of a share-partition's cached state with the share coordinator's.
+pub struct Revalidation {
+    done: oneshot::Receiver<()>,
+    deadline: Instant,
+}
+
+impl Revalidation {
+    /// Waits until the state is confirmed or unloaded. An unavailable coordinator delays the caller only briefly.
+    pub async fn wait(self) {
+        let _ = tokio::time::timeout_at(self.deadline, self.done).await;
+    }
+}
+
 impl State {
     pub(super) fn active_partition(&mut self) -> Result<Option<&mut SharePartition>, Rejection> {
         match &mut self.phase {
@@ -92,7 +111,12 @@ impl SharePartitionHandle {
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Arc<Self> {
-        let state = Mutex::new(State { phase: Phase::Loading, waiters: Vec::new() });
+        let state = Mutex::new(State {
+            phase: Phase::Loading,
+            waiters: Vec::new(),
+            revalidations: Vec::new(),
+            last_fetch: Instant::now(),
+        });
         let handle = Arc::new(Self {
             meters: SharePartitionMeters::new(
                 &manager.replicas.node.metrics,
@@ -103,10 +127,40 @@ impl SharePartitionHandle {
             epoch,
             state,
             wakeup: Notify::new(),
+            group_meters: OnceLock::new(),
             persisted: watch::Sender::default(),
         });
         tokio::spawn(task::run(manager.clone(), handle.clone()));
         handle
+    }
+
+    /// Starts a revalidation if the group may have been empty since the last fetch, so that its offsets may have been
+    /// reset: the partition is new to the member's session, or fetches have paused.
+    pub fn revalidate_for_fetch(&self, is_new_to_session: bool) -> Option<Revalidation> {
+        let previous = std::mem::replace(&mut self.state.lock().last_fetch, Instant::now());
+        (is_new_to_session || FETCH_PAUSE <= previous.elapsed()).then(|| self.revalidate())?
+    }
+
+    /// Asks the task to unload the share-partition if its state was reset or deleted; `None` if no state is cached.
+    pub(super) fn revalidate(&self) -> Option<Revalidation> {
+        let mut state = self.state.lock();
+        state.active_partition().ok()??;
+        let (sender, done) = oneshot::channel();
+        state.revalidations.retain(|it| !it.is_closed());
+        state.revalidations.push(sender);
+        self.wakeup.notify_one();
+        Some(Revalidation { done, deadline: Instant::now() + REVALIDATION_TIMEOUT })
+    }
+
+    /// Whether the share-partition is loaded and its in-flight limit allows a delivery.
+    pub fn is_acquirable(&self, config: &ShareGroupConfig) -> bool {
+        let rules = share_partition_config(config);
+        self.with_active_partition(|core| core.range_to_read(&rules, 1)).flatten().is_some()
+    }
+
+    /// The meters that are labelled with the group; `None` until the state is loaded.
+    pub fn group_meters(&self) -> Option<&ShareGroupMeters> {
+        self.group_meters.get()
     }
 
     /// Wakes `wait` when more records may be deliverable.
@@ -152,7 +206,7 @@ impl SharePartitionHandle {
                 buffers,
             )
         };
-        let mut delivery = Delivery::default();
+        let (mut delivery, locked_at) = (Delivery::default(), Instant::now());
         // A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
         // empty; the background task wakes the fetch once it has persisted the skipped offsets.
         for _ in 0..MAX_READ_ROUNDS {
@@ -188,6 +242,9 @@ impl SharePartitionHandle {
         }
         if before != (core.poll_timeout(), core.has_unsaved()) {
             self.wakeup.notify_one();
+        }
+        if let Some(meters) = self.group_meters() {
+            meters.record_delivery(locked_at, &delivery.acquired);
         }
         Ok(delivery)
     }
@@ -289,6 +346,7 @@ impl SharePartitionHandle {
         let mut state = self.state.lock();
         if state.active_partition().is_ok() {
             state.phase = Phase::Closed(reason.clone());
+            state.revalidations.clear();
             state.wake_waiters();
             self.persisted.send_modify(|persisted| persisted.1 = Some(reason));
             self.wakeup.notify_one();
@@ -315,6 +373,9 @@ pub(super) fn fetch_isolation(config: &ShareGroupConfig) -> FetchIsolation {
     if config.read_committed { FetchIsolation::LastStable } else { FetchIsolation::HighWatermark }
 }
 
+/// Twice the default `fetch.max.wait.ms`, so that an idle member's long polls do not count as pauses.
+const FETCH_PAUSE: Duration = Duration::from_secs(1);
+const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of log reads per delivery; bounds how long the lock is held.
 const MAX_READ_ROUNDS: usize = 8;
 /// Upper bound on the bytes that a fetch asks to load into the page cache for a lagging member.

@@ -7,13 +7,14 @@ use ottla_config::ShareConfig;
 use ottla_coordinator::{Machine, Phase};
 use ottla_group::PartitionSet;
 use ottla_metadata::ImageDelta;
+use ottla_metrics::{Counter, WindowedStats, table};
 use ottla_node_context::BrokerLinks;
 use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
 use ottla_share::{
     PersistedState, PruneOffset, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest,
 };
-use ottla_types::{ErrorCode, PartitionIndex, TopicId};
+use ottla_types::{ErrorCode, MonoTime, Offset, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -26,6 +27,9 @@ pub struct ShareStore {
     replicas: Arc<ReplicaManager>,
     links: BrokerLinks,
     shards: Coordinator<ShareContext>,
+    writes: Arc<Counter>,
+    /// Recent write latencies, in milliseconds.
+    write_times: Arc<WindowedStats>,
 }
 
 /// The share coordinator's settings, none of which is dynamic.
@@ -75,6 +79,8 @@ impl ShareStore {
         Self {
             replicas: replicas.clone(),
             links: BrokerLinks::new(node.clone(), "shares"),
+            writes: node.metrics.counter(&table::SHARE_STATE_WRITES, &[]),
+            write_times: Arc::default(),
             shards: Coordinator::start(node, ShareContext(node.config.load().shares.clone())),
         }
     }
@@ -103,6 +109,26 @@ impl ShareStore {
 
     pub(crate) fn load_problems(&self) -> crate::LoadProblems {
         self.shards.load_problems()
+    }
+
+    /// Average and maximum recent partition load time, in milliseconds.
+    pub fn load_times(&self) -> Option<(f64, f64)> {
+        self.shards.load_times()
+    }
+
+    /// Average and maximum recent write latency, in milliseconds.
+    pub fn write_times(&self) -> Option<(f64, f64)> {
+        self.write_times.read(self.replicas.node.clock.now().since(MonoTime::ZERO))
+    }
+
+    /// The offset up to which each partition that this broker coordinates has been pruned.
+    pub fn pruned_offsets(&self) -> Vec<(PartitionIndex, Offset)> {
+        let shards = self.shards.shards().into_iter();
+        shards
+            .filter_map(|it| {
+                Some((it.index(), it.partition().with_log(|log| log.log_start_offset())?))
+            })
+            .collect()
     }
 
     /// Connections to other brokers.
@@ -135,10 +161,20 @@ impl ShareStore {
         let exists = image
             .topic_by_id(key.topic)
             .is_some_and(|it| it.partitions.contains_key(&key.partition));
+        let (clock, started) = (self.replicas.node.clock, Instant::now());
+        let write_times =
+            matches!(operation, StateRequest::Write(..)).then(|| self.write_times.clone());
+        self.writes.add(write_times.is_some().into());
         let pending = exists
             .then(|| self.shards.submit(self.partition_for(&key.to_string()), (key, operation)));
         async move {
             let pending = pending.ok_or(ErrorCode::UnknownTopicOrPartition)?.wait().await;
+            if let Some(times) = write_times {
+                times.record(
+                    clock.now().since(MonoTime::ZERO),
+                    started.elapsed().as_secs_f64() * 1000.0,
+                );
+            }
             pending.unwrap_or(Err(ShareError::NotCoordinator)).map_err(share_rejection)
         }
     }

@@ -3,12 +3,15 @@
 //!
 //! Only one write is in flight at a time. The next write includes everything that changed in the meantime, so one
 //! commit covers several members' changes.
+//!
+//! Nothing notifies a partition leader when a group's offsets are reset or deleted, and a consumer that has left the
+//! group may keep its share session open. The task therefore revalidates the state, periodically and on request.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_config::ShareAutoOffsetReset;
-use ottla_metrics::{label, table};
 use ottla_partitions::{OffsetSpec, PendingCommits, Rejection};
 use ottla_share::{
     DeliveryState, PersistedState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest,
@@ -23,14 +26,16 @@ use super::store::{MAX_BACKOFF, MIN_BACKOFF, is_retriable};
 use super::{SharePartitionHandle, SharePartitionManager, dead_letters};
 use crate::error_code::member_rejection;
 
+pub(super) const REVALIDATION_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Runs until the share-partition is unloaded.
 pub(super) async fn run(manager: Arc<SharePartitionManager>, handle: Arc<SharePartitionHandle>) {
     let task = SharePartitionTask { manager, handle, dead_letters_ready: Notify::new() };
     let reason = match task.load().await {
         Err(reason) => reason,
         // Run both concurrently, so that an unavailable dead-letter topic does not block acknowledgements.
-        Ok(epoch) => tokio::select! {
-            Err(reason) = task.persist_changes(epoch) => reason,
+        Ok(stored) => tokio::select! {
+            Err(reason) = task.persist_changes(stored) => reason,
             Err(reason) = task.write_dead_letters() => reason,
         },
     };
@@ -44,10 +49,39 @@ struct SharePartitionTask {
     dead_letters_ready: Notify,
 }
 
+/// What the share coordinator holds, unless something other than this task has changed the state.
+struct ExpectedState {
+    epoch: StateEpoch,
+    start: Offset,
+    /// The end of the last state batch.
+    end: Offset,
+}
+
+impl ExpectedState {
+    fn apply(&mut self, update: &Update) {
+        self.start = self.start.max(update.start.unwrap_or_default());
+        self.end = update.batches.iter().map(|it| it.offsets.end).fold(self.end, Offset::max);
+    }
+
+    /// The epoch alone is not enough: a group that is deleted and recreated reuses its epochs.
+    fn matches(&self, stored: &PersistedState) -> bool {
+        (stored.state_epoch, stored.records.start) == (self.epoch, Some(self.start))
+            && (self.end <= self.start || !stored.records.batches.is_empty())
+    }
+}
+
 impl SharePartitionTask {
-    async fn persist_changes(&self, epoch: StateEpoch) -> Result<Infallible, Rejection> {
+    async fn persist_changes(&self, mut stored: ExpectedState) -> Result<Infallible, Rejection> {
         let (handle, clock) = (&self.handle, self.manager.replicas.node.clock);
+        let mut revalidate_at = clock.now().after(REVALIDATION_INTERVAL);
         loop {
+            let waiting = std::mem::take(&mut handle.state.lock().revalidations);
+            if !waiting.is_empty() || revalidate_at <= clock.now() {
+                self.unload_if_stale(&stored).await;
+                revalidate_at = clock.now().after(REVALIDATION_INTERVAL);
+            }
+            // Dropping the senders wakes the callers.
+            drop(waiting);
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let (expired, unsaved, expiry) = {
                 let mut state = handle.state.lock();
@@ -58,25 +92,19 @@ impl SharePartitionTask {
                     core.poll_timeout(),
                 )
             };
-            if 0 < expired {
-                let (group, topic, partition) = (
-                    &*handle.key.group,
-                    handle.partition.topic().as_str(),
-                    handle.key.partition.to_string(),
-                );
-                let labels = label::SharePartition { group, topic, partition: &*partition }.pairs();
-                self.manager
-                    .replicas
-                    .node
-                    .metrics
-                    .meter(&table::SHARE_LOCKS_EXPIRED, &labels)
-                    .mark(expired);
+            if let Some(meters) = handle.group_meters() {
+                meters.expired_locks.mark(expired);
             }
             if let Some((revision, update)) = unsaved {
                 let has_dead_letters =
                     update.batches.iter().any(|it| it.state == DeliveryState::Archiving);
-                self.call_coordinator(StateRequest::Write(Some(epoch), Some(handle.epoch), update))
-                    .await?;
+                stored.apply(&update);
+                self.call_coordinator(StateRequest::Write(
+                    Some(stored.epoch),
+                    Some(handle.epoch),
+                    update,
+                ))
+                .await?;
                 handle.with_active_partition(|core| core.mark_saved(revision));
                 if has_dead_letters {
                     self.dead_letters_ready.notify_one();
@@ -85,11 +113,17 @@ impl SharePartitionTask {
                 self.wake_if_deliverable(&rules);
             } else if self.manager.unload_if_unused(handle) {
                 return Err(ErrorCode::NotLeaderOrFollower.into());
-            } else if let Some(expiry) = expiry {
-                let _ = timeout(clock.time_until(expiry), handle.wakeup.notified()).await;
             } else {
-                handle.wakeup.notified().await;
+                let deadline = expiry.map_or(revalidate_at, |expiry| expiry.min(revalidate_at));
+                let _ = timeout(clock.time_until(deadline), handle.wakeup.notified()).await;
             }
+        }
+    }
+
+    async fn unload_if_stale(&self, expected: &ExpectedState) {
+        let stored = self.call_coordinator(StateRequest::Read(Some(self.handle.epoch))).await;
+        if !stored.is_ok_and(|stored| expected.matches(&stored)) {
+            self.manager.unload(&self.handle, ErrorCode::NotLeaderOrFollower.into());
         }
     }
 
@@ -127,7 +161,7 @@ impl SharePartitionTask {
         }
     }
 
-    async fn load(&self) -> Result<StateEpoch, Rejection> {
+    async fn load(&self) -> Result<ExpectedState, Rejection> {
         let (handle, started) = (&self.handle, Instant::now());
         let PersistedState { state_epoch, records, .. } =
             self.call_coordinator(StateRequest::Read(Some(handle.epoch))).await?;
@@ -147,6 +181,7 @@ impl SharePartitionTask {
                 start
             }
         };
+        self.manager.register_group_meters(handle);
         let mut state = handle.state.lock();
         state.active_partition()?;
         state.phase = Phase::Active(SharePartition::new(start, &records.batches));
@@ -156,7 +191,9 @@ impl SharePartitionTask {
             .meters
             .load_time
             .record(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
-        Ok(state_epoch)
+        let mut stored = ExpectedState { epoch: state_epoch, start, end: start };
+        stored.apply(&records);
+        Ok(stored)
     }
 
     async fn initial_start_offset(&self) -> Result<Offset, Rejection> {
@@ -209,7 +246,7 @@ impl SharePartitionTask {
         }
     }
 
-    async fn back_off(&self, delay: std::time::Duration) -> Result<(), Rejection> {
+    async fn back_off(&self, delay: Duration) -> Result<(), Rejection> {
         sleep(delay).await;
         self.manager.unload_if_unused(&self.handle);
         self.handle.state.lock().active_partition().map(drop)

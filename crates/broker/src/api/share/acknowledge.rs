@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_coordinator_service::{SharePartitionHandle, ShareSessions, TopicIdPartition};
+use ottla_metrics::table::FAILED_SHARE_ACKNOWLEDGES;
 use ottla_partitions::Rejection;
 use ottla_protocol::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
@@ -221,8 +222,9 @@ impl PendingAcks {
                 other => (key, other.map(drop)),
             });
         }
-        let failed = results.iter().filter(|(_, result)| result.is_err()).count();
-        parts.coordinators.shares.partitions.meters.failed_acknowledges.mark(failed as u64);
+        for (key, _) in results.iter().filter(|(_, result)| result.is_err()) {
+            parts.coordinators.shares.partitions.record_failure(&FAILED_SHARE_ACKNOWLEDGES, *key);
+        }
         for release in self.releases {
             let _ = stored(release).await;
         }

@@ -2,14 +2,16 @@
 //!
 //! The request's `batch_size` is ignored, because a member may acknowledge any range of the records that it acquired.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_config::ShareGroupConfig;
 use ottla_coordinator_service::{
-    AcquireRequest, Delivery, SharePartitionHandle, ShareSessions, TopicIdPartition,
+    AcquireRequest, Delivery, Revalidation, SharePartitionHandle, ShareSessions, TopicIdPartition,
 };
+use ottla_metrics::table::FAILED_SHARE_FETCHES;
 use ottla_partitions::{PendingCommits, Rejection, RequestWaiter};
 use ottla_protocol::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
@@ -47,16 +49,18 @@ pub(crate) fn handle(
                 .iter()
                 .filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
             let uncached = Vec::from_iter(uncached);
-            if uncached.is_empty() {
+            let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
+            if is_ready {
                 // Acquire available records right away, to preserve the order of the connection's requests.
                 fetch.acquire_records(!timeout.is_zero());
             }
             Reply::later(async move {
                 if !uncached.is_empty() {
                     fetch.parts.disk_reads.load(uncached).await;
-                    if fetch.is_session_open() {
-                        fetch.acquire_records(!timeout.is_zero());
-                    }
+                }
+                fetch.reload_stale_partitions().await;
+                if !is_ready && fetch.is_session_open() {
+                    fetch.acquire_records(!timeout.is_zero());
                 }
                 fetch.finish(acks, deadline).await
             })
@@ -91,6 +95,9 @@ struct PendingShareFetch {
     min_bytes: usize,
     max_bytes: usize,
     share_partitions: Vec<(TopicIdPartition, Arc<SharePartitionHandle>)>,
+    revalidations: Vec<Revalidation>,
+    /// When the request arrived; `None` once its wait for an acquirable partition is in the metrics.
+    waiting_since: Option<Instant>,
     /// Results for the partitions listed in the request, and for those with records or an error.
     responses: BTreeMap<TopicIdPartition, PartitionData>,
     /// Whether the response is ready to send.
@@ -107,13 +114,13 @@ fn requested_partitions(
     })
 }
 
-/// Opens or continues the member's session; returns the partitions to fetch.
+/// Opens or continues the member's session; returns the partitions to fetch, each with whether it is new to the session.
 fn update_session(
     parts: &NodeParts,
     ctx: &RequestContext,
     id: &(Group, Member),
     request: &ShareFetchRequest,
-) -> Result<Vec<TopicIdPartition>, Rejection> {
+) -> Result<Vec<(TopicIdPartition, bool)>, Rejection> {
     let invalid = |text| Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if request.is_renew_ack && limits != [0; 4] {
@@ -139,11 +146,13 @@ fn update_session(
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
-    let all = sessions.update(id, requested_partitions(request).map(|(key, _)| key), forgotten);
+    let requested = requested_partitions(request).map(|(key, _)| key);
+    let added = BTreeSet::from_iter(requested.filter(|key| !sessions.has_partition(id, *key)));
+    let all = sessions.update(id, added.iter().copied(), forgotten);
     Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
         Vec::new()
     } else {
-        all
+        all.into_iter().map(|key| (key, added.contains(&key))).collect()
     })
 }
 
@@ -171,17 +180,22 @@ impl PendingShareFetch {
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
             max_bytes,
             share_partitions: Vec::new(),
+            revalidations: Vec::new(),
+            waiting_since: Some(Instant::now()),
             responses: BTreeMap::new(),
             is_done: keys.is_empty(),
             id,
         };
         let (share_partitions, mut unknown) = (&parts.coordinators.shares.partitions, 0);
-        for key in keys {
+        for (key, is_new) in keys {
             let authorized = ctx
                 .check_topic_by_id_or_name(&parts.node, Some(key.0), "")
                 .map_err(Rejection::from);
             match authorized.and_then(|()| share_partitions.find_or_load(&fetch.id.0, key, true)) {
-                Ok(share_partition) => fetch.share_partitions.push((key, share_partition)),
+                Ok(share_partition) => {
+                    fetch.revalidations.extend(share_partition.revalidate_for_fetch(is_new));
+                    fetch.share_partitions.push((key, share_partition));
+                }
                 Err(rejection) => {
                     unknown += usize::from(rejection.code != ErrorCode::NotLeaderOrFollower);
                     fetch.record_result(key, Err(rejection));
@@ -214,11 +228,42 @@ impl PendingShareFetch {
         Ok((fetch, acks))
     }
 
+    /// Waits for the revalidations, and replaces the share-partitions that they have unloaded.
+    async fn reload_stale_partitions(&mut self) {
+        if self.revalidations.is_empty() {
+            return;
+        }
+        for pending in std::mem::take(&mut self.revalidations) {
+            pending.wait().await;
+        }
+        let manager = &self.parts.coordinators.shares.partitions;
+        for (key, share_partition) in &mut self.share_partitions {
+            // On failure, the closed share-partition supplies the error for the response.
+            if let Ok(current) = manager.find_or_load(&self.id.0, *key, true) {
+                *share_partition = current;
+            }
+        }
+    }
+
+    /// Updates the group's metrics once per request: when a partition is acquirable, or when the wait ends.
+    fn record_acquirable_partitions(&mut self, config: &ShareGroupConfig, may_wait: bool) {
+        let Some(since) = self.waiting_since else { return };
+        let all = &self.share_partitions;
+        let acquirable = all.iter().filter(|(_, it)| it.is_acquirable(config)).count();
+        if (0 < acquirable || !may_wait)
+            && let Some(meters) = all.iter().find_map(|(_, it)| it.group_meters())
+        {
+            meters.record_fetch(acquirable, all.len(), since.elapsed());
+            self.waiting_since = None;
+        }
+    }
+
     /// Acquires records from the share-partitions, up to the request's limits.
     fn acquire_records(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
         let (config, now) =
             (parts.coordinators.shares.partitions.config(&self.id.0), parts.node.clock.now());
+        self.record_acquirable_partitions(&config, may_wait);
         let (mut min_bytes, mut results) = (if may_wait { self.min_bytes } else { 0 }, Vec::new());
         for (key, share_partition) in &self.share_partitions {
             let (member, mode, records, max_bytes) =
@@ -257,7 +302,7 @@ impl PendingShareFetch {
     fn record_result(&mut self, key: TopicIdPartition, result: Result<Delivery, Rejection>) {
         self.is_done = true;
         if result.is_err() {
-            self.parts.coordinators.shares.partitions.meters.failed_fetches.mark(1);
+            self.parts.coordinators.shares.partitions.record_failure(&FAILED_SHARE_FETCHES, key);
         }
         let entry = self.responses.entry(key).or_default();
         (entry.error_code, entry.error_message) = error_fields(&result);
@@ -291,7 +336,9 @@ impl PendingShareFetch {
         let parts = self.parts.clone();
         let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_session_open();
         let mut may_wait = Instant::now() < deadline;
+        let meters = &parts.coordinators.shares.partitions.meters;
         while may_wait && is_pending(&self) {
+            let _waiting = meters.track_waiting_fetch();
             let wait = RequestWaiter::new(1);
             self.share_partitions
                 .iter()
@@ -299,6 +346,7 @@ impl PendingShareFetch {
             // Records may have arrived before the waiter was registered.
             self.acquire_records(true);
             may_wait = self.is_done || timeout_at(deadline, wait.wait_until_done()).await.is_ok();
+            meters.expired_fetches.mark((!may_wait).into());
             if !self.is_done {
                 self.reauthorize();
             }
