@@ -204,6 +204,10 @@ impl GroupHandle {
                 StreamsResponse::InvalidTopology(text) => {
                     Err(Rejection::with_message(ErrorCode::StreamsInvalidTopology, text))
                 }
+                StreamsResponse::TopologyDescriptionRejected(text) => Err(Rejection::with_message(
+                    ErrorCode::StreamsTopologyDescriptionUpdateFailed,
+                    text,
+                )),
                 response => Ok(response),
             }
         }

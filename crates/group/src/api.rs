@@ -399,7 +399,8 @@ pub struct OffsetCommit {
     pub instance: Option<InstanceId>,
     /// How long to retain the offsets, overriding the broker's setting (versions 2 to 4).
     pub retention: Option<Duration>,
-    /// Whether the client understands `GROUP_ID_NOT_FOUND` in the response (version 9 and up).
+    /// Whether the client understands `GROUP_ID_NOT_FOUND` and `STALE_MEMBER_EPOCH` in the response: from
+    /// OffsetCommit v9 and TxnOffsetCommit v6.
     pub knows_group_id_not_found: bool,
     /// The offsets to commit.
     pub topics: Vec<OffsetCommitTopic>,

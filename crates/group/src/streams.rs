@@ -9,13 +9,17 @@ mod describe;
 mod heartbeat;
 mod reconcile;
 pub(crate) mod records;
+mod regex;
+mod static_members;
 mod topology;
+mod topology_description;
 mod warmup;
 
 use std::collections::BTreeMap;
 use std::mem::replace;
 use std::sync::Arc;
 
+use ottla_codec::Str;
 use ottla_types::MonoTime;
 
 use crate::api::{Endpoints, GroupKind, Record, Task, TaskOffsets, TaskRole, Tasks};
@@ -34,6 +38,7 @@ use crate::types::{Epoch, GroupId, MemberId, Now};
 pub(crate) use heartbeat::{HeartbeatRejection, check_heartbeat};
 use reconcile::CurrentAssignment;
 use topology::ResolvedTopology;
+use topology_description::TopologyDescription;
 
 #[derive(Debug, Default)]
 pub(crate) struct StreamsGroup {
@@ -42,6 +47,9 @@ pub(crate) struct StreamsGroup {
     topology: Option<Topology>,
     target_epoch: Option<TargetEpoch>,
     pub(crate) members: BTreeMap<MemberId, Member>,
+    /// The member that holds each instance id.
+    static_members: BTreeMap<Str, MemberId>,
+    description: TopologyDescription,
     targets: BTreeMap<MemberId, Tasks>,
     current_assignments: BTreeMap<MemberId, CurrentAssignment>,
     /// The members that own each task, including those that have not yet acknowledged its revocation.
@@ -54,8 +62,8 @@ pub(crate) struct StreamsGroup {
     endpoints: Option<(i32, Arc<Endpoints>)>,
     /// The end of the initial rebalance delay, during which a previously empty group waits for more members.
     initial_delay_deadline: Option<MonoTime>,
-    /// The member that requested an application shutdown. As in Kafka, the request is discarded when the group becomes
-    /// empty or the coordinator changes.
+    /// The member that requested an application shutdown. The request is discarded when no member is running, or
+    /// when the coordinator changes.
     shutdown_requested_by: Option<MemberId>,
 }
 
@@ -98,6 +106,7 @@ impl EditableGroup for StreamsGroup {
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
             Change::Topology(new) => {
                 (self.resolved_topology, self.endpoints) = (None, None);
+                self.description = TopologyDescription::default();
                 Change::Topology(replace(&mut self.topology, new))
             }
             Change::Member(id, new) => {
@@ -105,6 +114,7 @@ impl EditableGroup for StreamsGroup {
                     self.offsets.remove(&id);
                 }
                 let old = replace_member_value(&mut self.members, &id, new);
+                self.update_static_members(&id, old.as_ref());
                 if has_endpoint(old.as_ref()) || has_endpoint(self.members.get(&id)) {
                     self.endpoints = None;
                 }

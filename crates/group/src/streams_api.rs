@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_codec::Str;
 
+use crate::api::TopicView;
 use crate::generated::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use crate::generated::streams_group_topology_value::TopicInfo;
 use crate::generated::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
@@ -89,6 +91,27 @@ pub enum StreamsRequest {
     Heartbeat(Box<StreamsHeartbeat>),
     /// Describes the group.
     Describe,
+    /// Like [`Self::Heartbeat`], for a member that may be static or may not see every topic.
+    IdentifiedHeartbeat(Box<StreamsHeartbeat>, StreamsIdentity),
+    /// Stores the description of the group's topology (KIP-1331).
+    UpdateTopologyDescription {
+        /// The sender.
+        member: MemberId,
+        /// The epoch of the described topology.
+        topology_epoch: i32,
+        /// The description, in an encoding of the caller's choice.
+        description: Bytes,
+    },
+}
+
+/// Who sends a heartbeat. The default is a dynamic member that may see every topic.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct StreamsIdentity {
+    /// The `group.instance.id` of a static member.
+    pub instance: Option<Str>,
+    /// The topics that the topology's regular expressions may match.
+    pub view: TopicView,
 }
 
 /// A heartbeat from a streams group member. Fields that are `None` are unchanged.
@@ -96,7 +119,7 @@ pub enum StreamsRequest {
 pub struct StreamsHeartbeat {
     /// The client-generated member id.
     pub member: MemberId,
-    /// The member epoch: 0 to join, [`Epoch::LEFT`] to leave.
+    /// The member epoch: 0 to join, [`Epoch::LEFT`] to leave, [`Epoch::AWAY`] for a static member that will return.
     pub epoch: Epoch,
     /// The client's rack.
     pub rack: Option<Str>,
@@ -146,6 +169,10 @@ pub enum StreamsResponse {
     InvalidTopology(String),
     /// The group's description.
     Described(Box<DescribedStreamsGroup>),
+    /// The topology description was stored.
+    TopologyDescriptionStored,
+    /// Rejects a topology description; contains the error message.
+    TopologyDescriptionRejected(String),
 }
 
 /// The contents of a successful heartbeat response.
@@ -171,6 +198,8 @@ pub struct StreamsAssignment {
     pub endpoints: Option<Arc<Endpoints>>,
     /// Internal topics that the caller should create.
     pub missing_topics: Vec<TopicInfo>,
+    /// Whether the member should send the description of its topology.
+    pub needs_topology_description: bool,
 }
 
 /// The reason a group is not running yet. The discriminants are Kafka's status codes.
@@ -221,6 +250,8 @@ pub struct DescribedStreamsGroup {
     pub topology: StreamsGroupTopologyValue,
     /// The group's members.
     pub members: Vec<StreamsMember>,
+    /// The topology description, if a member has sent one to this coordinator.
+    pub topology_description: Option<Bytes>,
 }
 
 /// A member of a streams group.
@@ -237,4 +268,6 @@ pub struct StreamsMember {
     pub tasks: Tasks,
     /// The member's target tasks.
     pub target: Tasks,
+    /// The task offsets that the member last reported to this coordinator.
+    pub offsets: TaskOffsets,
 }

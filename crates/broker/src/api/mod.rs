@@ -48,6 +48,7 @@ pub(crate) mod sasl;
 pub(crate) mod share;
 pub(crate) mod streams_group_describe;
 pub(crate) mod streams_group_heartbeat;
+pub(crate) mod streams_topology_description;
 pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 pub(crate) mod write_txn_markers;
@@ -138,6 +139,7 @@ const BROKER_APIS: &[ApiKey] = &[
     ApiKey::DeleteShareGroupOffsets,
     ApiKey::StreamsGroupHeartbeat,
     ApiKey::StreamsGroupDescribe,
+    ApiKey::StreamsGroupTopologyDescriptionUpdate,
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
 ];
@@ -191,7 +193,7 @@ pub(crate) fn advertised_versions(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)>
     let mut apis: Vec<_> = list
         .iter()
         .map(|&api| {
-            let (low, high) = (*api.versions().start(), max_version(api));
+            let (low, high) = (*api.versions().start(), api.latest_stable_version());
             // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are rejected.
             (api, if api == ApiKey::Produce { 0 } else { low }, high)
         })
@@ -206,15 +208,9 @@ pub(crate) fn is_supported(kind: ListenerKind, api: ApiKey, version: i16) -> boo
         ListenerKind::Broker => BROKER_APIS,
         ListenerKind::Controller => CONTROLLER_APIS,
     };
-    list.contains(&api) && *api.versions().start() <= version && version <= max_version(api)
-}
-
-fn max_version(api: ApiKey) -> i16 {
-    match api {
-        // Version 1 adds the topology descriptions of Kafka 4.4, which are not supported.
-        ApiKey::StreamsGroupDescribe => 0,
-        _ => api.latest_stable_version(),
-    }
+    list.contains(&api)
+        && *api.versions().start() <= version
+        && version <= api.latest_stable_version()
 }
 
 #[cfg(test)]

@@ -105,6 +105,9 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::StreamsGroupDescribe => {
             serve(parts, ctx, body, api::streams_group_describe::handle)
         }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            serve(parts, ctx, body, api::streams_topology_description::handle)
+        }
         // These are forwarded unchanged to the active controller.
         ApiKey::CreateTopics => {
             forward::<CreateTopicsRequest, CreateTopicsResponse>(parts, ctx, body)

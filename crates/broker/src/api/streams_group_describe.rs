@@ -13,8 +13,15 @@ use ottla_protocol::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 use super::response_fields::error_response;
 use super::streams_group_heartbeat::{check_group, topology_topics};
+use super::streams_topology_description::decode_description;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
+
+/// Values of `TopologyDescriptionStatus`.
+const NOT_REQUESTED: i8 = 0;
+const NOT_STORED: i8 = 1;
+const ERROR: i8 = 2;
+const AVAILABLE: i8 = 3;
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
@@ -25,7 +32,8 @@ pub(crate) fn handle(
     Reply::later(async move {
         let mut groups = Vec::new();
         for group_id in request.group_ids {
-            let found = describe(&parts, &ctx, &group_id).await;
+            let found =
+                describe(&parts, &ctx, &group_id, request.include_topology_description).await;
             let mut group = found.unwrap_or_else(|it| error_response!(DescribedGroup, it));
             if request.include_authorized_operations && group.error_code == 0 {
                 group.authorized_operations = ctx.group_operations(&group_id);
@@ -40,6 +48,7 @@ async fn describe(
     parts: &NodeParts,
     ctx: &RequestContext,
     id: &str,
+    includes_description: bool,
 ) -> Result<DescribedGroup, Rejection> {
     check_group(parts, ctx, id)?;
     let response =
@@ -50,7 +59,18 @@ async fn describe(
     topology_topics(&group.topology).try_for_each(|name| ctx.check_topic(name))?;
     let subtopologies =
         Some(group.topology.subtopologies.into_iter().map(subtopology_to_wire).collect());
+    let stored = includes_description.then_some(group.topology_description);
+    let (topology_description_status, topology_description) =
+        match stored.map(|it| it.map(decode_description)) {
+            None => (NOT_REQUESTED, None),
+            Some(None) => (NOT_STORED, None),
+            Some(Some(Err(_))) => (ERROR, None),
+            Some(Some(Ok(description))) => (AVAILABLE, Some(description)),
+        };
     Ok(DescribedGroup {
+        topology_description,
+        topology_description_status,
+        assignor_name: Some(Str::from_static("sticky")),
         group_state: Str::from_static(group.state),
         group_epoch: group.epoch.0,
         assignment_epoch: group.assignment_epoch.0,
@@ -86,6 +106,16 @@ fn subtopology_to_wire(subtopology: Subtopology) -> described::Subtopology {
 
 fn member_to_wire(member: StreamsMember) -> described::Member {
     let metadata = member.metadata;
+    let [task_offsets, task_end_offsets] =
+        [member.offsets.reached, member.offsets.ends].map(|all| {
+            let all = all.into_iter().flatten();
+            all.map(|(task, offset)| described::TaskOffset {
+                subtopology_id: task.subtopology,
+                partition: task.partition,
+                offset,
+            })
+            .collect()
+        });
     described::Member {
         member_id: Str::from(member.member.as_str()),
         member_epoch: member.epoch.0,
@@ -103,6 +133,8 @@ fn member_to_wire(member: StreamsMember) -> described::Member {
             .into_iter()
             .map(|it| KeyValue { key: it.key, value: it.value })
             .collect(),
+        task_offsets,
+        task_end_offsets,
         assignment: assignment_to_wire(&member.tasks),
         target_assignment: assignment_to_wire(&member.target),
         ..Default::default()

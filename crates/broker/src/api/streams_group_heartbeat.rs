@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_group::generated::StreamsGroupTopologyValue as Topology;
 use ottla_group::generated::streams_group_member_metadata_value::{Endpoint, KeyValue};
@@ -11,8 +12,8 @@ use ottla_group::generated::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 use ottla_group::{
-    EndpointPartitions, Epoch, StreamsAssignment, StreamsHeartbeat, StreamsRequest,
-    StreamsResponse, StreamsStatus, Task, TaskOffsets, TaskRole, Tasks,
+    EndpointPartitions, Epoch, StreamsAssignment, StreamsHeartbeat, StreamsIdentity,
+    StreamsRequest, StreamsResponse, StreamsStatus, Task, TaskOffsets, TaskRole, Tasks, TopicView,
 };
 use ottla_partitions::Rejection;
 use ottla_partitions::is_internal;
@@ -41,11 +42,12 @@ pub(crate) fn handle(
     let heartbeat = to_heartbeat(ctx, &request);
     let checked = check_group(parts, ctx, &request.group_id)
         .and_then(|()| heartbeat.topology.iter().try_for_each(|it| check_topics(ctx, it)))
-        .and_then(|()| validate_request(&request, ctx.version));
+        .and_then(|()| validate_request(&request));
     if let Err(rejection) = checked {
         return Reply::Now(error_response!(StreamsGroupHeartbeatResponse, rejection));
     }
-    let heartbeat = StreamsRequest::Heartbeat(Box::new(heartbeat));
+    let heartbeat =
+        StreamsRequest::IdentifiedHeartbeat(Box::new(heartbeat), to_identity(ctx, &request));
     let pending =
         parts.coordinators.groups.submit_streams(&request.group_id.as_str().into(), heartbeat);
     let (parts, ctx) = (parts.clone(), ctx.clone());
@@ -100,20 +102,11 @@ fn check_topics(ctx: &RequestContext, topology: &Topology) -> Result<(), Rejecti
 }
 
 /// Runs the validations that need no group state.
-fn validate_request(request: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Rejection> {
+fn validate_request(request: &StreamsGroupHeartbeatRequest) -> Result<(), Rejection> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
     let message = match request.member_epoch {
-        _ if request.instance_id.is_some() => {
-            "Streams groups do not support static membership; unset group.instance.id."
-        }
-        _ if version < TASK_OFFSETS_VERSION
-            && (request.task_offsets.is_some() || request.task_end_offsets.is_some()) =>
-        {
-            "Task offsets require request version 1 or later."
-        }
-        _ if subtopologies.any(|it| !it.source_topic_regex.is_empty()) => {
-            "Source topic patterns require group.protocol=classic."
+        _ if request.instance_id.as_ref().is_some_and(|id| id.trim().is_empty()) => {
+            "InstanceId can't be empty."
         }
         _ if request.member_id.trim().is_empty() => "MemberId can't be empty.",
         _ if request.group_id.trim().is_empty() => "GroupId can't be empty.",
@@ -126,7 +119,8 @@ fn validate_request(request: &StreamsGroupHeartbeatRequest, version: i16) -> Res
         }
         0 if request.topology.is_none() => "Topology must be set when joining.",
         0 => return Ok(()),
-        ..=-2 => "MemberEpoch is invalid.",
+        -2 if request.instance_id.is_none() => "InstanceId can't be null.",
+        ..=-3 => "MemberEpoch is invalid.",
         _ if request.topology.is_some() => "Topology may only be set when joining.",
         _ if lists.iter().any(|list| list.is_some() != request.active_tasks.is_some()) => {
             "ActiveTasks, StandbyTasks and WarmupTasks must be all null or all non-null."
@@ -139,6 +133,18 @@ fn validate_request(request: &StreamsGroupHeartbeatRequest, version: i16) -> Res
 /// Copies the string, so that the group does not retain the request buffer.
 fn copy_str(text: &Str) -> Str {
     Str::from(text.as_str())
+}
+
+fn to_identity(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> StreamsIdentity {
+    let mut identity = StreamsIdentity::default();
+    identity.instance = request.instance_id.as_ref().map(copy_str);
+    if ctx.permissions.has_authorizer() {
+        let permissions = ctx.permissions.clone();
+        identity.view = TopicView::new(move |topic| {
+            permissions.allows_silently(Operation::Describe, ResourceType::Topic, topic)
+        });
+    }
+    identity
 }
 
 fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
@@ -207,7 +213,7 @@ fn copy_subtopology(subtopology: &wire_request::Subtopology) -> Subtopology {
     Subtopology {
         subtopology_id: copy_str(&subtopology.subtopology_id),
         source_topics: subtopology.source_topics.iter().map(copy_str).collect(),
-        source_topic_regex: Vec::new(),
+        source_topic_regex: subtopology.source_topic_regex.iter().map(copy_str).collect(),
         state_changelog_topics: subtopology.state_changelog_topics.iter().map(topic).collect(),
         repartition_sink_topics: subtopology.repartition_sink_topics.iter().map(copy_str).collect(),
         repartition_source_topics: subtopology
@@ -274,11 +280,11 @@ fn to_response(
         status_code: code as i8,
         status_detail: Str::from(format!("{detail:.4000}")),
     };
-    let warmup_fields = match version < TASK_OFFSETS_VERSION {
+    let v1_fields = match version < TASK_OFFSETS_VERSION || assigned.epoch < Epoch(0) {
         true => StreamsGroupHeartbeatResponse::default(),
         false => StreamsGroupHeartbeatResponse {
             acceptable_recovery_lag: assigned.recovery_lag,
-            task_offset_interval_ms: to_wire_millis(assigned.offsets_interval),
+            topology_description_required: assigned.needs_topology_description,
             ..Default::default()
         },
     };
@@ -286,6 +292,7 @@ fn to_response(
         member_id,
         member_epoch: assigned.epoch.0,
         heartbeat_interval_ms: to_wire_millis(assigned.interval),
+        task_offset_interval_ms: to_wire_millis(assigned.offsets_interval),
         status: Some(assigned.status.into_iter().map(status).collect()),
         active_tasks,
         standby_tasks,
@@ -294,7 +301,7 @@ fn to_response(
         partitions_by_user_endpoint: assigned
             .endpoints
             .map(|all| all.iter().map(endpoint_to_wire).collect()),
-        ..warmup_fields
+        ..v1_fields
     }
 }
 

@@ -33,7 +33,7 @@ use crate::request::{Reply, RequestContext};
 const ABORTABLE_VERSION: i16 = 4;
 /// First version in which the group coordinator adds its partition to the transaction for the client (KIP-890).
 const IMPLICIT_ADD_VERSION: i16 = 5;
-/// First version that identifies topics by id.
+/// First version that identifies topics by id, and supports `GROUP_ID_NOT_FOUND` and `STALE_MEMBER_EPOCH` (KIP-1319).
 const TOPIC_IDS_VERSION: i16 = 6;
 
 pub(crate) fn handle(
@@ -64,7 +64,7 @@ pub(crate) fn handle(
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
         retention: None,
-        knows_group_id_not_found: false,
+        knows_group_id_not_found: TOPIC_IDS_VERSION <= version,
         topics,
     };
     // Only OffsetCommit allows an empty group id.

@@ -123,6 +123,7 @@ const fn coordinator_api_permissions(api: ApiKey) -> Option<&'static [Requiremen
         | ApiKey::DescribeShareGroupOffsets => {
             needs![Describe Group FailItem, Describe Topic FailItem]
         }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => needs![Read Group FailRequest],
         ApiKey::AlterShareGroupOffsets => needs![Read Group FailRequest, Read Topic FailItem],
         ApiKey::DeleteShareGroupOffsets => needs![Delete Group FailRequest, Read Topic FailItem],
         // Without a transactional id, either IdempotentWrite on the cluster or Write on any topic is sufficient.
@@ -187,6 +188,7 @@ const fn admin_api_permissions(api: ApiKey) -> Option<&'static [Requirement]> {
         | ApiKey::ElectLeaders
         | ApiKey::UpdateFeatures
         | ApiKey::UnregisterBroker
+        | ApiKey::UnregisterController
         | ApiKey::AddRaftVoter
         | ApiKey::RemoveRaftVoter => needs![Alter Cluster FailRequest],
         // A token's owner and renewers need no ACL.
@@ -195,8 +197,6 @@ const fn admin_api_permissions(api: ApiKey) -> Option<&'static [Requirement]> {
             needs![DescribeTokens User TryNext, Describe DelegationToken Omit]
         }
         ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => needs![],
-        // Kafka 4.3 has no handlers for these. With an empty row, every permission check fails.
-        ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => needs![],
         ApiKey::Vote
         | ApiKey::BeginQuorumEpoch
         | ApiKey::EndQuorumEpoch

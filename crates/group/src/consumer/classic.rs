@@ -69,9 +69,8 @@ impl ConsumerGroup {
         }
         let (_, metadata) =
             request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
-        // Kafka 4.3 returns this error for malformed metadata; later versions return `INCONSISTENT_GROUP_PROTOCOL`.
         let consumer_subscription = consumer_protocol::parse_subscription(metadata)
-            .ok_or(GroupError::UnknownServerError)?;
+            .ok_or(GroupError::InconsistentGroupProtocol)?;
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
         let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
         let downgrades = holder.is_some_and(|(holder, member)| {

@@ -79,8 +79,8 @@ impl ConsumerGroup {
         if !classic && !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
-        // Java's transactional producer treats `STALE_MEMBER_EPOCH` as fatal.
-        let stale = match classic || transactional {
+        // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
+        let stale = match classic || !commit.knows_group_id_not_found {
             true => GroupError::IllegalGeneration,
             false => GroupError::StaleMemberEpoch,
         };

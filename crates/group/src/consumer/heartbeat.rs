@@ -362,6 +362,10 @@ impl GroupEditor<'_, ConsumerGroup> {
         if !self.records.is_empty() {
             let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
             self.apply(Change::Epoch(self.group.epoch.next(), hash));
+            // As in Kafka 4.4, the next member of an empty group does not wait for the assignment interval.
+            if self.group.is_empty() {
+                self.apply(Change::TargetEpoch(Some((self.group.epoch, 0))));
+            }
         }
     }
 

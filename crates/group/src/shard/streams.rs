@@ -2,7 +2,8 @@
 
 use super::GroupShard;
 use crate::api::{
-    GroupError, RequestRejection, Response, StreamsHeartbeat, StreamsRequest, StreamsResponse,
+    GroupError, RequestRejection, Response, StreamsHeartbeat, StreamsIdentity, StreamsRequest,
+    StreamsResponse,
 };
 use crate::editor::EditableGroup;
 use crate::history::GroupChange;
@@ -21,9 +22,19 @@ impl GroupShard {
         let response = match request {
             _ if id.is_empty() => Err(GroupError::InvalidGroupId.into()),
             StreamsRequest::Heartbeat(heartbeat) => {
-                match self.handle_streams_heartbeat(now, id, &heartbeat, token) {
+                let request = StreamsRequest::IdentifiedHeartbeat(heartbeat, Default::default());
+                return self.handle_streams_request(now, id, request, token);
+            }
+            StreamsRequest::IdentifiedHeartbeat(heartbeat, identity) => {
+                match self.handle_streams_heartbeat(now, id, &heartbeat, &identity, token) {
                     Ok(()) => return,
                     Err(rejection) => rejection,
+                }
+            }
+            StreamsRequest::UpdateTopologyDescription { member, topology_epoch, description } => {
+                match self.groups.get_as::<StreamsGroup>(id) {
+                    Some(group) => group.update_description(&member, topology_epoch, description),
+                    None => Err(group_not_found_error(id, self.groups.get(id))),
                 }
             }
             StreamsRequest::Describe => match self.groups.get(id) {
@@ -41,6 +52,7 @@ impl GroupShard {
         now: Now,
         id: &GroupId,
         heartbeat: &StreamsHeartbeat,
+        identity: &StreamsIdentity,
         token: Token,
     ) -> Result<(), HeartbeatRejection> {
         let (new, is_join) = (StreamsGroup::new(id.clone()), heartbeat.epoch == Epoch(0));
@@ -56,19 +68,26 @@ impl GroupShard {
             existing.unwrap_or(&new),
             &self.fx.config,
             &mut self.topics,
+            now,
             heartbeat,
+            identity,
         )?;
         let mut edit = self.edit_or_create::<StreamsGroup>(now, id);
         let (member, before) = (heartbeat.member.clone(), edit.group.epoch());
         if heartbeat.epoch == Epoch::LEFT {
             edit.fx.history.record(now, id, GroupChange::Left(member, None));
+        } else if heartbeat.epoch == Epoch::AWAY {
+            edit.fx.history.record(now, id, GroupChange::Away(member));
         } else if !edit.group.members.contains_key(&member) {
             let (client_id, client_host) =
                 (heartbeat.client_id.clone(), heartbeat.client_host.clone());
             edit.fx.history.record(now, id, GroupChange::Joined { member, client_id, client_host });
         }
-        let response =
-            StreamsResponse::Heartbeat(Box::new(edit.handle_heartbeat(heartbeat, layout)));
+        let response = StreamsResponse::Heartbeat(Box::new(edit.handle_heartbeat(
+            heartbeat,
+            identity.instance.as_ref(),
+            layout,
+        )));
         let has_changed = !edit.records.is_empty();
         edit.finish(Some((token, Response::Streams(Ok(response)))));
         if has_changed {

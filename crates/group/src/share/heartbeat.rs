@@ -129,6 +129,13 @@ impl GroupEditor<'_, ShareGroup> {
         self.fx.share_rebalances += 1;
         let hash = self.topics.group_hash(self.group.subscribed_topics().iter());
         self.bump_epoch(hash);
+        // As in Kafka 4.4, the next member of an empty group does not wait for the assignment interval.
+        if self.group.is_empty() {
+            self.apply(Change::TargetEpoch(Some(TargetEpoch {
+                assignment_epoch: self.group.epoch().0,
+                assignment_timestamp: 0,
+            })));
+        }
         self.fx.end_session(&self.group.id, member);
     }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 
-use super::StreamsGroup;
 use super::reconcile::CurrentAssignment;
+use super::regex::has_regex;
 use super::topology::{input_topics, partition_count};
+use super::{StreamsGroup, Topology};
 use crate::api::{
     DescribedStreamsGroup, EndpointPartitions, Endpoints, GroupError, OffsetCommit, StreamsMember,
     Task, TaskRole,
@@ -18,7 +19,7 @@ use crate::types::{Epoch, MemberId};
 
 impl StreamsGroup {
     pub(crate) fn describe(&self, topics: &dyn Topics) -> DescribedStreamsGroup {
-        let mut topology = self.topology.clone().unwrap_or_default();
+        let mut topology = self.effective_topology().cloned().unwrap_or_default();
         let is_ready =
             self.metadata.as_ref().is_some_and(|it| it.validated_topology_epoch == topology.epoch);
         topology.subtopologies.sort_by(|one, other| one.subtopology_id.cmp(&other.subtopology_id));
@@ -40,6 +41,7 @@ impl StreamsGroup {
             member: id.clone(),
             epoch: self.current_assignments.get(id).map(|it| it.epoch).unwrap_or_default(),
             metadata: member.clone(),
+            offsets: self.offsets.get(id).cloned().unwrap_or_default(),
             tasks: self
                 .current_assignments
                 .get(id)
@@ -53,6 +55,7 @@ impl StreamsGroup {
             assignment_epoch: self.assignment_epoch(),
             topology,
             members: members.collect(),
+            topology_description: self.stored_description(),
         }
     }
 
@@ -98,7 +101,13 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> impl Iterator<Item = &Subtopology> {
-        self.topology.iter().flat_map(|it| &it.subtopologies)
+        self.effective_topology().into_iter().flat_map(|it| &it.subtopologies)
+    }
+
+    /// The topology, with the topics that its regular expressions matched at the last heartbeat.
+    fn effective_topology(&self) -> Option<&Topology> {
+        let expanded = self.resolved_topology.as_ref().and_then(|it| it.expanded.as_ref());
+        expanded.map(|it| &it.topology).or(self.topology.as_ref())
     }
 
     fn subtopology_for_topic(&self, topic: &str) -> Option<&Subtopology> {
@@ -107,7 +116,10 @@ impl StreamsGroup {
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        !self.is_empty() && self.subtopology_for_topic(topic).is_some()
+        // Until the first heartbeat after a load, any topic may match, so its offsets must be kept.
+        let may_match =
+            self.resolved_topology.is_none() && self.topology.as_ref().is_some_and(has_regex);
+        !self.is_empty() && (may_match || self.subtopology_for_topic(topic).is_some())
     }
 
     pub(crate) fn check_commit(
@@ -143,8 +155,8 @@ impl StreamsGroup {
         if epoch == current.epoch || (epoch < current.epoch && owned_all_since_epoch()) {
             return Ok(());
         }
-        // Java's transactional producer treats `STALE_MEMBER_EPOCH` as fatal.
-        Err(if transactional {
+        // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
+        Err(if !commit.knows_group_id_not_found {
             GroupError::IllegalGeneration
         } else {
             GroupError::StaleMemberEpoch

@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_codec::Str;
 use ottla_types::WallTime;
 
 use super::assignor::{self, StreamThread};
-use super::reconcile::MemberState;
+use super::reconcile::{MemberState, as_active};
+use super::regex::{ExpandedTopology, has_regex};
 use super::topology::{ResolvedTopology, topologies_equal, validate};
 use super::{Change, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
 use crate::api::{
-    GroupError, RequestRejection, StreamsAssignment, StreamsHeartbeat, StreamsResponse,
-    StreamsStatus, Tasks,
+    GroupError, RequestRejection, StreamsAssignment, StreamsHeartbeat, StreamsIdentity,
+    StreamsResponse, StreamsStatus, Tasks,
 };
 use crate::config::{GroupConfig, StreamsSettings};
 use crate::editor::GroupEditor;
@@ -35,10 +37,13 @@ pub(crate) fn check_heartbeat(
     group: &StreamsGroup,
     config: &GroupConfig,
     topics: &mut TopicMetadata,
+    now: Now,
     heartbeat: &StreamsHeartbeat,
+    identity: &StreamsIdentity,
 ) -> Result<Arc<ResolvedTopology>, HeartbeatRejection> {
-    check_member(group, config, heartbeat).map_err(Err)?;
-    if heartbeat.epoch == Epoch::LEFT {
+    group.check_instance(heartbeat, identity.instance.as_ref())?;
+    check_member(group, config, heartbeat, identity).map_err(Err)?;
+    if matches!(heartbeat.epoch, Epoch::LEFT | Epoch::AWAY) {
         return Ok(Arc::default());
     }
     let invalid = |text| Ok(StreamsResponse::InvalidTopology(text));
@@ -49,21 +54,30 @@ pub(crate) fn check_heartbeat(
              changing the topology.";
         return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
     }
-    let cached = group
-        .resolved_topology
-        .as_ref()
-        .filter(|it| new.is_none() && it.version == topics.image.version());
+    let previous = group.resolved_topology.as_ref().filter(|_| new.is_none());
+    let cached = previous.filter(|it| it.version == topics.image.version());
     let resolved = match (cached, new.or(group.topology.as_ref())) {
         (Some(resolved), _) => resolved.clone(),
         (None, Some(topology)) => {
-            Arc::new(ResolvedTopology::resolve(topology, topics).map_err(invalid)?)
+            let mut expanded = previous.and_then(|it| it.expanded.clone());
+            if has_regex(topology)
+                && expanded.as_ref().is_none_or(|it| !it.is_current(now.mono, topics))
+            {
+                // As in consumer groups, the permissions of this heartbeat's sender apply to the whole group.
+                let expires = now.mono.after(config.consumer_regex_refresh_interval);
+                let new = ExpandedTopology::expand(topology, topics, &identity.view, expires);
+                expanded = Some(Arc::new(new.map_err(invalid)?));
+            }
+            Arc::new(
+                ResolvedTopology::resolve(topology, expanded.as_ref(), topics).map_err(invalid)?,
+            )
         }
         // The group has no topology because its record was corrupt. Fence the member, so that it resends the topology.
         (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
     };
-    for (_, task) in
-        heartbeat.owned.iter().flatten().filter(|_| resolved.not_ready_status.is_none())
-    {
+    // With regular expressions, a member may still own the tasks of a topic that no longer matches.
+    let knows_all_tasks = resolved.not_ready_status.is_none() && resolved.expanded.is_none();
+    for (_, task) in heartbeat.owned.iter().flatten().filter(|_| knows_all_tasks) {
         let (id, partition) = (&task.subtopology, task.partition);
         let text = match resolved.tasks.get(id) {
             Some((count, _)) if (0..*count).contains(&partition) => continue,
@@ -81,6 +95,7 @@ fn check_member(
     group: &StreamsGroup,
     config: &GroupConfig,
     heartbeat: &StreamsHeartbeat,
+    identity: &StreamsIdentity,
 ) -> Result<(), RequestRejection> {
     let (id, member, max_size) = (&group.id, &heartbeat.member, config.streams_group_size_max);
     if !group.members.contains_key(member) {
@@ -88,7 +103,9 @@ fn check_member(
             let text = format!("Member {member} is not a member of group {id}.");
             return Err(RequestRejection::new(GroupError::UnknownMemberId, text));
         }
-        if max_size <= group.members.len() {
+        let replaces =
+            identity.instance.as_ref().is_some_and(|it| group.static_members.contains_key(it));
+        if max_size <= group.members.len() && !replaces {
             let text = format!(
                 "Streams group {id} has reached its maximum of {max_size} members (group.streams.max.size)."
             );
@@ -97,9 +114,14 @@ fn check_member(
     }
     let is_valid_epoch = group.current_assignments.get(member).is_some_and(|it| {
         // The previous epoch is accepted too, because the response with the current epoch may have been lost.
-        let is_subset = |owned: &Tasks| owned.iter().all(|task| it.assigned.contains_key(task));
+        let is_subset = |owned: &Tasks| {
+            owned.iter().all(|task| {
+                it.assigned.contains_key(task) || it.assigned.contains_key(&as_active(task))
+            })
+        };
         heartbeat.epoch == it.epoch
             || (heartbeat.epoch == it.previous_epoch
+                && it.epoch != Epoch::AWAY
                 && heartbeat.owned.as_ref().is_some_and(is_subset))
     });
     if 0 < heartbeat.epoch.0 && !is_valid_epoch {
@@ -189,25 +211,23 @@ impl GroupEditor<'_, StreamsGroup> {
     pub(crate) fn handle_heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
+        instance: Option<&Str>,
         resolved: Arc<ResolvedTopology>,
     ) -> StreamsAssignment {
         let (id, settings) = (&heartbeat.member, *self.fx.config.streams_settings(&self.group.id));
         if self.group.is_empty() {
             self.group.initial_delay_deadline = Some(self.now.mono.after(settings.initial_delay));
-            self.group.shutdown_requested_by = None;
         }
-        if heartbeat.shuts_down {
-            self.group.shutdown_requested_by.get_or_insert_with(|| id.clone());
-        }
-        if heartbeat.epoch == Epoch::LEFT {
-            self.remove_member(id);
-            return StreamsAssignment { epoch: Epoch::LEFT, ..Default::default() };
+        self.update_membership(heartbeat, instance);
+        if matches!(heartbeat.epoch, Epoch::LEFT | Epoch::AWAY) {
+            return StreamsAssignment { epoch: heartbeat.epoch, ..Default::default() };
         }
         heartbeat
             .offsets
             .iter()
             .for_each(|reported| self.group.update_task_offsets(id, reported, &resolved));
-        let has_changed = self.update_member(heartbeat) || self.group.has_caught_up(id, &settings);
+        let has_changed =
+            self.update_member(heartbeat, instance) || self.group.has_caught_up(id, &settings);
         if let Some(new) = self.group.new_topology(heartbeat) {
             self.apply(Change::Topology(Some(new.clone())));
         }
@@ -221,20 +241,10 @@ impl GroupEditor<'_, StreamsGroup> {
         }
         self.update_epoch(has_changed, &resolved, &settings);
         let delay = self.update_target_assignment(&resolved, &settings);
-        let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
-        let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
-            let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
-            // Detect a lost response: the client then sends its previous epoch or reports different tasks.
-            heartbeat.epoch == old.epoch
-                && old.assigned.keys().eq(tasks())
-                && heartbeat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
-        });
-        if next_assignment.is_some() {
-            self.apply(Change::Current(id.clone(), next_assignment));
-            self.group.restart_member_timers(self.fx, self.now, id);
-        } else {
-            self.fx.start_session(self.now, &self.group.id, id, settings.times.session_timeout);
-        }
+        let is_up_to_date = self.reconcile(heartbeat, &settings);
+        // Clients that report task offsets also support topology descriptions.
+        let needs_topology_description =
+            heartbeat.offsets.is_some() && self.group.request_description(self.now.mono, id);
         let (endpoints_epoch, endpoints) = self.group.endpoints(&*self.topics.image);
         let current = self
             .group
@@ -259,15 +269,65 @@ impl GroupEditor<'_, StreamsGroup> {
             endpoints_epoch,
             endpoints: (endpoints_epoch != heartbeat.endpoints_epoch).then_some(endpoints),
             missing_topics: resolved.missing_internal_topics.clone(),
+            needs_topology_description,
         }
+    }
+
+    /// Handles a shutdown request, a departure, or the return of a static member.
+    fn update_membership(&mut self, heartbeat: &StreamsHeartbeat, instance: Option<&Str>) {
+        let (id, group) = (&heartbeat.member, &mut *self.group);
+        if group.shutdown_requested_by.is_some() && group.members.keys().all(|it| group.is_away(it))
+        {
+            group.shutdown_requested_by = None;
+        }
+        if heartbeat.shuts_down {
+            group.shutdown_requested_by.get_or_insert_with(|| id.clone());
+        }
+        match (heartbeat.epoch, instance) {
+            (Epoch::LEFT, _) => self.remove_member(id),
+            (Epoch::AWAY, _) => self.mark_away(id),
+            (Epoch(0), Some(instance)) => self.take_over_instance(heartbeat, instance),
+            _ => {}
+        }
+    }
+
+    /// Moves the member towards its target, and returns whether it already knows its tasks.
+    fn reconcile(&mut self, heartbeat: &StreamsHeartbeat, settings: &StreamsSettings) -> bool {
+        let id = &heartbeat.member;
+        let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
+        let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
+            let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
+            // Detect a lost response: the client then sends its previous epoch or reports different tasks.
+            heartbeat.epoch == old.epoch
+                && old.assigned.keys().eq(tasks())
+                && heartbeat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
+        });
+        if next_assignment.is_some() {
+            self.apply(Change::Current(id.clone(), next_assignment));
+            self.group.restart_member_timers(self.fx, self.now, id);
+        } else {
+            self.fx.start_session(self.now, &self.group.id, id, settings.times.session_timeout);
+        }
+        is_up_to_date && heartbeat.epoch != Epoch(0)
     }
 
     /// Removes a member that has left, or whose session timeout or rebalance timeout has expired.
     pub(crate) fn remove_member(&mut self, id: &MemberId) {
+        self.remove_member_records(id);
+        self.bump_epoch(self.group.metadata.clone().unwrap_or_default());
+        // As in Kafka 4.4, the next member of an empty group does not wait for the assignment interval.
+        if self.group.is_empty() {
+            self.apply(Change::TargetEpoch(Some(TargetEpoch {
+                assignment_epoch: self.group.epoch().0,
+                assignment_timestamp: 0,
+            })));
+        }
+    }
+
+    pub(super) fn remove_member_records(&mut self, id: &MemberId) {
         self.apply(Change::Current(id.clone(), None));
         self.apply(Change::Target(id.clone(), None));
         self.apply(Change::Member(id.clone(), None));
-        self.bump_epoch(self.group.metadata.clone().unwrap_or_default());
         self.fx.end_session(&self.group.id, id);
         self.fx.timers.cancel(&TimerKey::Rebalance(self.group.id.clone(), id.clone()));
     }
@@ -280,13 +340,13 @@ impl GroupEditor<'_, StreamsGroup> {
         })));
     }
 
-    /// Stores the member's metadata and returns whether it changed.
-    fn update_member(&mut self, heartbeat: &StreamsHeartbeat) -> bool {
+    /// Stores the member's metadata and returns whether the change requires a rebalance.
+    fn update_member(&mut self, heartbeat: &StreamsHeartbeat, instance: Option<&Str>) -> bool {
         let existing = self.group.members.get(&heartbeat.member);
         let initial = || Member { instance_id: None, rack_id: None, ..Member::default() };
         let old = existing.cloned().unwrap_or_else(initial);
         let new = Member {
-            instance_id: old.instance_id,
+            instance_id: instance.cloned().or(old.instance_id),
             rack_id: heartbeat.rack.clone().or(old.rack_id),
             client_id: to_wire_str(&heartbeat.client_id),
             client_host: to_wire_str(&heartbeat.client_host),
@@ -295,14 +355,23 @@ impl GroupEditor<'_, StreamsGroup> {
                 .unwrap_or(old.rebalance_timeout_ms),
             topology_epoch: heartbeat.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
             process_id: heartbeat.process.clone().unwrap_or(old.process_id),
-            user_endpoint: heartbeat.endpoint.clone().or(old.user_endpoint),
+            user_endpoint: heartbeat
+                .endpoint
+                .clone()
+                .or_else(|| old.user_endpoint.filter(|_| heartbeat.epoch != Epoch(0))),
             client_tags: heartbeat.tags.clone().unwrap_or(old.client_tags),
         };
-        let has_changed = existing != Some(&new);
-        if has_changed {
-            self.apply(Change::Member(heartbeat.member.clone(), Some(new)));
+        if existing == Some(&new) {
+            return false;
         }
-        has_changed
+        // A static member may return with another client id, host or endpoint.
+        let keeps_assignment = instance.is_some()
+            && existing.is_some_and(|old| {
+                (old.topology_epoch, &old.process_id, &old.rack_id, &old.client_tags)
+                    == (new.topology_epoch, &new.process_id, &new.rack_id, &new.client_tags)
+            });
+        self.apply(Change::Member(heartbeat.member.clone(), Some(new)));
+        !keeps_assignment
     }
 
     /// Bumps the group epoch if any input to the assignor has changed.

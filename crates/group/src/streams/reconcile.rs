@@ -3,6 +3,9 @@
 //! A member first revokes the tasks that are not in its target and acknowledges the revocation; only then does it
 //! advance to the assignment epoch. A member gets a task once no other member runs it as an active task, and no other
 //! thread of the same process has it in any role, because those threads share a state directory.
+//!
+//! As in Kafka 4.4, a standby or warm-up task that is to become active is not revoked, but promoted once the active task
+//! is free. The client would otherwise close the task, and discard its in-memory stores.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +52,10 @@ impl CurrentAssignment {
     }
 }
 
+pub(super) fn as_active((_, task): &(TaskRole, Task)) -> (TaskRole, Task) {
+    (TaskRole::Active, task.clone())
+}
+
 impl StreamsGroup {
     /// Computes the member's next assignment; `None` if it is unchanged. `owned` is what the member reports owning.
     pub(super) fn next_assignment(
@@ -60,15 +67,26 @@ impl StreamsGroup {
         let (old, target_epoch) =
             (self.current_assignments.get(id).unwrap_or(&initial), self.assignment_epoch());
         let may_own = |tasks: &AssignedTasks| {
-            tasks.keys().any(|task| owned.is_none_or(|owned| owned.contains(task)))
+            // A member that has missed a promotion still reports the task in its former role.
+            let reports = |owned: &Tasks, task: &Task| {
+                let mut roles = TaskRole::ALL.into_iter().map(|role| (role, task.clone()));
+                roles.any(|it| {
+                    owned.contains(&it)
+                        && (tasks.contains_key(&it) || !old.assigned.contains_key(&it))
+                })
+            };
+            tasks.keys().any(|(_, task)| owned.is_none_or(|owned| reports(owned, task)))
         };
         let is_new = !self.current_assignments.contains_key(id);
         if (old.is_reconciled_to(target_epoch) && !is_new) || may_own(&old.revoking) {
             return None;
         }
         let target = self.targets.get(id).unwrap_or(&no_tasks);
-        let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
-            old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
+        let (mut assigned, revoking): (AssignedTasks, AssignedTasks) = old
+            .assigned
+            .clone()
+            .into_iter()
+            .partition(|(task, _)| target.contains(task) || target.contains(&as_active(task)));
         if may_own(&revoking) {
             // If this revocation directly follows another, bump the epoch, so that the earlier revocation's timer
             // cannot fence the member.
@@ -88,10 +106,13 @@ impl StreamsGroup {
         }
         for task in target {
             if !assigned.contains_key(task) && self.can_acquire_task(id, task) {
+                for role in [TaskRole::Standby, TaskRole::Warmup] {
+                    assigned.remove(&(role, task.1.clone()));
+                }
                 assigned.insert(task.clone(), target_epoch);
             }
         }
-        let state = if assigned.len() < target.len() {
+        let state = if target.iter().any(|task| !assigned.contains_key(task)) {
             MemberState::Unreleased
         } else {
             MemberState::Stable

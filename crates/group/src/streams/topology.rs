@@ -4,10 +4,12 @@
 //! the count or the topic is co-partitioned with other topics. A changelog topic has one partition per task.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_codec::Str;
 
 use super::Topology;
+use super::regex::ExpandedTopology;
 use crate::api::StreamsStatus;
 use crate::generated::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicInfo};
 use crate::topics::{TopicMetadata, Topics};
@@ -23,6 +25,8 @@ type PartitionCounts = BTreeMap<Str, i32>;
 #[derive(Debug, Default)]
 pub(crate) struct ResolvedTopology {
     pub(super) version: u64,
+    /// Set if the topology has regular expressions.
+    pub(super) expanded: Option<Arc<ExpandedTopology>>,
     /// The metadata hash of the topics that the topology requires.
     pub(super) hash: i64,
     /// The reason the topology cannot run. If set, there are no tasks.
@@ -40,7 +44,7 @@ pub(super) fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &S
         .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
 }
 
-fn internal_topics(subtopology: &Subtopology) -> impl Iterator<Item = &TopicInfo> {
+pub(super) fn internal_topics(subtopology: &Subtopology) -> impl Iterator<Item = &TopicInfo> {
     subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
 }
 
@@ -81,7 +85,9 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
         }
         let problem = if !ids.insert(id) {
             "is defined more than once"
-        } else if input_topics(subtopology).next().is_none() {
+        } else if input_topics(subtopology).next().is_none()
+            && subtopology.source_topic_regex.is_empty()
+        {
             "has no source topic"
         } else if internal_topics(subtopology).any(|topic| topic.partitions < 0) {
             "has a topic with a negative partition count"
@@ -91,12 +97,20 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
             .any(|group| copartitioned_topics(subtopology, group).is_none())
         {
             "has a copartition group that refers to a topic that it does not read"
+        } else if !has_valid_regex_indexes(subtopology) {
+            "has copartition groups with an unknown or repeated regular expression"
         } else {
             continue;
         };
         return Err(format!("Subtopology {id} {problem}."));
     }
     Ok(())
+}
+
+fn has_valid_regex_indexes(subtopology: &Subtopology) -> bool {
+    let (count, mut seen) = (subtopology.source_topic_regex.len(), BTreeSet::new());
+    let mut indexes = subtopology.copartition_groups.iter().flat_map(|it| &it.source_topic_regex);
+    indexes.all(|at| usize::try_from(*at).is_ok_and(|at| at < count && seen.insert(at)))
 }
 
 /// The source topics and repartition topics of a copartition group; `None` if one of its indexes is out of range.
@@ -120,17 +134,26 @@ impl ResolvedTopology {
     /// Fails if the topology can never run, regardless of which topics are created.
     pub(super) fn resolve(
         topology: &Topology,
+        expanded: Option<&Arc<ExpandedTopology>>,
         known_topics: &mut TopicMetadata,
     ) -> Result<Self, String> {
-        let subtopologies = &topology.subtopologies;
+        let subtopologies = &expanded.map_or(topology, |it| &it.topology).subtopologies;
         let needed = subtopologies
             .iter()
             .flat_map(|it| input_topics(it).chain(internal_topics(it).map(|it| &it.name)));
         let needed: BTreeSet<Topic> = needed.map(|name| name.as_str().into()).collect();
         let (hash, topics) = (known_topics.group_hash(needed.iter()), &*known_topics.image);
-        let mut resolved = Self { version: topics.version(), hash, ..Self::default() };
+        let mut resolved = Self {
+            version: topics.version(),
+            hash,
+            expanded: expanded.cloned(),
+            ..Self::default()
+        };
         let sources = subtopologies.iter().flat_map(|it| &it.source_topics);
-        let absent: BTreeSet<_> = sources.filter(|name| topics.find(name).is_none()).collect();
+        let unmatched = subtopologies.iter().filter(|it| input_topics(it).next().is_none());
+        let unmatched = unmatched.flat_map(|it| &it.source_topic_regex);
+        let absent: BTreeSet<_> =
+            sources.filter(|name| topics.find(name).is_none()).chain(unmatched).collect();
         if !absent.is_empty() {
             let text =
                 format!("Source topics {} are missing.", summarize_names(absent.into_iter()));

@@ -1,0 +1,86 @@
+//! Expands the regular expressions of a topology into source topics.
+//!
+//! Kafka has no record for the matches, so a new coordinator repeats the expansion on the group's first heartbeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_codec::Str;
+use ottla_types::MonoTime;
+
+use super::Topology;
+use super::topology::internal_topics;
+use crate::api::TopicView;
+use crate::consumer::regex::compile;
+use crate::topics::TopicMetadata;
+
+/// Bounds the cost of an expansion, which matches every expression against every topic.
+const EXPRESSIONS_MAX: usize = 100;
+
+/// A topology whose source topics include the matches of its regular expressions.
+#[derive(Debug)]
+pub(super) struct ExpandedTopology {
+    pub(super) topology: Topology,
+    matches: Vec<Str>,
+    last_creation_version: Option<u64>,
+    /// When to expand again, because permissions may have changed.
+    expires: MonoTime,
+}
+
+pub(super) fn has_regex(topology: &Topology) -> bool {
+    topology.subtopologies.iter().any(|it| !it.source_topic_regex.is_empty())
+}
+
+impl ExpandedTopology {
+    /// A topic is read by only one subtopology: the one that names it, or else the first that matches it. Internal
+    /// topics never match.
+    pub(super) fn expand(
+        topology: &Topology,
+        topics: &TopicMetadata,
+        view: &TopicView,
+        expires: MonoTime,
+    ) -> Result<Self, String> {
+        let subtopologies = || topology.subtopologies.iter();
+        if EXPRESSIONS_MAX < subtopologies().map(|it| it.source_topic_regex.len()).sum() {
+            return Err(format!(
+                "The topology has more than {EXPRESSIONS_MAX} regular expressions."
+            ));
+        }
+        let named = subtopologies().flat_map(|it| {
+            let internal = internal_topics(it).map(|it| &it.name);
+            it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal)
+        });
+        let mut taken: BTreeSet<&str> = named.map(Str::as_str).collect();
+        let (names, mut topology, mut matches) =
+            (topics.image.names(), topology.clone(), Vec::new());
+        for subtopology in &mut topology.subtopologies {
+            let mut indexes = BTreeMap::<i16, Vec<i16>>::new();
+            for (at, pattern) in (0..).zip(&subtopology.source_topic_regex) {
+                let regex = compile(pattern).map_err(|error| {
+                    format!("Source topic pattern {pattern:.200} is invalid: {error}.")
+                })?;
+                for name in names.iter().filter(|it| !it.starts_with("__") && regex.is_match(it)) {
+                    if view.is_authorized(name) && taken.insert(name) {
+                        let index = i16::try_from(subtopology.source_topics.len())
+                            .map_err(|_| "A subtopology has more than 32,768 source topics.")?;
+                        indexes.entry(at).or_default().push(index);
+                        subtopology.source_topics.push(name.as_str().into());
+                        matches.push(name.as_str().into());
+                    }
+                }
+            }
+            for group in &mut subtopology.copartition_groups {
+                // `validate` has checked that no expression is listed twice.
+                let matched = group.source_topic_regex.iter().filter_map(|at| indexes.remove(at));
+                group.source_topics.extend(matched.flatten());
+            }
+        }
+        Ok(Self { topology, matches, last_creation_version: topics.last_creation_version, expires })
+    }
+
+    /// Whether the expansion has not expired, no topic has been created since, and every match still exists.
+    pub(super) fn is_current(&self, now: MonoTime, topics: &TopicMetadata) -> bool {
+        now < self.expires
+            && self.last_creation_version == topics.last_creation_version
+            && self.matches.iter().all(|name| topics.image.find(name).is_some())
+    }
+}
