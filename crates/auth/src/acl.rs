@@ -4,6 +4,7 @@
 //! where Kafka uses ANY. ACLs are evaluated by [`Authorizer`](crate::Authorizer).
 
 mod filter;
+mod subnet;
 mod types;
 
 use std::fmt;
@@ -12,6 +13,7 @@ use std::net::IpAddr;
 use crate::Principal;
 
 pub use filter::{AclFilter, PatternFilter};
+pub use subnet::Subnet;
 pub use types::{Operation, PatternType, Permission, ResourceType, UnknownName};
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
@@ -31,7 +33,7 @@ pub struct Acl {
     pub pattern_type: PatternType,
     /// The principal the ACL applies to; `User:*` matches every principal.
     pub principal: Principal,
-    /// The client address as formatted by [`host_name`], or `*`. Subnet masks are not supported.
+    /// The client address as formatted by [`host_name`], a [`Subnet`], or `*`.
     pub host: String,
     /// The operation that is allowed or denied.
     pub operation: Operation,

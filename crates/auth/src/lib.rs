@@ -15,7 +15,7 @@ mod scram;
 
 pub use acl::{
     Acl, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission, ResourceType,
-    UnknownName, WILDCARD, host_name,
+    Subnet, UnknownName, WILDCARD, host_name,
 };
 pub use authorizer::{Action, Authorizer, Client, Decision, DenialReasons};
 pub use jaas::{JaasError, JaasModule};

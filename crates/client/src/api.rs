@@ -108,6 +108,7 @@ requests! {
     BrokerRegistration: BrokerRegistrationRequest => BrokerRegistrationResponse;
     BrokerHeartbeat: BrokerHeartbeatRequest => BrokerHeartbeatResponse;
     UnregisterBroker: UnregisterBrokerRequest => UnregisterBrokerResponse;
+    UnregisterController: UnregisterControllerRequest => UnregisterControllerResponse;
     AllocateProducerIds: AllocateProducerIdsRequest => AllocateProducerIdsResponse;
     ControllerRegistration: ControllerRegistrationRequest => ControllerRegistrationResponse;
     AssignReplicasToDirs: AssignReplicasToDirsRequest => AssignReplicasToDirsResponse;

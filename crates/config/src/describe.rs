@@ -116,7 +116,8 @@ impl Layers {
             }
             build_config_entry(key, value, false, synonyms)
         };
-        table::GROUP.iter().map(describe).collect()
+        let is_visible = |key: &&Key| !key.internal || configs.contains_key(key.name);
+        table::GROUP.iter().filter(is_visible).map(describe).collect()
     }
 
     /// Describes this broker's configs: all known keys, plus any unknown keys that are set.
@@ -337,7 +338,7 @@ mod tests {
              log.cleanup.policy=delete:Default"
         );
         assert_eq!(summarize_entry(&all, "internal.segment.bytes"), "absent");
-        assert_eq!(all.len(), 35);
+        assert_eq!(all.len(), 38);
     }
 
     #[test]

@@ -84,22 +84,18 @@ log.retention.check.interval.ms=300000
 ";
 
 #[test]
-fn table_contains_every_kafka_4_3_key() {
-    let added_in_4_4 = ["deadletterqueue", "warmup.replicas", "recovery.lag", "task.offset"];
-    let is_not_in_4_3 =
-        |name: &str| name.starts_with("ottla.") || added_in_4_4.iter().any(|it| name.contains(it));
-    let keys: Vec<_> = table::broker_keys().filter(|key| !is_not_in_4_3(key.name)).collect();
-    assert_eq!(keys.iter().filter(|key| !key.internal).count(), 340);
-    assert_eq!(keys.iter().filter(|key| key.internal).count(), 20);
+fn table_contains_every_kafka_4_4_key() {
+    let is_ottla_key = |name: &str| name.starts_with("ottla.");
+    assert_eq!(table::broker_keys().filter(|key| !is_ottla_key(key.name)).count(), 379);
     let mut names: Vec<_> = table::broker_keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), 387);
+    assert_eq!(names.len(), table::broker_keys().count());
     assert_eq!(
-        table::TOPIC.iter().filter(|key| !is_not_in_4_3(key.name) && !key.internal).count(),
-        33
+        table::TOPIC.iter().filter(|key| !is_ottla_key(key.name) && !key.internal).count(),
+        37
     );
-    assert_eq!(table::GROUP.iter().filter(|key| !is_not_in_4_3(key.name)).count(), 17);
+    assert_eq!(table::GROUP.iter().filter(|key| !is_ottla_key(key.name)).count(), 27);
     for keys in [table::TOPIC, table::GROUP, table::CLIENT_METRICS] {
         assert!(keys.is_sorted_by_key(|key| key.name));
     }

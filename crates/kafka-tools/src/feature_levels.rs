@@ -4,18 +4,10 @@
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 
 /// Resolves a release such as `4.0`, or a name such as `4.0-IV1`, to its metadata version; the error is Kafka's
-/// message. Unstable versions are only found by their full name, and only if `unstable` is set.
-pub(crate) fn parse_release(text: &str, unstable: bool) -> Result<MetadataVersion, String> {
-    let newest = if unstable { LATEST_UNSTABLE_LEVEL } else { MetadataVersion::LATEST.level() };
-    let found = MetadataVersion::parse(text).filter(|version| {
-        version.level() <= newest
-            && (*version <= MetadataVersion::LATEST || text.starts_with(version.name()))
-    });
-    found.ok_or_else(|| {
-        let supported = (MetadataVersion::MINIMUM.level()..=newest)
-            .filter_map(MetadataVersion::from_level)
-            .map(MetadataVersion::name);
-        let supported: Vec<_> = supported.collect();
+/// message.
+pub(crate) fn parse_release(text: &str) -> Result<MetadataVersion, String> {
+    MetadataVersion::parse(text).ok_or_else(|| {
+        let supported = Vec::from_iter(MetadataVersion::supported().map(MetadataVersion::name));
         format!(
             "Unknown metadata.version '{text}'. Supported metadata.version are: {}",
             supported.join(", ")
@@ -35,15 +27,10 @@ pub(crate) fn parse_feature_level(text: &str) -> Result<(&str, i16), String> {
     Ok((name.trim(), number))
 }
 
-/// The metadata version with this feature level, if it exists in Kafka 4.3.
-pub(crate) fn metadata_version_at(level: i16) -> Option<MetadataVersion> {
-    MetadataVersion::from_level(level).filter(|version| version.level() <= LATEST_UNSTABLE_LEVEL)
-}
-
 /// The output of `version-mapping`.
 pub(crate) fn version_mapping(release_version: Option<&str>) -> Result<String, String> {
     let text = release_version.unwrap_or_else(|| MetadataVersion::LATEST.name());
-    let version = parse_release(text, true)?;
+    let version = parse_release(text)?;
     let mut lines = vec![format!("{METADATA_VERSION}={} ({text})", version.level())];
     for feature in Feature::ALL {
         lines.push(format!("{}={}", feature.name(), feature.default_level(version)));
@@ -64,7 +51,7 @@ pub(crate) enum UnknownDependency {
 /// The output of `feature-dependencies` for one level.
 pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, UnknownDependency> {
     if name == METADATA_VERSION {
-        let version = metadata_version_at(level).ok_or(UnknownDependency::Version)?;
+        let version = MetadataVersion::from_level(level).ok_or(UnknownDependency::Version)?;
         return Ok(format!("{name}={level} ({}) has no dependencies.", version.name()));
     }
     let feature = Feature::from_name(name).ok_or(UnknownDependency::Feature)?;
@@ -75,15 +62,13 @@ pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, Un
     }
     let mut lines = vec![format!("{name}={level} requires:")];
     for (needed, needed_level) in found.needs {
-        let version = metadata_version_at(*needed_level).filter(|_| *needed == METADATA_VERSION);
+        let version =
+            MetadataVersion::from_level(*needed_level).filter(|_| *needed == METADATA_VERSION);
         let version = version.map_or(String::new(), |version| format!(" ({})", version.name()));
         lines.push(format!("    {needed}={needed_level}{version}"));
     }
     Ok(lines.join("\n"))
 }
-
-/// The highest `metadata.version` level that Kafka 4.3 knows: 4.4-IV0, which it treats as unstable.
-const LATEST_UNSTABLE_LEVEL: i16 = 31;
 
 #[cfg(test)]
 mod tests {
@@ -91,21 +76,12 @@ mod tests {
 
     #[test]
     fn releases_resolve_to_metadata_versions() {
-        let check = |text: &str, unstable: bool, expected: Option<i16>| {
-            let found = parse_release(text, unstable).map(MetadataVersion::level);
-            assert_eq!(found.ok(), expected, "{text} {unstable}");
-        };
-        check("4.0", false, Some(25));
-        check("4.0.1.2", false, Some(25));
-        check("4.0-IV1", false, Some(23));
-        check("4.4", true, None);
-        check("4.4-IV0", true, Some(31));
-        check("4.4-IV0", false, None);
-        check("4.4-IV1", true, None);
-        check("3.0", true, None);
-        check("", true, None);
-        assert!(parse_release("x", false).unwrap_err().ends_with(", 4.2-IV1, 4.3-IV0"));
-        assert!(parse_release("x", true).unwrap_err().ends_with(", 4.3-IV0, 4.4-IV0"));
+        for (text, level) in [("4.0", 25), ("4.0.1.2", 25), ("4.0-IV1", 23), ("4.4", 33)] {
+            assert_eq!(parse_release(text).map(MetadataVersion::level), Ok(level));
+        }
+        for text in ["3.0", "4.5", ""] {
+            assert!(parse_release(text).unwrap_err().ends_with(", 4.4-IV1, 4.4-IV2"));
+        }
     }
 
     #[test]
@@ -113,7 +89,7 @@ mod tests {
         let needed = describe_dependencies("eligible.leader.replicas.version", 1).unwrap();
         assert!(needed.ends_with("requires:\n    metadata.version=23 (4.0-IV1)"), "{needed}");
         assert_eq!(describe_dependencies("group.version", 9), Err(UnknownDependency::Level));
-        assert_eq!(describe_dependencies("metadata.version", 32), Err(UnknownDependency::Version));
+        assert_eq!(describe_dependencies("metadata.version", 34), Err(UnknownDependency::Version));
         assert_eq!(describe_dependencies("none", 1), Err(UnknownDependency::Feature));
     }
 }

@@ -255,6 +255,12 @@ impl QuorumDriver {
             Command::Describe(responder) => {
                 let _ = responder.send(self.quorum.describe(now));
             }
+            Command::UnregisterController(node, responder) => {
+                if let Some(controller) = &mut self.controller {
+                    let token = controller.unregister_controller(now.mono, node);
+                    self.pending_responses.insert(token, responder);
+                }
+            }
             Command::SetConfigRules(rules) => {
                 if let Some(controller) = &mut self.controller {
                     controller.set_rules(rules);

@@ -70,7 +70,7 @@ impl Bootstrap {
             (Some(version), None) => version,
             (None, None) => MetadataVersion::LATEST,
         };
-        if version > MetadataVersion::LATEST {
+        if version > MetadataVersion::MAXIMUM {
             return Err(BootstrapError::NotStable(version));
         }
         let mut levels = BTreeMap::from([(METADATA_VERSION.to_owned(), version.level())]);

@@ -65,8 +65,10 @@ pub struct MetadataVersion(i16);
 impl MetadataVersion {
     /// Lowest supported level: 3.3-IV3.
     pub const MINIMUM: Self = Self(7);
-    /// Highest supported level: 4.3-IV0.
+    /// The default level of a new or finalized cluster: 4.3-IV0, the highest that Kafka 4.3 and Ottla 0.1 also support.
     pub const LATEST: Self = Self(30);
+    /// Highest supported level: 4.4-IV2. Levels above [`Self::LATEST`] are used only on request.
+    pub const MAXIMUM: Self = Self(33);
 
     /// The version with this level; `None` if there is none.
     pub fn from_level(level: i16) -> Option<Self> {
@@ -88,7 +90,7 @@ impl MetadataVersion {
 
     /// All supported levels, ascending.
     pub fn supported() -> impl Iterator<Item = Self> {
-        VERSIONS.iter().map(|row| Self(row.level)).filter(|version| *version <= Self::LATEST)
+        VERSIONS.iter().map(|row| Self(row.level)).filter(|version| *version <= Self::MAXIMUM)
     }
 
     /// The number that is written to the log.
@@ -197,6 +199,16 @@ impl MetadataVersion {
     #[deprecated(since = "0.1.2", note = "renamed to `supports_cordoned_directories`")]
     pub fn cordoned_directories(self) -> bool {
         self.supports_cordoned_directories()
+    }
+
+    /// Whether the host of an ACL can be a subnet in CIDR notation.
+    pub fn supports_cidr_acls(self) -> bool {
+        self >= Self(32)
+    }
+
+    /// Whether controllers can be unregistered (KIP-1312).
+    pub fn supports_controller_unregistration(self) -> bool {
+        self >= Self(33)
     }
 
     /// The RegisterBrokerRecord version to write.
@@ -332,8 +344,7 @@ impl Feature {
         }
     }
 
-    /// All levels of the feature in Kafka 4.3, ascending. `share.version` also has Kafka 4.4's level 2 (dead-letter
-    /// queues), which a new cluster never gets by default.
+    /// All levels of the feature in Kafka 4.4, ascending.
     pub fn levels(self) -> &'static [FeatureLevel] {
         const ELR_1: FeatureLevel =
             FeatureLevel { level: 1, since: MetadataVersion(26), needs: &[(METADATA_VERSION, 23)] };
@@ -430,7 +441,8 @@ pub enum FeatureError {
 
 /// The range that this server supports for each feature, `metadata.version` first.
 pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
-    let metadata = VersionRange { min: MetadataVersion::MINIMUM.0, max: MetadataVersion::LATEST.0 };
+    let metadata =
+        VersionRange { min: MetadataVersion::MINIMUM.0, max: MetadataVersion::MAXIMUM.0 };
     let others = Feature::ALL.iter().map(|feature| (feature.name(), feature.supported()));
     std::iter::once((METADATA_VERSION, metadata)).chain(others)
 }

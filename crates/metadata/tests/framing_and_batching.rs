@@ -339,7 +339,7 @@ fn feature_levels_match_kafka() {
     assert_eq!(defaults("4.3-IV0"), [1, 2, 1, 1, 1, 1]);
     assert_eq!(defaults("4.0-IV3"), [1, 2, 1, 0, 0, 0]);
     assert_eq!(defaults("3.8-IV0"), [0, 0, 0, 0, 0, 0]);
-    assert_eq!(MetadataVersion::supported().count(), 24);
+    assert_eq!(MetadataVersion::supported().count(), 27);
 }
 
 #[test]

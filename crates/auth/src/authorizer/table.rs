@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_types::Uuid;
 
-use crate::acl::{Acl, Operation, PatternType, Permission, WILDCARD};
+use crate::acl::{Acl, Operation, PatternType, Permission, Subnet, WILDCARD};
 
 /// An ACL with its id from the cluster metadata.
 pub(super) struct StoredAcl {
@@ -19,13 +19,20 @@ struct Rule {
     operation: Operation,
     permission: Permission,
     is_any_host: bool,
+    subnet: Option<Box<Subnet>>,
     stored: Arc<StoredAcl>,
 }
 
 impl Rule {
     fn new(stored: Arc<StoredAcl>) -> Self {
         let Acl { operation, permission, ref host, .. } = stored.acl;
-        Self { operation, permission, is_any_host: host == WILDCARD, stored }
+        Self {
+            operation,
+            permission,
+            is_any_host: host == WILDCARD,
+            subnet: Subnet::parse(host).map(Box::new),
+            stored,
+        }
     }
 
     fn applies_to(&self, operation: Operation, host: &str) -> bool {
@@ -33,7 +40,14 @@ impl Rule {
             Permission::Allow => self.operation.allows(operation),
             Permission::Deny => self.operation.covers(operation),
         };
-        matches_operation && (self.is_any_host || self.stored.acl.host == host)
+        matches_operation && self.matches_host(host)
+    }
+
+    fn matches_host(&self, host: &str) -> bool {
+        match &self.subnet {
+            Some(subnet) => host.parse().is_ok_and(|address| subnet.contains(address)),
+            None => self.is_any_host || self.stored.acl.host == host,
+        }
     }
 }
 
@@ -227,9 +241,9 @@ impl Table {
         operation: Operation,
         host: &str,
     ) -> impl Iterator<Item = &Acl> {
-        let rules = self.rules().filter(move |rule| {
-            rule.operation.covers(operation) && (rule.is_any_host || rule.stored.acl.host == host)
-        });
+        let rules = self
+            .rules()
+            .filter(move |rule| rule.operation.covers(operation) && rule.matches_host(host));
         rules.map(|rule| &rule.stored.acl)
     }
 

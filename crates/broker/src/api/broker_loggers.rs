@@ -102,8 +102,7 @@ fn validate_changes<'a>(
                 }
                 2 => Err(invalid_request(format!("APPEND {NOT_ALLOWED}"))),
                 3 => Err(invalid_request(format!("SUBTRACT {NOT_ALLOWED}"))),
-                // Kafka 4.3 fails on an unknown operation, with this error.
-                _ => Err(Rejection::new(ErrorCode::UnknownServerError)),
+                other => Err(invalid_request(format!("Unknown operation type {other}"))),
             }
         })
         .collect()
@@ -198,7 +197,7 @@ mod tests {
                 &[("root", 3, "DEBUG")],
                 "InvalidRequest SUBTRACT operation is not allowed for the BROKER_LOGGER resource",
             ),
-            (&[("root", 9, "")], "UnknownServerError -"),
+            (&[("root", 9, "")], "InvalidRequest Unknown operation type 9"),
         ];
         for (input, expected) in table {
             assert_eq!(validate_to_string(input), *expected);

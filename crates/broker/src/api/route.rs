@@ -142,6 +142,9 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::UnregisterBroker => {
             forward::<UnregisterBrokerRequest, UnregisterBrokerResponse>(parts, ctx, body)
         }
+        ApiKey::UnregisterController => {
+            forward::<UnregisterControllerRequest, UnregisterControllerResponse>(parts, ctx, body)
+        }
         ApiKey::DescribeQuorum => {
             forward::<DescribeQuorumRequest, DescribeQuorumResponse>(parts, ctx, body)
         }
@@ -201,6 +204,9 @@ fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
             serve(parts, ctx, body, registration::register_controller)
         }
         ApiKey::UnregisterBroker => serve(parts, ctx, body, registration::unregister_broker),
+        ApiKey::UnregisterController => {
+            serve(parts, ctx, body, api::controller::unregister_controller::handle)
+        }
         ApiKey::AllocateProducerIds => serve(parts, ctx, body, registration::allocate_producer_ids),
         ApiKey::AssignReplicasToDirs => serve(parts, ctx, body, registration::assign_replicas),
         ApiKey::CreateTopics => serve(parts, ctx, body, topics::create),
@@ -224,7 +230,11 @@ fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
         }
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
-        | ApiKey::ExpireDelegationToken => route_tokens(parts, ctx, body),
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => route_tokens(parts, ctx, body),
+        ApiKey::DescribeUserScramCredentials => {
+            serve(parts, ctx, body, api::describe_user_scram_credentials::handle)
+        }
         ApiKey::DescribeConfigs => serve(parts, ctx, body, api::describe_configs::handle),
         other => no_handler(other),
     }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use ottla_codec::Str;
 use ottla_protocol::{
     AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeLogDirsRequest,
-    DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
-    UpdateFeaturesResponse, add_raft_voter_request, describe_log_dirs_response,
-    describe_quorum_request, describe_quorum_response, update_features_request,
+    DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    add_raft_voter_request, describe_log_dirs_response, describe_quorum_request,
+    describe_quorum_response, update_features_request,
 };
 use ottla_types::{
     ErrorCode, HostPort, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, Uuid,
@@ -359,6 +360,22 @@ impl Admin {
         }
         let message = response.error_message.as_deref();
         Ok(BrokerError::check(response.error_code, message, || format!("broker {broker}"))?)
+    }
+
+    /// Unregisters a stopped controller (KIP-1312). This requires `metadata.version` 4.4-IV2.
+    ///
+    /// # Errors
+    /// Fails if no broker responds or the request is rejected.
+    pub async fn unregister_controller(&self, id: NodeId) -> Result<(), ClientError> {
+        let request = UnregisterControllerRequest { controller_id: id.to_wire() };
+        let (response, maybe_applied) = self
+            .send_to_any_broker("unregistering a controller", &request, |it| it.error_code)
+            .await?;
+        if maybe_applied && response.error_code == ErrorCode::ControllerIdNotRegistered.code() {
+            return Ok(());
+        }
+        let message = response.error_message.as_deref();
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {id}"))?)
     }
 
     /// Describes the log directories of a broker.

@@ -2,7 +2,7 @@
 //!
 //! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
 
-use crate::key::{Key, boolean, int, list, long, short, string};
+use crate::key::{Key, boolean, class, int, list, long, short, string};
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
@@ -189,6 +189,26 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The default number of standby replicas for each stateful task, if the group has enough processes."),
     int("group.streams.max.standby.replicas").default_to("2").at_least(0)
         .doc("The maximum allowed value of group.streams.num.standby.replicas and of its per-group override."),
+    boolean("group.consumer.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task").cluster_wide()
+        .doc("Whether consumer group assignments are computed on a background thread."),
+    boolean("group.share.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task").cluster_wide()
+        .doc("Whether share group assignments are computed on a background thread."),
+    boolean("group.streams.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task").cluster_wide()
+        .doc("Whether streams group assignments are computed on a background thread."),
+    string("group.share.dlq.manager.class.name").default_to("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager").internal()
+        .no_effect("the partition leader always writes dead letters")
+        .doc("The Java class that writes dead letters."),
+    list("group.streams.assignors").default_to("sticky").list_of(&[], false).no_effect("sticky is the only assignor")
+        .doc("The task assignors that streams groups can use; the first is the default."),
+    list("group.streams.rack.aware.assignment.tags").default_to("").list_of(&[], true).low_importance()
+        .not_implemented("rack-aware task assignment")
+        .doc("The default client tags across whose values standby tasks are spread."),
+    class("group.streams.topology.description.plugin.class").default_null()
+        .no_effect("the group coordinator keeps topology descriptions in memory")
+        .doc("The Java class that stores the topology descriptions of streams groups."),
     int("group.streams.num.warmup.replicas").default_to("2").at_least(0)
         .doc("The default maximum number of warm-up tasks per group. With 0, tasks are reassigned without first \
              restoring their state."),

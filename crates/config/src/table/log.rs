@@ -132,6 +132,13 @@ pub(super) const KEYS: &[Key] = &[
     long("log.cleaner.max.compaction.lag.ms").default_to("9223372036854775807").at_least(1).cluster_wide()
         .doc("The age of a closed, uncompacted segment's first batch at which compaction is due. In a compacted \
              topic, it caps segment.ms."),
+    int("max.decompressed.message.bytes").default_to("2147483639").between(1, 2_147_483_639).cluster_wide()
+        .not_implemented("a size limit per decompressed record")
+        .doc("The maximum size of one record after decompression."),
+    long("log.remote.copy.lag.bytes").default_to("-1").at_least(-1).cluster_wide().not_implemented("tiered storage")
+        .doc("How much newer data a closed segment waits for before it is uploaded."),
+    long("log.remote.copy.lag.ms").default_to("0").at_least(-1).cluster_wide().not_implemented("tiered storage")
+        .doc("How long a closed segment waits before it is uploaded."),
     long("log.local.retention.ms").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
     long("log.local.retention.bytes").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")

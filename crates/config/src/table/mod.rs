@@ -1,8 +1,8 @@
 //! The table of all config keys.
 //!
 //! The parser's types and bounds, the documentation, suggestions for misspelled keys, DescribeConfigs, and the
-//! validation of topic configs and dynamic updates all derive from it. It contains the 340 public and 20 internal
-//! broker keys of Apache Kafka 4.3, the 4.4 keys for dead letter topics and warm-up tasks, and Ottla's own keys.
+//! validation of topic configs and dynamic updates all derive from it. It contains the broker, topic and group keys of
+//! Apache Kafka 4.4, and Ottla's own keys.
 
 mod group;
 mod log;

@@ -11,6 +11,10 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("group.consumer.assignment.interval.ms")])
         .doc("The minimum time between target assignment computations. It must be between \
              group.consumer.min.assignment.interval.ms and group.consumer.max.assignment.interval.ms."),
+    boolean("consumer.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task")
+        .inherits_from(&[same_unit("group.consumer.assignor.offload.enable")])
+        .doc("Whether assignments are computed on a background thread."),
     int("consumer.heartbeat.interval.ms").default_to("5000").at_least(1)
         .inherits_from(&[same_unit("group.consumer.heartbeat.interval.ms")])
         .doc("The members' heartbeat interval. It must be below the session timeout, and between \
@@ -29,6 +33,10 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("group.share.assignment.interval.ms")])
         .doc("The minimum time between target assignment computations. It must be between \
              group.share.min.assignment.interval.ms and group.share.max.assignment.interval.ms."),
+    boolean("share.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task")
+        .inherits_from(&[same_unit("group.share.assignor.offload.enable")])
+        .doc("Whether assignments are computed on a background thread."),
     string("share.auto.offset.reset").default_to("latest").check(Check::ShareOffsetReset)
         .doc("Where a new share-partition starts: earliest, latest, or an ISO 8601 duration, as in by_duration:PT1H."),
     int("share.delivery.count.limit").default_to("5").at_least(2)
@@ -62,6 +70,13 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("group.streams.assignment.interval.ms")])
         .doc("The minimum time between target assignment computations. It must be between \
              group.streams.min.assignment.interval.ms and group.streams.max.assignment.interval.ms."),
+    string("streams.assignor.name").default_to("sticky").one_of(&["sticky"]).no_effect("sticky is the only assignor")
+        .inherits_from(&[same_unit("group.streams.assignors")])
+        .doc("The group's task assignor."),
+    boolean("streams.assignor.offload.enable").default_to("true").internal()
+        .no_effect("assignors run on the request's task")
+        .inherits_from(&[same_unit("group.streams.assignor.offload.enable")])
+        .doc("Whether assignments are computed on a background thread."),
     int("streams.heartbeat.interval.ms").default_to("5000").at_least(1)
         .inherits_from(&[same_unit("group.streams.heartbeat.interval.ms")])
         .doc("The members' heartbeat interval, shortened while a member waits for tasks. It must be below the session \
@@ -76,6 +91,10 @@ pub(super) const KEYS: &[Key] = &[
     int("streams.num.warmup.replicas").default_to("2").at_least(0)
         .inherits_from(&[same_unit("group.streams.num.warmup.replicas")])
         .doc("The maximum number of concurrent warm-up tasks. It must not exceed group.streams.max.warmup.replicas."),
+    list("streams.rack.aware.assignment.tags").default_to("").list_of(&[], true).low_importance()
+        .inherits_from(&[same_unit("group.streams.rack.aware.assignment.tags")])
+        .not_implemented("rack-aware task assignment")
+        .doc("The client tags across whose values standby tasks are spread."),
     int("streams.session.timeout.ms").default_to("45000").at_least(1)
         .inherits_from(&[same_unit("group.streams.session.timeout.ms")])
         .doc("The members' session timeout. It must be within group.streams.{min,max}.session.timeout.ms."),

@@ -160,6 +160,11 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The client secret used to authenticate to the identity provider. Ignored if an assertion is used."),
     int("sasl.oauthbearer.clock.skew.seconds").default_to("30").low_importance()
         .doc("The clock skew tolerated when checking a signed token's exp and nbf claims."),
+    boolean("sasl.oauthbearer.allow.unverified.audience").default_to("false").not_implemented("accepting any audience")
+        .doc("Whether a signed token may name any audience if no audience is expected."),
+    boolean("sasl.oauthbearer.allow.unverified.issuer").default_to("false")
+        .no_effect("without an expected issuer, the node logs a warning and accepts any issuer")
+        .doc("Whether a listener may start without an expected issuer."),
     list("sasl.oauthbearer.expected.audience").default_to("").list_of(&[], true).high_importance()
         .doc("The accepted values of a signed token's aud claim. If empty, signed tokens with an aud claim are \
              rejected."),

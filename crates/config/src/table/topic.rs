@@ -58,6 +58,10 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
         .doc("The age of a closed, uncompacted segment's first batch at which compaction is due. In a compacted \
              topic, it caps segment.ms."),
+    int("max.decompressed.message.bytes").default_to("2147483639").between(1, 2_147_483_639)
+        .inherits_from(&[same_unit("max.decompressed.message.bytes")])
+        .not_implemented("a size limit per decompressed record")
+        .doc("The maximum size of one record after decompression."),
     int("max.message.bytes").default_to("1048588").at_least(0).inherits_from(&[same_unit("message.max.bytes")])
         .doc("The maximum size of a record batch, both as the producer sends it and after the broker recompresses it."),
     long("message.timestamp.after.max.ms").default_to("3600000").at_least(0)
@@ -86,6 +90,12 @@ pub(super) const KEYS: &[Key] = &[
     boolean("preallocate").default_to("false").inherits_from(&[same_unit("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but can \
              double the bytes written."),
+    long("remote.copy.lag.bytes").default_to("-1").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.bytes")])
+        .not_implemented("tiered storage")
+        .doc("How much newer data a closed segment waits for before it is uploaded."),
+    long("remote.copy.lag.ms").default_to("0").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.ms")])
+        .not_implemented("tiered storage")
+        .doc("How long a closed segment waits before it is uploaded."),
     boolean("remote.log.copy.disable").default_to("false")
         .not_implemented("tiered storage")
         .doc("Whether to stop copying segments to remote storage."),

@@ -40,6 +40,16 @@ const CASES: &[(&str, &str)] = &[
     ("streams reset", include_str!("tool_parity/streams_reset.txt")),
 ];
 
+/// Text that our tools have from Kafka 4.4, and what Kafka 4.3's tools print in its place.
+const ADDED_IN_4_4: [(&str, &str); 6] = [
+    (", 4.4-IV0", ""),
+    (", 4.4-IV1, 4.4-IV2", ""),
+    ("SupportedMaxVersion: 4.4-IV2   ", "SupportedMaxVersion: UNKNOWN 33"),
+    ("unregister-controller,", ""),
+    ("'unregister-controller',", ""),
+    ("--unregister", ""),
+];
+
 /// Each side's value of `{x}`, used in topic and group names. Both have the same length, so that columns stay aligned.
 const SIDES: [&str; 2] = ["sidej", "sideo"];
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -323,6 +333,10 @@ struct NormalizedOutput {
 }
 
 fn normalize_output(output: &ProgramOutput) -> NormalizedOutput {
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| {
+        ADDED_IN_4_4.iter().fold(text.clone(), |text, (new, old)| text.replace(new, old))
+    });
+    let output = &ProgramOutput { code: output.code, stdout, stderr };
     // Mask both sides' tokens, because a listing of topics or groups includes those of the other side.
     let mask_side = |text: &str| text.replace(SIDES[0], "{side}").replace(SIDES[1], "{side}");
     if let Some(normalized) = normalize_argparse_output(output) {

@@ -19,7 +19,7 @@ const CONFIG: Argument = string_argument(&["--config"], "Deprecated: use --comma
 const COMMAND_CONFIG: Argument =
     string_argument(&["--command-config", "-c"], "A properties file with admin client configs.");
 const FENCED: Argument = flag(&["--include-fenced-brokers"], "Also list fenced brokers.");
-const ID: Argument = required(integer_argument(&["--id", "-i"], "The broker to unregister."));
+const ID: Argument = required(integer_argument(&["--id", "-i"], "The node to unregister."));
 
 const fn command(
     name: &'static str,
@@ -47,6 +47,11 @@ const GRAMMAR: Grammar = Grammar {
         command(
             "unregister",
             "Unregister a broker.",
+            &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG, ID],
+        ),
+        command(
+            "unregister-controller",
+            "Unregister a controller.",
             &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG, ID],
         ),
         command(
@@ -85,6 +90,9 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             Ok(())
         }
         "unregister" => unregister(&admin, &args, controllers).await,
+        "unregister-controller" => {
+            unregister_controller(&admin, &args, controllers).await.map_err(report_with_class)
+        }
         _ => list(&admin, &args, controllers).await,
     }
 }
@@ -113,6 +121,22 @@ async fn unregister(admin: &Admin, args: &ParsedArgs, controllers: bool) -> Tool
         }
         Err(exit) => return Err(report_with_class(exit)),
     }
+    Ok(())
+}
+
+async fn unregister_controller(
+    admin: &Admin,
+    args: &ParsedArgs,
+    controllers: bool,
+) -> ToolResult<()> {
+    describe_cluster(admin, controllers).await?;
+    let raw_id = args.number("id").unwrap_or_default();
+    let id = NodeId::from_wire(raw_id).ok_or_else(|| {
+        let text = format!("Controller ID {raw_id} is not currently registered.");
+        EarlyExit::from_error_code(ErrorCode::ControllerIdNotRegistered, text)
+    })?;
+    admin.unregister_controller(id).await?;
+    print_line(&format!("Controller {id} is no longer registered."));
     Ok(())
 }
 

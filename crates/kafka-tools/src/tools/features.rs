@@ -186,7 +186,7 @@ fn format_features(response: &ApiVersionsResponse) -> String {
         let name = feature.name.as_str();
         let finalized = response.finalized_features.iter().find(|it| it.name == feature.name);
         let finalized = finalized.map_or(0, |it| it.max_version_level);
-        let level = |level: i16| match feature_levels::metadata_version_at(level) {
+        let level = |level: i16| match MetadataVersion::from_level(level) {
             _ if name != METADATA_VERSION => level.to_string(),
             Some(version) => version.name().to_owned(),
             None => format!("UNKNOWN {level}"),
@@ -302,8 +302,7 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
                 "Can not specify `release-version` with other feature flags.",
             ));
         }
-        let version =
-            feature_levels::parse_release(text, true).map_err(EarlyExit::fail_with_stderr)?;
+        let version = feature_levels::parse_release(text).map_err(EarlyExit::fail_with_stderr)?;
         updates.add(METADATA_VERSION, version.level())?;
         for feature in Feature::ALL {
             let level = feature.default_level(version);
@@ -316,8 +315,7 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
     }
     if let Some(text) = metadata {
         print_line(" `metadata` flag is deprecated and may be removed in a future release.");
-        let version =
-            feature_levels::parse_release(text, true).map_err(EarlyExit::fail_with_stderr)?;
+        let version = feature_levels::parse_release(text).map_err(EarlyExit::fail_with_stderr)?;
         updates.add(METADATA_VERSION, MetadataVersion::level(version))?;
     }
     for text in features {

@@ -60,6 +60,7 @@ const GRAMMAR: Grammar = Grammar {
                 )),
                 required(integer_argument(&["--controller-id", "-i"], "The controller's node id.")),
                 DRY_RUN,
+                flag(&["--unregister"], "Also remove the controller's registration."),
             ],
         ),
     ],
@@ -284,5 +285,17 @@ async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) 
     // The trailing space gives two spaces in the output, as in Kafka's tool.
     let action = if dry_run { "DRY RUN of removing " } else { "Removed " };
     print_line(&format!("{action} KRaft controller {id} with directory id {directory}"));
+    if args.has("unregister") {
+        if !dry_run {
+            admin.unregister_controller(id).await.map_err(|error| {
+                EarlyExit::fail_with_stderr(format!(
+                    "Failed to unregister controller {id}: {error}. Retry with `kafka-cluster.sh \
+                     unregister-controller --id {id}`."
+                ))
+            })?;
+        }
+        let action = if dry_run { "DRY RUN of unregistering" } else { "Unregistered" };
+        print_line(&format!("{action} KRaft controller {id}"));
+    }
     Ok(())
 }

@@ -62,6 +62,7 @@ pub(crate) enum Command {
     ReportLogs((NodeId, BrokerEpoch), Vec<ReplicaLog>),
     /// Describe the quorum (leader only).
     Describe(oneshot::Sender<Option<QuorumView>>),
+    UnregisterController(NodeId, oneshot::Sender<Response>),
     /// New config validation rules, after this node's dynamic configs have changed.
     SetConfigRules(Box<dyn ConfigRules>),
     /// An observer has fetched from this offset.
@@ -133,6 +134,14 @@ impl ControllerHandle {
             Ok(()) => receiver.await.unwrap_or_else(|_| not_controller()),
             Err(_) => not_controller(),
         }
+    }
+
+    /// Like [`Self::send_request`], for UnregisterController.
+    pub async fn unregister_controller(&self, node: NodeId) -> Response {
+        let (responder, receiver) = oneshot::channel();
+        // If the quorum thread has exited, this drops the responder.
+        let _ = self.commands.send(Command::UnregisterController(node, responder));
+        receiver.await.unwrap_or_else(|_| Response::Refused(ErrorCode::NotController.into()))
     }
 
     /// Passes a broker's log reports for leaderless partitions to the controller. Call this before submitting the

@@ -121,6 +121,7 @@ impl ObserverDriver {
                     let _ = responder.send(None);
                 }
                 Command::SetConfigRules(_)
+                | Command::UnregisterController(..)
                 | Command::ReportLogs(..)
                 | Command::ObserverFetched(..)
                 | Command::PeerMessage(_)

@@ -6,10 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_auth::Subnet;
 use ottla_types::{ErrorCode, Uuid};
 
 use super::op::{ControllerOperation, RECORDS_MAX};
 use super::request::{ApiError, Outcome, Response};
+use crate::features::MetadataVersion;
 use crate::generated::RemoveAccessControlEntryRecord;
 use crate::image::security::codes::{self, ANY};
 use crate::image::{Acl, AclFilter};
@@ -19,6 +21,7 @@ impl ControllerOperation<'_> {
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Response {
         let results = acls.into_iter().map(|acl| {
             check_acl(&acl)?;
+            check_host(&acl.host, self.version)?;
             let acl = Arc::new(acl);
             if !self.image.has_acl(&acl) {
                 let id = self.new_acl_id();
@@ -103,6 +106,20 @@ fn check_acl(acl: &Acl) -> Outcome {
              type from the principal name)",
             acl.principal
         )));
+    }
+    Ok(())
+}
+
+fn check_host(host: &str, version: MetadataVersion) -> Outcome {
+    if host.is_empty() {
+        return Err(invalid_request_error("The host must not be empty; use * for any host."));
+    }
+    if host.contains('/') && !version.supports_cidr_acls() {
+        let text = "A host in CIDR notation requires metadata.version 4.4-IV1 or later.";
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+    }
+    if host.contains('/') && Subnet::parse(host).is_none() {
+        return Err(invalid_request_error(format!("Invalid CIDR notation '{host:.200}'.")));
     }
     Ok(())
 }

@@ -2,6 +2,8 @@
 //!
 //! The sibling modules handle the individual requests.
 
+mod unregister;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -110,7 +110,7 @@ impl ControllerOperation<'_> {
             return reject(format!(
                 "Invalid metadata.version {level}. Valid versions are from {} to {}.",
                 MetadataVersion::MINIMUM.level(),
-                MetadataVersion::LATEST.level()
+                MetadataVersion::MAXIMUM.level()
             ));
         };
         if target < self.version && self.version.formats_differ(target) {

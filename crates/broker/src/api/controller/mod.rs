@@ -13,6 +13,7 @@ pub(crate) mod reassign;
 pub(crate) mod registration;
 pub(crate) mod scram;
 pub(crate) mod topics;
+pub(crate) mod unregister_controller;
 pub(crate) mod voters;
 
 use std::future::Future;
