@@ -37,6 +37,7 @@ macro_rules! ensure_java {
         $crate::ensure_java!(find, "java");
     };
     (kafka_4_4) => {
+        $crate::ensure_java!();
         $crate::ensure_java!(kafka_4_4, "kafka-4.4");
     };
     ($find:ident, $peer:literal) => {

@@ -180,6 +180,15 @@ impl ScriptRunner {
         Ok(())
     }
 
+    /// Executes the lowest version of each step of a script, and returns the last response.
+    pub fn run(&mut self, script: &str) -> Result<Json> {
+        let mut last = Json::Null;
+        for step in parse(script)? {
+            last = self.execute(&step, *step.versions.start()).with_context(|| step.api)?;
+        }
+        Ok(last)
+    }
+
     /// Executes one version of a step, repeats it until its `until` condition holds, and stores its `keep` values.
     pub fn execute(&mut self, step: &Step, version: i16) -> Result<Json> {
         let response = match &step.until {

@@ -72,9 +72,10 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Default options with which [`NodeKind::Kafka`] is Kafka 4.4.
+    /// Default options with which [`NodeKind::Kafka`] is Kafka 4.4, and either program formats with 4.4's features.
     pub fn kafka_4_4() -> Result<Self> {
-        Ok(Self { kafka: Some(Java::kafka_4_4()?), ..Self::default() })
+        let format_arguments = ["--release-version", "4.4"].map(String::from).into();
+        Ok(Self { kafka: Some(Java::kafka_4_4()?), format_arguments, ..Self::default() })
     }
 
     /// Adds a property.

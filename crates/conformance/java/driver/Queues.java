@@ -20,6 +20,7 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListShareGroupOffsetsSpec;
+import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
@@ -54,6 +55,7 @@ final class Queues {
 
     void register(Map<String, Driver.Command> commands) {
         commands.put("queue.script", a -> script());
+        commands.put("queue.changes", a -> play(Map.of("added", Queues::added, "large", Queues::large, "reset", Queues::reset)));
         commands.put("queue.turn", this::turn);
         commands.put("queue.start", this::start);
         commands.put("queue.state", this::state);
@@ -88,9 +90,14 @@ final class Queues {
 
         /** Produces one batch of records with timestamps `ageMs` in the past. */
         void produce(int records, long ageMs) {
-            try (var producer = producer()) {
+            produce(0, records, ageMs);
+        }
+
+        void produce(int partition, int records, long ageMs) {
+            long timestamp = System.currentTimeMillis() - ageMs;
+            try (var producer = producer("batch.size=1000000", "linger.ms=60000")) {
                 for (int at = 0; at < records; at++) {
-                    producer.send(new ProducerRecord<>(name, 0, System.currentTimeMillis() - ageMs, null, "v"));
+                    producer.send(new ProducerRecord<>(name, partition, timestamp, null, "v"));
                 }
             }
         }
@@ -158,6 +165,10 @@ final class Queues {
     private JsonNode script() throws Exception {
         Map<String, Act> acts = Map.of("types", Queues::types, "locks", this::locks, "modes", Queues::modes, "isolation", Queues::isolation,
             "starts", Queues::starts, "renewals", Queues::renewals, "administration", Queues::administration);
+        return play(acts);
+    }
+
+    private JsonNode play(Map<String, Act> acts) throws Exception {
         Map<String, Future<String>> played = new TreeMap<>();
         acts.forEach((name, act) -> played.put(name, threads.submit(() -> {
             try (Scene scene = new Scene(name)) {
@@ -294,6 +305,72 @@ final class Queues {
             List.<Callable<Object>>of(after, scene::lag).forEach(scene::note);
         }
         scene.note(scene::described);
+    }
+
+    /** Records reach an added partition before the group knows of it. */
+    private static void added(Scene scene) throws Exception {
+        scene.create(1, 1, "auto.offset.reset=latest").produce(2, 0);
+        try (var member = scene.member()) {
+            until("a start offset", () -> member.poll(MOMENT).isEmpty() && scene.lag().equals("lag 0"));
+        }
+        scene.admin.createPartitions(Map.of(scene.name, NewPartitions.increaseTo(2))).all().get();
+        scene.produce(1, 3, 0);
+        try (var member = scene.member()) {
+            scene.take(member, "a");
+        }
+    }
+
+    /** One batch of 70,000 records, of which every second one is released at its first delivery. */
+    private static void large(Scene scene) throws Exception {
+        scene.create(1, 1).produce(70_000, 0);
+        Map<Short, Integer> accepted = new TreeMap<>();
+        try (var member = scene.member()) {
+            until("end of the batch", () -> {
+                for (var record : member.poll(MOMENT)) {
+                    short count = record.deliveryCount().get();
+                    boolean accepts = count > 1 || record.offset() % 2 == 0;
+                    member.acknowledge(record, accepts ? AcknowledgeType.ACCEPT : AcknowledgeType.RELEASE);
+                    accepted.merge(count, accepts ? 1 : 0, Integer::sum);
+                }
+                scene.settle(member, List.of(), "a");
+                return scene.lag().equals("lag 0");
+            });
+        }
+        scene.lines.add(accepted.toString());
+    }
+
+    /** Changes the offsets while unsubscribed members keep their share sessions open. Each broker leads a partition. */
+    private static void reset(Scene scene) throws Exception {
+        scene.create(3, 1);
+        Map<TopicPartition, Long> offsets = new HashMap<>();
+        for (int partition = 0; partition < 3; partition++) {
+            scene.produce(partition, 2, 0);
+            offsets.put(new TopicPartition(scene.name, partition), 1L);
+        }
+        try (var member = scene.member()) {
+            acceptAndUnsubscribe(scene, member, 6);
+            scene.admin.alterShareGroupOffsets(scene.name, offsets).all().get();
+            acceptAndUnsubscribe(scene, member, 3);
+            scene.admin.deleteShareGroups(List.of(scene.name)).all().get();
+            try (var other = scene.member()) {
+                acceptAndUnsubscribe(scene, other, 6);
+            }
+        }
+    }
+
+    private static void acceptAndUnsubscribe(Scene scene, KafkaShareConsumer<String, String> member, int count) throws Exception {
+        member.subscribe(List.of(scene.name));
+        List<Long> offsets = new ArrayList<>();
+        until("records after " + scene.lines, () -> {
+            List<ConsumerRecord<String, String>> records = new ArrayList<>();
+            member.poll(MOMENT).forEach(records::add);
+            scene.settle(member, records, "a");
+            records.forEach(it -> offsets.add(it.offset()));
+            return offsets.size() >= count;
+        });
+        scene.lines.add(offsets.stream().sorted().toList().toString());
+        member.unsubscribe();
+        until("an empty group", () -> scene.described().equals("Empty []"));
     }
 
     /** Polls the share group "turns" once and acknowledges by "letters"; with "records", creates the topic first. */

@@ -1,4 +1,4 @@
-//! Sends every API from six kinds of client to Apache Kafka 4.3.1 and to Ottla, with the same ACLs.
+//! Sends every API from six kinds of client to Apache Kafka 4.4.0 and to Ottla, with the same ACLs.
 //!
 //! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. `REASONS`
 //! lists the allowed differences. An entry there that matches no difference also fails the test.
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_conformance::script::{self, Endpoint, ScriptRunner};
+use ottla_conformance::script::{Endpoint, ScriptRunner};
 use ottla_protocol::ApiKey;
 use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::{Value as Json, json};
@@ -51,7 +51,7 @@ struct OutcomeCell {
 
 #[test]
 fn authorization_matches_kafka_for_every_api() -> Result<()> {
-    ensure_java!();
+    ensure_java!(kafka_4_4);
     let rows = rows();
     let (kafka, ottla) = std::thread::scope(|scope| {
         let kafka = scope.spawn(|| collect_outcomes(NodeKind::Kafka, &rows));
@@ -105,7 +105,10 @@ fn rows() -> Vec<RequestRow> {
 
 /// Starts a node with the users and ACLs of all rows, and sends every request from every client.
 fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCell>> {
-    let mut options = node_options(rows.len());
+    let mut options = NodeOptions {
+        properties: node_options(rows.len()).properties,
+        ..NodeOptions::kafka_4_4()?
+    };
     options.listeners = vec!["LOGIN", "BROKERS"];
     let node = Node::start(kind, options)?;
     let (users, brokers) = (node.listener("LOGIN")?, node.listener("BROKERS")?);
@@ -118,19 +121,18 @@ fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCe
         &node,
         [endpoint(users, "root"), endpoint(&controller, "root")],
     )?;
-    run_script(&mut runner, &setup_script()).with_context(|| node.output_tail())?;
-    run_script(&mut runner, &format!("CreateAcls 3 {}", json!({"creations": acls(rows)})))?;
+    runner.run(&setup_script()).with_context(|| node.output_tail())?;
+    runner.run(&format!("CreateAcls 3 {}", json!({"creations": acls(rows)})))?;
     // Wait until the last ACL is in effect on both the broker and the controller.
     runner.switch_client(endpoint(users, "ready"), false)?;
     runner.switch_client(endpoint(&controller, "ready"), true)?;
     let describe_acls = "DescribeAcls 3 {\"resourceTypeFilter\": 1, \"patternTypeFilter\": 1, \"resourceNameFilter\": null, \
                \"principalFilter\": null, \"hostFilter\": null, \"operation\": 1, \"permissionType\": 1}";
-    run_script(
-        &mut runner,
-        &format!("{describe_acls}\n  until errorCode = 0\n@{describe_acls}\n  until errorCode = 0"),
-    )?;
+    runner.run(&format!(
+        "{describe_acls}\n  until errorCode = 0\n@{describe_acls}\n  until errorCode = 0"
+    ))?;
     runner.switch_client(endpoint(users, "root"), false)?;
-    run_script(&mut runner, SHARE_GROUP).with_context(|| node.output_tail())?;
+    runner.run(SHARE_GROUP).with_context(|| node.output_tail())?;
     let mut cells = Vec::new();
     for row in rows {
         for client in CLIENTS {
@@ -138,7 +140,7 @@ fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCe
                 "may" | "denied" => format!("{client}{}", row.number),
                 _ => client.to_owned(),
             };
-            let line = row.script_line(client);
+            let line = row.script_line(kind, client);
             let at_controller = line.starts_with('@');
             let address: &str = match client {
                 _ if at_controller => &controller,
@@ -149,8 +151,7 @@ fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCe
             let mut endpoint = endpoint(address, &user);
             endpoint.credentials = endpoint.credentials.filter(|_| client != "anonymous");
             runner.switch_client(endpoint, at_controller)?;
-            let response =
-                run_script(&mut runner, &line).with_context(|| format!("{client}: {line}"))?;
+            let response = runner.run(&line).with_context(|| format!("{client}: {line}"))?;
             let version = line.split(' ').take(2).collect::<Vec<_>>().join(" ");
             let grants: Vec<_> = row
                 .request
@@ -167,21 +168,21 @@ fn collect_outcomes(kind: NodeKind, rows: &[RequestRow]) -> Result<Vec<OutcomeCe
 
 impl RequestRow {
     /// Returns the request as a script line.
-    fn script_line(&self, client: &str) -> String {
+    fn script_line(&self, kind: NodeKind, client: &str) -> String {
         let line = self.request.line.replace("{who}", client);
+        // Kafka's controller advertises these APIs but has no handlers, so its broker's outcome is the reference.
+        let uses_broker = kind == NodeKind::Kafka
+            && client != "anonymous"
+            && matches!(
+                self.api,
+                ApiKey::DescribeDelegationToken | ApiKey::DescribeUserScramCredentials
+            );
         match line.strip_prefix('@') {
+            Some(rest) if uses_broker => format!("{} {rest}", self.api),
             Some(rest) => format!("@{} {rest}", self.api),
             None => format!("{} {line}", self.api),
         }
     }
-}
-
-fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
-    let mut last = Json::Null;
-    for step in script::parse(text)? {
-        last = runner.execute(&step, *step.versions.start())?;
-    }
-    Ok(last)
 }
 
 fn node_options(rows: usize) -> NodeOptions {
@@ -205,6 +206,10 @@ fn node_options(rows: usize) -> NodeOptions {
         .with_property(
             "authorizer.class.name",
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property(
+            "group.streams.topology.description.plugin.class",
+            crate::kafka_4_4::TOPOLOGY_PLUGIN,
         )
         .with_property("super.users", "User:root;User:node")
         .with_property("delegation.token.secret.key", "secret")

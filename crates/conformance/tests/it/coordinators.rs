@@ -1,5 +1,7 @@
 //! Group coordinator failover: the new coordinator restores the members, their assignments and their offsets.
 
+mod undecodable_records;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};

@@ -1,4 +1,4 @@
-//! Sends the same request bytes to Apache Kafka 4.3.1 and to Ottla, and compares the responses field by field.
+//! Sends the same request bytes to Apache Kafka 4.4.0 and to Ottla, and compares the responses field by field.
 //!
 //! `SCRIPTS` lists the requests in order. `allowed.txt` lists every field that may differ, with the reason. An entry
 //! that no longer matches any difference also fails the test.
@@ -34,8 +34,12 @@ struct AllowedDifference {
 
 #[test]
 fn responses_match_kafka() -> Result<()> {
-    ensure_java!();
-    let options = NodeOptions::default()
+    ensure_java!(kafka_4_4);
+    let options = NodeOptions::kafka_4_4()?
+        .with_property(
+            "group.streams.topology.description.plugin.class",
+            crate::kafka_4_4::TOPOLOGY_PLUGIN,
+        )
         .with_property("ottla.produce.validation", "records")
         .with_property("group.consumer.assignment.interval.ms", "0")
         .with_property("group.streams.assignment.interval.ms", "0")

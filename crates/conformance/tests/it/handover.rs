@@ -10,10 +10,10 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
 
 /// Runs each broker in turn on the same directories. Each reads everything that its predecessors wrote and writes more.
-fn run_brokers_in_turn(brokers: &[NodeKind]) -> Result<()> {
+fn run_brokers_in_turn(options: NodeOptions, brokers: &[NodeKind]) -> Result<()> {
     let disks = TempDir::new("disks")?;
     let dirs = ["a", "b", "c"].map(|name| disks.path().join(name).display().to_string());
-    let options = NodeOptions::default()
+    let options = options
         .with_property("log.dirs", &dirs.join(","))
         .with_property("log.cleaner.backoff.ms", "50");
     let mut node = Node::prepare(options)?;
@@ -238,13 +238,16 @@ fn check_all_data(driver: &mut Driver, turns: usize, records: usize) -> Result<(
 fn ottla_writes_kafka_takes_over_and_hands_back() -> Result<()> {
     ensure_java!();
     let target = NodeKind::under_test();
-    run_brokers_in_turn(&[target, NodeKind::Kafka, target])
+    run_brokers_in_turn(NodeOptions::default(), &[target, NodeKind::Kafka, target])
 }
 
 #[test]
-fn kafka_writes_ottla_takes_over_and_hands_back() -> Result<()> {
-    ensure_java!();
-    run_brokers_in_turn(&[NodeKind::Kafka, NodeKind::under_test(), NodeKind::Kafka])
+fn kafka_4_4_writes_ottla_takes_over_and_hands_back() -> Result<()> {
+    ensure_java!(kafka_4_4);
+    run_brokers_in_turn(
+        NodeOptions::kafka_4_4()?,
+        &[NodeKind::Kafka, NodeKind::under_test(), NodeKind::Kafka],
+    )
 }
 
 /// After a kill, acknowledged records of many partitions may exist only in Ottla's journal. Kafka refuses to start

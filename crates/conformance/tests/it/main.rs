@@ -26,6 +26,7 @@ mod group_migration;
 mod groups;
 mod handover;
 mod hostile;
+mod kafka_4_4;
 mod kafka_controller;
 mod kcat;
 mod kerberos;

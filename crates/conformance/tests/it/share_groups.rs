@@ -109,6 +109,43 @@ fn share_consumer_script_passes_on_kafka() -> Result<()> {
 }
 
 #[test]
+fn added_partitions_large_batches_and_resets_are_delivered() -> Result<()> {
+    ensure_java!();
+    let mut settings = Vec::from(SETTINGS.map(|(key, value)| format!("{key}={value}")));
+    settings.push("offsets.topic.num.partitions=1".into());
+    let cluster = Cluster::start(3, &Vec::from_iter(settings.iter().map(String::as_str)))?;
+    let transcript = Driver::start(cluster.bootstrap())?.call(&json!({"do": "queue.changes"}))?;
+    let expected = json!({
+        "added": "0x1 1x1 2x1",
+        "large": "{1=35000, 2=35000}",
+        "reset": "[0, 0, 0, 1, 1, 1]; [1, 1, 1]; [0, 0, 0, 1, 1, 1]",
+    });
+    assert_eq!(transcript, expected);
+
+    let metrics = || (1..=3).map(|id| cluster.http_get(id, "/metrics")).collect::<Result<String>>();
+    assert!(metrics()?.contains("group=\"reset\""));
+    cluster.run_ottla(&["group", "delete", "reset", "--yes"], "")?;
+    wait_until("the deleted group's metrics to disappear", TIMEOUT, || {
+        metrics().is_ok_and(|it| !it.contains("group=\"reset\""))
+    })?;
+    let metrics = metrics()?;
+    let sum = |series: &str| -> f64 {
+        let lines = metrics.lines().filter(|it| it.contains(series));
+        lines.filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    };
+    assert_eq!(sum("inflightbatchmessagecount_sum{group=\"large\""), 70_000.0);
+    for series in [
+        "fetchratio_sum{",
+        "fetchlocktimems_count{",
+        "metrics_write_total",
+        "sharefetchmetrics_expires",
+    ] {
+        assert!(0.0 < sum(series), "{series}");
+    }
+    cluster.stop()
+}
+
+#[test]
 fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
     ensure_java!();
     let partition_count_keys =

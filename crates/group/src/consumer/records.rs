@@ -309,3 +309,21 @@ fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> 
         revoking: held(value.partitions_pending_revocation),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_encoding_of_a_null_classic_member_is_read() {
+        let member = ConsumerGroupMemberMetadataValue {
+            classic_member_metadata: None,
+            ..Default::default()
+        };
+        let kafka = encode_versioned(0, &member);
+        let fields = kafka.strip_suffix(&[1, 0, 1, 0]).unwrap();
+        for value in [pad_null_marker(&kafka), [fields, &[0]].concat().into(), kafka.clone()] {
+            assert!(read_member(read_versioned(&value).unwrap()).classic.is_none(), "{value:?}");
+        }
+    }
+}

@@ -9,7 +9,7 @@ use ottla_group::{
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 
-/// The partition count of each topic. Counts only grow, so their sum serves as the metadata version.
+/// The partition count of each topic. Every change alters their sum, which serves as the metadata version.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TestTopics(pub(crate) BTreeMap<String, u32>);
 
@@ -69,6 +69,11 @@ impl Harness {
     pub(crate) fn set_topic(&mut self, name: &str, partitions: u32) {
         self.topics.0.insert(name.to_owned(), partitions);
         self.shard.topics_changed(Arc::new(self.topics.clone()), &[name.into()], true);
+    }
+
+    pub(crate) fn delete_topic(&mut self, name: &str) {
+        self.topics.0.remove(name);
+        self.shard.topics_changed(Arc::new(self.topics.clone()), &[name.into()], false);
     }
 
     pub(crate) fn advance_time(&mut self, millis: u64) {

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::Str;
 use ottla_group::generated::StreamsGroupTopologyValue as Topology;
-use ottla_group::generated::streams_group_topology_value::{Subtopology, TopicInfo};
+use ottla_group::generated::streams_group_topology_value::{
+    CopartitionGroup, Subtopology, TopicInfo,
+};
 use ottla_group::{
     DescribedStreamsGroup, Epoch, GroupConfig, GroupError, Request, Response, StreamsHeartbeat,
-    StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
+    StreamsIdentity, StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
 };
 use ottla_testkit::{Random, ReplayHint, case_count, seed};
 
@@ -34,6 +36,7 @@ fn topology() -> Topology {
 
 #[derive(Clone, Default)]
 struct Member {
+    instance: Option<u64>,
     process: u64,
     epoch: Epoch,
     owned: Tasks,
@@ -46,6 +49,10 @@ struct Member {
 impl Member {
     fn new(process: u64, reports_offsets: bool) -> Self {
         Self { process, restored: reports_offsets.then(BTreeSet::new), ..Self::default() }
+    }
+
+    fn restarted(&self, process: u64) -> Self {
+        Self { instance: self.instance, ..Self::new(process, self.restored.is_some()) }
     }
 
     fn catch_up(&mut self) {
@@ -90,9 +97,12 @@ impl Simulation {
     }
 
     fn describe(&mut self) -> Option<Box<DescribedStreamsGroup>> {
-        let StreamsResponse::Described(group) = self.request(StreamsRequest::Describe).ok()? else {
+        let StreamsResponse::Described(mut group) = self.request(StreamsRequest::Describe).ok()?
+        else {
             panic!("expected a describe response")
         };
+        // Task offsets are not in the log.
+        group.members.iter_mut().for_each(|it| it.offsets = TaskOffsets::default());
         Some(group)
     }
 
@@ -102,7 +112,9 @@ impl Simulation {
         member: &Member,
         topology: Topology,
     ) -> Result<StreamsResponse, GroupError> {
-        self.request(StreamsRequest::Heartbeat(Box::new(StreamsHeartbeat {
+        let mut identity = StreamsIdentity::default();
+        identity.instance = member.instance.map(|it| it.to_string().into());
+        let heartbeat = StreamsHeartbeat {
             member: id.to_string().as_str().into(),
             epoch: member.epoch,
             rebalance_timeout_ms: Some(30_000),
@@ -111,7 +123,8 @@ impl Simulation {
             offsets: member.offsets(),
             process: Some(member.process.to_string().into()),
             ..Default::default()
-        })))
+        };
+        self.request(StreamsRequest::IdentifiedHeartbeat(Box::new(heartbeat), identity))
     }
 
     fn heartbeat(&mut self, id: u64, is_lost: bool) {
@@ -127,9 +140,9 @@ impl Simulation {
                 // The member starts new tasks immediately and revokes old ones later.
                 member.owned.extend(member.assigned.iter().cloned());
             }
-            Err(GroupError::CoordinatorNotAvailable) => {}
+            Err(GroupError::CoordinatorNotAvailable | GroupError::UnreleasedInstanceId) => {}
             Err(GroupError::FencedMemberEpoch | GroupError::UnknownMemberId) => {
-                member = Member::new(member.process, member.restored.is_some());
+                member = member.restarted(member.process);
             }
             other => panic!("{other:?}"),
         }
@@ -142,6 +155,13 @@ impl Simulation {
             ..self.members.remove(&id).expect("the member should exist")
         };
         let _ = self.send(id, &member, topology());
+    }
+
+    /// Shuts a static member down; its successor has not joined yet.
+    fn restart(&mut self, id: u64, successor: u64, process: u64) {
+        let member = self.members.remove(&id).expect("the member should exist");
+        self.members.insert(successor, member.restarted(process));
+        let _ = self.send(id, &Member { epoch: Epoch::AWAY, ..member }, topology());
     }
 
     /// Asserts that task ownership is exclusive. Fenced members are ignored: they may keep running, but their commits
@@ -209,9 +229,11 @@ fn tasks_are_never_active_twice_and_all_become_active() {
             let (id, before) = (*random.choose(&ids), world.describe());
             world.harness.fail_appends = random.once_in(15);
             match random.below(100) {
-                0..5 => drop(
-                    world.members.insert(step, Member::new(random.below(3), !random.once_in(4))),
-                ),
+                0..5 => {
+                    let instance = random.once_in(2).then_some(step);
+                    let member = Member::new(random.below(3), !random.once_in(4));
+                    world.members.insert(step, Member { instance, ..member });
+                }
                 5..7 if 1 < ids.len() => world.leave(id),
                 7 if 1 < ids.len() => drop(world.members.remove(&id)),
                 8..20 => world.harness.advance_time(random.below(4000)),
@@ -221,6 +243,9 @@ fn tasks_are_never_active_twice_and_all_become_active() {
                 40..42 => {
                     world.harness = world.harness.reload_from_log();
                     assert_eq!(world.describe(), before, "replaying the log changed the group");
+                }
+                42..50 if world.members[&id].instance.is_some() => {
+                    world.restart(id, step, random.below(3))
                 }
                 _ => world.heartbeat(id, random.once_in(10)),
             }
@@ -280,6 +305,14 @@ fn stateful_tasks_move_after_new_owner_catches_up() {
         ([1, 0, 1], &[4, 5][..]),
         "only stateless tasks should have moved"
     );
+    let warm = Task { subtopology: "1".into(), partition: 4 };
+    for _ in 0..10 {
+        world.heartbeat_all();
+        assert!(
+            world.members[&1].assigned.iter().any(|it| it.1 == warm),
+            "revoked before promotion"
+        );
+    }
     assert_eq!(
         (world.run_until_stable(), subtopologies_by_role(&world), world.members[&1].owned.len()),
         (16, [2, 0, 0], 8)
@@ -323,7 +356,9 @@ fn only_empty_group_accepts_new_topology() {
 
 #[test]
 fn invalid_topology_does_not_create_group() {
-    let changes: [fn(&mut Topology); 7] = [
+    let changes: [fn(&mut Topology); 9] = [
+        |it| it.subtopologies[0].source_topic_regex = vec!["(".into()],
+        |it| it.subtopologies[0].source_topic_regex = vec!["t".into(); 101],
         |it| it.epoch = -1,
         |it| it.subtopologies[0].source_topics.clear(),
         |it| it.subtopologies[0].repartition_sink_topics.clear(),
@@ -331,10 +366,7 @@ fn invalid_topology_does_not_create_group() {
         |it| it.subtopologies[1].repartition_source_topics[0].partitions = i32::MAX,
         |it| {
             it.subtopologies[1].copartition_groups =
-                vec![ottla_group::generated::streams_group_topology_value::CopartitionGroup {
-                    source_topics: vec![-1],
-                    ..Default::default()
-                }]
+                vec![CopartitionGroup { source_topics: vec![-1], ..Default::default() }]
         },
         |it| it.subtopologies = vec![Subtopology::default(); 2001],
     ];
@@ -347,5 +379,98 @@ fn invalid_topology_does_not_create_group() {
             "invalid topology {number} was not rejected as such: {response:?}"
         );
         assert_eq!((world.describe(), world.harness.log.len()), (None, 0));
+    }
+}
+
+#[test]
+fn static_member_keeps_its_tasks_until_its_session_expires() {
+    let mut world = Simulation::new(2, 1);
+    world
+        .members
+        .extend((0..2).map(|id| (id, Member { instance: Some(id), ..Member::new(id, false) })));
+    world.run_until_stable();
+    let before = world.members[&1].clone();
+    world.restart(1, 2, 1);
+    world.harness = world.harness.reload_from_log();
+    world.heartbeat(2, false);
+    assert_eq!(
+        (world.members[&2].epoch, &world.members[&2].assigned),
+        (before.epoch, &before.assigned)
+    );
+    assert_eq!(world.send(1, &before, topology()), Err(GroupError::FencedInstanceId));
+    world.restart(2, 3, 1);
+    world.members.remove(&3);
+    assert_eq!(world.run_until_stable(), 4);
+}
+
+#[test]
+fn regular_expression_follows_created_and_deleted_topics() {
+    let (mut world, mut member) = (Simulation::new(2, 0), Member::default());
+    let mut subtopology =
+        Subtopology { source_topic_regex: vec!["in-.*".into()], ..Default::default() };
+    let mut settle = |world: &mut Simulation, subtopology: &Subtopology| {
+        let mut status = None;
+        for _ in 0..5 {
+            world.harness.advance_time(2000);
+            let topology = Topology { epoch: 0, subtopologies: vec![subtopology.clone()] };
+            match world.send(0, &member, topology) {
+                Ok(StreamsResponse::Heartbeat(it)) => {
+                    (member.epoch, status) = (it.epoch, it.status.first().map(|it| it.0));
+                    member.owned = it.tasks.unwrap_or_else(|| member.owned.clone());
+                }
+                Err(GroupError::UnknownMemberId) => member = Member::default(),
+                other => panic!("{other:?}"),
+            }
+        }
+        status.map_or(Ok(member.owned.len()), Err)
+    };
+    assert_eq!(
+        settle(&mut world, &subtopology),
+        Err(ottla_group::StreamsStatus::MissingSourceTopics)
+    );
+    for (topic, partitions, tasks) in
+        [("in-a", 1, 1), ("bin-a", 9, 1), ("in-b", 3, 3), ("in-c", 4, 4)]
+    {
+        world.harness.set_topic(topic, partitions);
+        assert_eq!(settle(&mut world, &subtopology), Ok(tasks));
+    }
+    world.harness.delete_topic("in-c");
+    assert_eq!(settle(&mut world, &subtopology), Ok(3));
+    let before = world.describe();
+    world.harness = world.harness.reload_from_log();
+    assert_eq!((settle(&mut world, &subtopology), world.describe()), (Ok(3), before));
+
+    world.harness.advance_time(60_000);
+    subtopology
+        .copartition_groups
+        .push(CopartitionGroup { source_topic_regex: vec![0], ..Default::default() });
+    assert_eq!(
+        settle(&mut world, &subtopology),
+        Err(ottla_group::StreamsStatus::IncorrectlyPartitionedTopics)
+    );
+}
+
+#[test]
+fn topology_description_is_requested_until_it_arrives_and_after_a_failover() {
+    let mut world = Simulation::new(2, 0);
+    let is_requested = |world: &mut Simulation| {
+        world.harness.advance_time(20_000);
+        let response = world.send(0, &Member::new(0, true), topology());
+        matches!(response, Ok(StreamsResponse::Heartbeat(it)) if it.needs_topology_description)
+    };
+    for (bytes, is_stored) in [(1 << 20, true), ((1 << 20) + 1, false)] {
+        assert_eq!([(); 3].map(|()| is_requested(&mut world)), [true, false, true]);
+        let update = StreamsRequest::UpdateTopologyDescription {
+            member: "0".into(),
+            topology_epoch: 0,
+            description: vec![0; bytes].into(),
+        };
+        assert_eq!(
+            world.request(update) == Ok(StreamsResponse::TopologyDescriptionStored),
+            is_stored
+        );
+        assert_eq!(world.describe().and_then(|it| it.topology_description).is_some(), is_stored);
+        assert_eq!([(); 3].map(|()| is_requested(&mut world)), [false; 3]);
+        world.harness = world.harness.reload_from_log();
     }
 }

@@ -15,7 +15,7 @@ use ottla_testkit::{
 };
 use serde_json::Value as Json;
 
-use super::{PASSWORD, PLAIN, run_script};
+use super::{PASSWORD, PLAIN};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
@@ -130,12 +130,8 @@ fn verify_and_extend_state(
     };
     let controller = Endpoint { address: node.controller_address().to_owned(), credentials: None };
     let mut runner = ScriptRunner::connect_to_endpoints(node, [root, controller])?;
-    let mut describe_all = || {
-        DESCRIBE_REQUESTS
-            .iter()
-            .map(|request| run_script(&mut runner, request))
-            .collect::<Result<Vec<_>>>()
-    };
+    let mut describe_all =
+        || DESCRIBE_REQUESTS.iter().map(|request| runner.run(request)).collect::<Result<Vec<_>>>();
     for (before, now) in previous.iter().zip(describe_all()?) {
         let mut changed = differences(before, &now);
         // Ignore error messages: on success, Kafka sends either null or an empty string.
@@ -162,7 +158,7 @@ fn verify_and_extend_state(
         ensure!(output.code == Some(0), "{arguments:?}: {}{}", output.stdout, output.stderr);
     }
     let token = r#"CreateDelegationToken 3 {"ownerPrincipalType": null, "ownerPrincipalName": null, "renewers": [], "maxLifetimeMs": -1}"#;
-    let token = run_script(&mut runner, token)?;
+    let token = runner.run(token)?;
     let text = |field: &str| token[field].as_str().context(token.to_string());
     let (id, key) = (text("tokenId")?, to_base64(&from_hex(text("hmac")?)));
     credentials.push(format!("username=\"{user}\" password=\"of her own\""));
@@ -180,12 +176,8 @@ fn verify_and_extend_state(
         });
         seen.with_context(|| format!("{jaas}: {last:?}"))?;
     }
-    let mut describe_all = || {
-        DESCRIBE_REQUESTS
-            .iter()
-            .map(|request| run_script(&mut runner, request))
-            .collect::<Result<Vec<_>>>()
-    };
+    let mut describe_all =
+        || DESCRIBE_REQUESTS.iter().map(|request| runner.run(request)).collect::<Result<Vec<_>>>();
     let mut all = describe_all()?;
     // Kafka lists a new token only after a short delay.
     wait_until("all tokens", TIMEOUT, || {

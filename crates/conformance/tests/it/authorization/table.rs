@@ -175,6 +175,7 @@ table! {
     RenewDelegationToken { [] r#"2 {"hmac": "{hmac}", "renewPeriodMs": 600000}"# }
     ExpireDelegationToken { [] r#"2 {"hmac": "{hmac}", "expiryTimePeriodMs": 600000}"# }
     DescribeDelegationToken {
+        [Describe DelegationToken "{token}"] r#"@3 {"owners": [{"principalType": "User", "principalName": "keeper"}]}"#
         [Describe DelegationToken "{token}"] r#"3 {"owners": [{"principalType": "User", "principalName": "keeper"}]}"#
         [DescribeTokens User "User:keeper"] r#"3 {"owners": [{"principalType": "User", "principalName": "keeper"}]}"#
     }
@@ -191,7 +192,10 @@ table! {
     OffsetDelete { [Delete Group "g", Read Topic "t"] r#"0 {"groupId": "g", "topics": [{"name": "t", "partitions": [{"partitionIndex": 0}]}, {"name": "u", "partitions": [{"partitionIndex": 0}]}]}"# }
     DescribeClientQuotas { [DescribeConfigs Cluster "kafka-cluster"] r#"1 {"components": [{"entityType": "user", "matchType": 1, "match": null}], "strict": true}"# }
     AlterClientQuotas { [AlterConfigs Cluster "kafka-cluster"] r#"1 {"entries": [{"entity": [{"entityType": "client-id", "entityName": "c"}], "ops": [{"key": "producer_byte_rate", "value": 1024.0, "remove": false}]}], "validateOnly": true}"# }
-    DescribeUserScramCredentials { [Describe Cluster "kafka-cluster"] r#"0 {"users": [{"name": "missing"}]}"# }
+    DescribeUserScramCredentials {
+        [Describe Cluster "kafka-cluster"] r#"0 {"users": [{"name": "missing"}]}"#
+        [Describe Cluster "kafka-cluster"] r#"@0 {"users": [{"name": "missing"}]}"#
+    }
     AlterUserScramCredentials { [Alter Cluster "kafka-cluster"] r#"0 {"deletions": [{"name": "missing", "mechanism": 1}], "upsertions": []}"# }
     Vote { [ClusterAction Cluster "kafka-cluster"] r#"@2 {"clusterId": "nonsense", "voterId": 1, "topics": [{"topicName": "__cluster_metadata", "partitions": [{"partitionIndex": 0, "replicaEpoch": 0, "replicaId": 7}]}]}"# }
     BeginQuorumEpoch { [ClusterAction Cluster "kafka-cluster"] r#"@1 {"clusterId": "nonsense", "voterId": 1, "topics": [{"topicName": "__cluster_metadata", "partitions": [{"partitionIndex": 0, "leaderId": 7, "leaderEpoch": 0}]}]}"# }
@@ -251,10 +255,13 @@ table! {
     DeleteShareGroupState { [ClusterAction Cluster "kafka-cluster"] r#"0 {"groupId": "share", "topics": [{"topicId": "{t}", "partitions": [{"partition": 0}]}]}"# }
     ReadShareGroupStateSummary { [ClusterAction Cluster "kafka-cluster"] r#"0 {"groupId": "share", "topics": [{"topicId": "{t}", "partitions": [{"partition": 0}]}]}"# }
     StreamsGroupHeartbeat { [Read Group "streams"] r#"0 {"groupId": "streams", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 1}"# }
-    StreamsGroupDescribe { [Describe Group "streams"] r#"0 {"groupIds": ["streams"]}"# }
+    StreamsGroupDescribe { [Describe Group "streams"] r#"1 {"groupIds": ["streams"], "includeTopologyDescription": true}"# }
     DescribeShareGroupOffsets { [Describe Group "share"] r#"0 {"groups": [{"groupId": "share", "topics": null}]}"# }
     AlterShareGroupOffsets { [Read Group "share"] r#"0 {"groupId": "share", "topics": []}"# }
     DeleteShareGroupOffsets { [Delete Group "share"] r#"0 {"groupId": "share", "topics": []}"# }
-    StreamsGroupTopologyDescriptionUpdate { [] r#"0 {"groupId": "streams", "memberId": "m"}"# }
-    UnregisterController { [] r#"0 {"controllerId": 55}"# }
+    StreamsGroupTopologyDescriptionUpdate { [Read Group "streams"] r#"0 {"groupId": "streams", "memberId": "m"}"# }
+    UnregisterController {
+        [Alter Cluster "kafka-cluster"] r#"0 {"controllerId": 55}"#
+        [Alter Cluster "kafka-cluster"] r#"@0 {"controllerId": 55}"#
+    }
 }
