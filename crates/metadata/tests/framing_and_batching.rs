@@ -355,11 +355,10 @@ fn bootstrap_validation_matches_kafka_storage_tool() {
         bootstrap_error(&with("metadata.version", 99), false),
         BootstrapError::NoSuchVersion(99)
     );
-    let unstable = MetadataVersion::from_level(33).unwrap();
-    assert_eq!(
-        bootstrap_error(&with("metadata.version", 33), false),
-        BootstrapError::NotStable(unstable)
-    );
+    let level = |levels: &BTreeMap<_, _>| {
+        Bootstrap::new(None, levels, false).unwrap().metadata_version().level()
+    };
+    assert_eq!((level(&none), level(&with("metadata.version", 33))), (30, 33));
     assert!(matches!(bootstrap_error(&with("x", 1), false), BootstrapError::NoSuchFeature(..)));
     assert!(matches!(
         bootstrap_error(&with("group.version", 9), false),

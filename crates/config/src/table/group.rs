@@ -36,8 +36,8 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The maximum time an offset commit or any other group state write waits for the in-sync replicas to \
              acknowledge it."),
     list("ottla.coordinator.skip.undecodable.partitions").default_to("").list_of(&[], true).low_importance()
-        .doc("Partitions of the group, transaction and share state topics, such as __consumer_offsets-7, that are \
-             loaded even if they contain undecodable records. The state in those records is lost."),
+        .doc("Coordinator partitions, such as __consumer_offsets-7, that load even with undecodable records, whose \
+             state is lost."),
     int("offsets.load.buffer.size").default_to("5242880").at_least(1).high_importance()
         .doc("The read buffer size, in bytes, for loading group state from the offsets topic."),
     int("offsets.retention.minutes").default_to("10080").at_least(1).high_importance()

@@ -129,6 +129,7 @@ fn added_partitions_large_batches_and_resets_are_delivered() -> Result<()> {
         metrics().is_ok_and(|it| !it.contains("group=\"reset\""))
     })?;
     let metrics = metrics()?;
+    assert!(metrics.contains("last_pruned_offset{"));
     let sum = |series: &str| -> f64 {
         let lines = metrics.lines().filter(|it| it.contains(series));
         lines.filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok()).sum()
@@ -136,6 +137,7 @@ fn added_partitions_large_batches_and_resets_are_delivered() -> Result<()> {
     assert_eq!(sum("inflightbatchmessagecount_sum{group=\"large\""), 70_000.0);
     for series in [
         "fetchratio_sum{",
+        "acquiretimems_count{",
         "fetchlocktimems_count{",
         "metrics_write_total",
         "sharefetchmetrics_expires",

@@ -224,7 +224,7 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
 
 fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()> {
     let config = load_config(args)?;
-    let release = args.value("release-version").map(|text| feature_levels::parse_release(text));
+    let release = args.value("release-version").map(feature_levels::parse_release);
     let release = release.transpose().map_err(EarlyExit::fail_with_stderr)?;
     let levels = requested_feature_levels(args)?;
     let dynamic = config.quorum.voters.is_empty();

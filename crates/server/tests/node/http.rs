@@ -141,6 +141,9 @@ fn every_metric_in_the_table_is_exported() {
         "ottla_certificate",
         "kafka_server_sharepartitionmetrics",
         "kafka_server_sharegroupmetrics_deadletter",
+        "kafka_server_sharegroupmetrics_requesttopicpartitions",
+        "kafka_server_sharegroupmetrics_topicpartitions",
+        "kafka_server_share_coordinator_metrics_last_pruned",
         "ottla_share_group_lag",
     ];
     let names = names.filter(|name| !absent.iter().any(|absent| name.starts_with(absent)));

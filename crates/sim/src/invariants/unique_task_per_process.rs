@@ -1,14 +1,17 @@
 //! UniqueTaskPerProcess: a process owns a task in at most one role (active, standby or warm-up) and on at most one of
-//! its threads, because its threads share a state directory.
+//! its threads, because its threads share a state directory. A promotion replaces the thread's standby or warm-up task
+//! in one step.
 //!
 //! `task_owners.rs` defines ownership.
 //!
 //! Source: KIP-1071, reconciliation; `CurrentAssignmentBuilder` of Kafka's streams groups.
 
+use ottla_group::TaskRole;
+
 use super::Invariant;
 use super::task_owners::TaskOwners;
 use crate::event::Event;
-use crate::group_event::TaskOwner;
+use crate::group_event::{StreamsEvent, TaskOwner};
 
 /// Checks that a process owns each task at most once.
 #[derive(Debug, Default)]
@@ -22,11 +25,17 @@ impl Invariant for UniqueTaskPerProcess {
     }
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
-        let Some(TaskOwner { process, tasks, .. }) = self.owners.apply(event) else {
+        let Some(TaskOwner { member, process, tasks }) = self.owners.apply(event) else {
+            return Ok(());
+        };
+        let Event::Streams(StreamsEvent::Assigned { tasks: assigned, .. }) = event else {
             return Ok(());
         };
         for (_, task) in &tasks {
+            let is_assigned = |role| assigned.contains(&(role, task.clone()));
+            let is_promoted = |role| is_assigned(TaskRole::Active) && !is_assigned(role);
             let local = self.owners.owners_of(task).filter(|(_, owner)| owner.process == process);
+            let local = local.filter(|(role, owner)| owner.member != member || !is_promoted(*role));
             let local = Vec::from_iter(local.map(|(role, owner)| (role, &owner.member)));
             if 1 < local.len() {
                 return Err(format!("process {process} owns {task:?} twice: {local:?}"));

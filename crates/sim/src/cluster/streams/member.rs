@@ -166,6 +166,8 @@ impl StreamsMember {
                 (state.epoch, state.next_heartbeat) =
                     (response.epoch, now.after(response.interval));
                 if let Some(tasks) = response.tasks {
+                    // The client converts a promoted standby or warm-up task in one step.
+                    state.owned.retain(|(_, it)| !tasks.contains(&(TaskRole::Active, it.clone())));
                     state.owned.extend(tasks.iter().cloned());
                     state.assigned = tasks;
                 }
