@@ -11,7 +11,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         CORES,
         &[
-            &["log", "coordinator", "quota"],
+            &["log", "coordinator", "quota", "planner"],
             &["auth"],
             &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
         ],

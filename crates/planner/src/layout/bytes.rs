@@ -1,0 +1,196 @@
+//! Evens out bytes between pairs of bins, by swapping large replicas for small ones so that the counts stay even.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Fill, Layout, ROUNDS_MAX};
+
+/// Two bins are even if they differ by at most a tenth of the larger, or by at most `GAP_BYTES_MIN`.
+const TOLERANCE_DIVISOR: u64 = 10;
+const GAP_BYTES_MIN: u64 = 1 << 20;
+/// A swap may copy at most this many bytes for each byte by which it brings both bins closer to their mean.
+const COPY_RATIO_MAX: u64 = 10;
+/// The number of lighter bins that are tried for each bin.
+const PARTNERS_MAX: usize = 4;
+
+/// The pairs of bins between which no swap was found, with the bins' versions at that time.
+pub(super) type FailedPairs = BTreeMap<(usize, usize), (usize, usize)>;
+
+/// The swaps between two bins.
+struct Exchange {
+    heavy: usize,
+    light: usize,
+    /// The net transfer that is still wanted.
+    wanted_bytes: u64,
+    /// The replicas that the light bin can give in return, as (group, bytes, slot). Those that may be swapped with any
+    /// group are also listed under `ANY_GROUP`.
+    returns: BTreeSet<(usize, u64, usize)>,
+}
+
+const ANY_GROUP: usize = usize::MAX;
+
+impl Layout {
+    /// Returns whether any replica moved.
+    pub(super) fn balance_bytes(&mut self, failed: &mut FailedPairs) -> bool {
+        let mut bins = Vec::from_iter(self.balanced_bins());
+        let mean = bins.iter().map(|bin| self.bins[*bin].bytes / bins.len() as u64).sum();
+        let mut is_exhausted = vec![false; self.bins.len()];
+        let mut has_moved = false;
+        for _ in 0..ROUNDS_MAX * bins.len() {
+            bins.sort_by_key(|bin| (self.bins[*bin].bytes, *bin));
+            let Some(&heavy) = bins.iter().rfind(|bin| !is_exhausted[**bin]) else { break };
+            let is_improved = self.find_partners(heavy, &bins).into_iter().any(|light| {
+                let versions = (self.bins[heavy].version, self.bins[light].version);
+                // A success changes the versions, so the entry then never matches.
+                failed.insert((heavy, light), versions) != Some(versions)
+                    && (self.exchange(heavy, light, mean, true)
+                        || self.exchange(heavy, light, mean, false))
+            });
+            is_exhausted[heavy] = !is_improved;
+            has_moved |= is_improved;
+        }
+        has_moved
+    }
+
+    /// The lightest bins that are not even with `heavy`, and that racks and space allow it to give a replica to.
+    fn find_partners(&self, heavy: usize, by_bytes: &[usize]) -> Vec<usize> {
+        let source = &self.bins[heavy];
+        let tolerance = (source.bytes / TOLERANCE_DIVISOR).max(GAP_BYTES_MIN);
+        let mut reachable_racks = BTreeMap::new();
+        let is_reachable = |light: &usize| {
+            let may_move = |slot: &usize| self.keeps_racks(self.slots[*slot].item, heavy, *light);
+            let entry = reachable_racks.entry(self.bins[*light].rack);
+            *entry.or_insert_with(|| source.movable.iter().any(may_move))
+                && self.find_disk(0, *light, Fill::Normal).is_some()
+        };
+        let lighter = by_bytes
+            .iter()
+            .copied()
+            .take_while(|bin| self.bins[*bin].bytes + tolerance < source.bytes);
+        let mut reachable = lighter.filter(is_reachable);
+        let mut partners = Vec::from_iter(reachable.by_ref().take(PARTNERS_MAX));
+        // Few replicas may be free to change racks, so always try the bin's own rack too.
+        if partners.iter().all(|bin| self.bins[*bin].rack != source.rack) {
+            partners.extend(reachable.find(|bin| self.bins[*bin].rack == source.rack));
+        }
+        partners
+    }
+
+    /// Swaps replicas until one bin reaches the mean, or both meet. With `only_copied`, the light bin returns only
+    /// replicas that the plan copies anyway. Returns whether any replica moved.
+    fn exchange(&mut self, heavy: usize, light: usize, mean: u64, only_copied: bool) -> bool {
+        let (high, low) = (self.bins[heavy].bytes, self.bins[light].bytes);
+        let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
+        let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
+        let gain_min = self.gain_min(heavy, light);
+        let mut offers = Vec::from_iter(
+            self.candidates(heavy, light, |slot| gain_min <= self.item_of(slot).bytes),
+        );
+        offers.sort_unstable();
+        let Some(&(largest, _)) = offers.last() else { return false };
+        let is_return =
+            |slot| self.item_of(slot).bytes < largest && (!only_copied || self.is_copied(slot));
+        let returns = self.candidates(light, heavy, is_return).flat_map(|(bytes, slot)| {
+            [(self.item_of(slot).group, bytes, slot), (ANY_GROUP, bytes, slot)]
+        });
+        let mut exchange = Exchange { heavy, light, wanted_bytes, returns: returns.collect() };
+        // The largest replicas that do not overshoot need the fewest moves. Of the others, the smallest copy least.
+        let mut too_large = Vec::new();
+        let is_done = |exchange: &Exchange| exchange.wanted_bytes <= wanted_bytes / 8;
+        while let Some((bytes, slot)) = offers.pop().filter(|_| !is_done(&exchange)) {
+            if bytes <= exchange.wanted_bytes + exchange.wanted_bytes / 4 {
+                self.try_swap(&mut exchange, slot);
+            } else {
+                too_large.push(slot);
+            }
+        }
+        while let Some(slot) = too_large.pop().filter(|_| exchange.wanted_bytes == wanted_bytes) {
+            self.try_swap(&mut exchange, slot);
+        }
+        exchange.wanted_bytes < wanted_bytes
+    }
+
+    /// The selected replicas that may move between these bins, as (bytes, slot).
+    fn candidates(
+        &self,
+        from: usize,
+        to: usize,
+        is_selected: impl Fn(usize) -> bool,
+    ) -> impl Iterator<Item = (u64, usize)> {
+        self.bins[from].movable.iter().filter_map(move |&slot| {
+            let item = self.slots[slot].item;
+            let may_move =
+                is_selected(slot) && !self.holds(to, item) && self.keeps_racks(item, from, to);
+            may_move.then(|| (self.items[item].bytes, slot))
+        })
+    }
+
+    /// Smaller gains would not close the gap even if every replica were swapped. This keeps one huge partition from
+    /// causing many useless moves.
+    fn gain_min(&self, heavy: usize, light: usize) -> u64 {
+        let gap = self.bins[heavy].bytes.saturating_sub(self.bins[light].bytes);
+        (gap / (2 * self.bins[heavy].replicas.max(1) as u64)).max(1)
+    }
+
+    /// Moves `slot` to the light bin, alone or in return for the best replica, if that is worth the copying.
+    fn try_swap(&mut self, exchange: &mut Exchange, slot: usize) {
+        let Exchange { heavy, light, wanted_bytes, .. } = *exchange;
+        let item = self.slots[slot].item;
+        let Some(destination) = self.find_space(item, light, Fill::Normal) else { return };
+        let bytes = self.items[item].bytes;
+        let ideal_bytes = bytes.saturating_sub(wanted_bytes);
+        // A swap within a group never changes the group's spread.
+        let may_leave_group = 0 < self.group_surplus(item, heavy, light);
+        let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
+        let any_group =
+            may_leave_group.then(|| self.nearest_returns(exchange, ANY_GROUP, ideal_bytes));
+        let swaps =
+            same_group.into_iter().chain(any_group.into_iter().flatten()).flatten().filter_map(
+                |other| {
+                    let location = self.find_space(self.slots[other].item, heavy, Fill::Normal)?;
+                    Some((self.item_of(other).bytes, Some((other, location))))
+                },
+            );
+        let may_go_alone = may_leave_group && self.bins[light].replicas < self.bins[heavy].replicas;
+        let gap = self.bins[heavy].bytes.saturating_sub(self.bins[light].bytes);
+        let options =
+            may_go_alone.then_some((0, None)).into_iter().chain(swaps).filter(|(returned, _)| {
+                let net = bytes.saturating_sub(*returned);
+                let gain = net.min(gap.saturating_sub(net));
+                self.gain_min(heavy, light) <= gain && bytes + returned <= gain * COPY_RATIO_MAX
+            });
+        let Some((returned, other)) = options.min_by_key(|it| it.0.abs_diff(ideal_bytes)) else {
+            return;
+        };
+        self.relocate(slot, Some(destination));
+        if let Some((other, location)) = other {
+            exchange.returns.remove(&(self.item_of(other).group, returned, other));
+            exchange.returns.remove(&(ANY_GROUP, returned, other));
+            self.relocate(other, Some(location));
+        }
+        exchange.wanted_bytes = wanted_bytes.saturating_sub(bytes - returned);
+    }
+
+    /// The returns in `group` that are just below and just above this size.
+    fn nearest_returns(
+        &self,
+        exchange: &mut Exchange,
+        group: usize,
+        bytes: u64,
+    ) -> [Option<usize>; 2] {
+        [true, false].map(|is_below| {
+            loop {
+                let entry = *match is_below {
+                    true => exchange.returns.range((group, 0, 0)..(group, bytes, 0)).next_back(),
+                    false => exchange.returns.range((group, bytes, 0)..(group, u64::MAX, 0)).next(),
+                }?;
+                let item = self.slots[entry.2].item;
+                if group != ANY_GROUP
+                    || 0 < self.group_surplus(item, exchange.light, exchange.heavy)
+                {
+                    return Some(entry.2);
+                }
+                exchange.returns.remove(&entry);
+            }
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! Execution: concurrency limits, lost requests, restarts, and changes by other clients.
+
+use ottla_planner::{Cluster, Goal, MoveState, Scheduler, plan};
+
+use crate::model::*;
+
+#[test]
+fn limit_holds_and_balance_is_reached_despite_lost_requests_and_restarts() {
+    for_each_seed(|random| {
+        let (mut cluster, limit) = (random_cluster(random, 2, 2, skewed_size), 1 + random.index(4));
+        let mut scheduler = Scheduler::new(Vec::new(), None);
+        for second in 0..5000 {
+            if scheduler.progress().is_finished() || random.once_in(40) {
+                assert_eq!(scheduler.progress().failed, 0);
+                let moves = plan(&cluster, &Goal::Balance).moves;
+                if moves.is_empty() {
+                    return;
+                }
+                scheduler = Scheduler::new(moves, Some(limit));
+            }
+            let actions = scheduler.step(at(second), &cluster);
+            if random.once_in(8) {
+                continue;
+            }
+            perform(&mut cluster, &actions);
+            for (name, _) in &actions.reassign {
+                assert!(
+                    cluster.partitions[name].adding.is_empty()
+                        || actions.throttle.iter().any(|it| it.partition == *name)
+                );
+                if !random.once_in(8) {
+                    scheduler.confirm(name);
+                }
+            }
+            for id in cluster.brokers.keys() {
+                let copying = cluster.partitions.values().filter(|it| !it.adding.is_empty());
+                assert!(
+                    copying.filter(|it| it.adding.contains(id) || it.leader == Some(*id)).count()
+                        <= limit
+                );
+            }
+            cluster.partitions.values_mut().filter(|_| random.once_in(2)).for_each(complete);
+        }
+        panic!("the cluster is still not balanced: {:?}", scheduler.progress());
+    });
+}
+
+/// The final state of a move from broker 1 to broker 2, if `change` happens before or after it starts.
+fn outcome(is_started: bool, change: fn(&mut Cluster)) -> MoveState {
+    let mut cluster = example(3, &[&[1]]);
+    let mut scheduler = Scheduler::new(plan(&cluster, &Goal::Drain(ids(&[1]))).moves, Some(1));
+    if is_started {
+        let actions = scheduler.step(at(0), &cluster);
+        perform(&mut cluster, &actions);
+        scheduler.confirm(&name(0, 0));
+    }
+    change(&mut cluster);
+    for second in 1..100 {
+        assert_eq!(scheduler.step(at(second), &cluster).reassign, []);
+        assert!(
+            1 < second || !scheduler.progress().is_finished(),
+            "one stale snapshot ended the move"
+        );
+    }
+    scheduler.moves().next().unwrap().1
+}
+
+#[test]
+fn changes_by_others_are_never_overwritten() {
+    let redirect = |cluster: &mut Cluster| *cluster = example(3, &[&[3, 1]]);
+    assert_eq!(outcome(false, redirect), MoveState::Outdated);
+    assert_eq!(outcome(true, redirect), MoveState::Cancelled);
+    assert_eq!(outcome(false, |it| broker(it, 2).is_draining = true), MoveState::Outdated);
+    assert_eq!(outcome(false, |it| set_up(it, 1, false)), MoveState::Outdated);
+    assert_eq!(outcome(true, |it| set_up(it, 2, false)), MoveState::Running);
+    assert_eq!(outcome(true, |it| it.partitions.clear()), MoveState::Done);
+}
