@@ -14,6 +14,7 @@
 )]
 
 mod address;
+mod balancer;
 mod broker;
 mod client;
 mod defaults;
@@ -42,6 +43,7 @@ mod topic;
 mod value;
 
 pub use address::{Listener, SecurityProtocol, Voter, host_port};
+pub use balancer::BalancerConfig;
 pub use broker::{
     AuthorizerConfig, BoundedDuration, BrokerConfig, CleanerConfig, CleanupPolicy, ClientAuth,
     Compression, ConsumerGroups, ControllerConfig, DEAD_LETTER_TOPIC, DirConfig, Durability,

@@ -61,6 +61,11 @@ fn reassignments_match_golden_file() {
 }
 
 #[test]
+fn maintenance_mode_and_draining_match_golden_file() {
+    check_golden("broker_modes", &run(include_str!("testdata/broker_modes.script")));
+}
+
+#[test]
 fn periodic_elections_match_golden_file() {
     check_golden("periodic_elections", &run(include_str!("testdata/periodic_elections.script")));
 }

@@ -2,13 +2,31 @@
 //!
 //! Data only.
 
-use crate::key::{Check, Key, boolean, long, password, string};
+use crate::key::{Check, Key, boolean, int, list, long, password, string};
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").default_to("fsync").one_of(&["fsync", "os"]).high_importance().cluster_wide()
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
+    boolean("ottla.balancer.enable").default_to("false").cluster_wide()
+        .doc("Whether the active controller moves replicas when a broker joins, is draining or is dead, or when a disk \
+             passes the threshold."),
+    long("ottla.balancer.interval.ms").default_to("30000").at_least(100).cluster_wide()
+        .doc("The interval at which the balancer collects disk usage and checks whether to act."),
+    long("ottla.balancer.delay.ms").default_to("300000").at_least(0).cluster_wide()
+        .doc("How long no broker may have changed state and no replica moved before the balancer acts, except on a \
+             dead broker."),
+    int("ottla.balancer.disk.threshold.percent").default_to("85").between(10, 100).cluster_wide()
+        .doc("The disk usage above which balancing moves replicas off a disk. It fills disks only to 5 points below this."),
+    long("ottla.balancer.dead.broker.timeout.ms").default_to("1800000").at_least(-1).cluster_wide()
+        .doc("How long a broker must be down before the balancer reassigns its replicas; -1 means never."),
+    int("ottla.balancer.max.dead.brokers").default_to("1").at_least(1).cluster_wide()
+        .doc("If more brokers with replicas are down than this, the balancer assumes an outage and evacuates none."),
+    int("ottla.balancer.max.moves.per.broker").default_to("10").at_least(1).cluster_wide()
+        .doc("The number of partitions that the balancer lets a broker send or receive at a time."),
+    long("ottla.balancer.bytes.per.second").default_to("100000000").at_least(1).cluster_wide()
+        .doc("The throttle for balancing, in bytes per second per broker."),
     string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
         .doc("The address for metrics and health checks; none disables HTTP. If unset and the port is in use, the \
              node starts without HTTP."),
@@ -72,4 +90,17 @@ pub(super) const DYNAMIC_ONLY: &[Key] = &[
              replicas are never delayed."),
     long("replica.alter.log.dirs.io.max.bytes.per.second").default_to("9223372036854775807").at_least(0).cluster_wide()
         .doc("The maximum rate, in bytes per second, at which replicas are moved between log directories."),
+    list("ottla.draining.brokers").default_to("").cluster_wide()
+        .doc("The ids of the brokers that get no new replicas. Set by `ottla broker drain`."),
+    list("ottla.maintenance.brokers").default_to("").cluster_wide()
+        .doc("The ids of the brokers that are kept without leaderships. Set by `ottla broker maintenance`."),
+    list("ottla.balancer.known.brokers").default_to("").cluster_wide()
+        .doc("The ids of the brokers that have received their share of replicas. Set by the balancer."),
+    long("ottla.managed.throttle.replication.rate").default_null().cluster_wide()
+        .doc("Marks the cluster-wide replication throttle of this rate for removal after its moves. Set by Ottla."),
+    long("ottla.managed.throttle.log.dirs.rate").default_null().cluster_wide()
+        .doc("Marks the cluster-wide log directory throttle of this rate for removal after its moves. Set by Ottla."),
+    boolean("ottla.managed.throttle.pinned").default_null().cluster_wide()
+        .doc("While present, running commands and the balancer keep the current throttle. Set by \
+             `ottla partition throttle`."),
 ];

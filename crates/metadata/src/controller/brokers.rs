@@ -221,6 +221,7 @@ impl ControllerOperation<'_> {
             self.handle_cordoned_directories(node, request.epoch, cordoned);
         }
         self.run_unclean_recovery();
+        self.enforce_maintenance(node);
         let in_controlled_shutdown = next == BrokerState::ControlledShutdown;
         if in_controlled_shutdown {
             let end = self.base_offset.plus(self.records.len() as u64);
@@ -250,6 +251,7 @@ impl ControllerOperation<'_> {
             broker_id: node.to_wire(),
             broker_epoch: broker.epoch.to_wire(),
         });
+        self.clear_broker_modes(node);
         Ok(Response::Done)
     }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{ErrorCode, NodeId, TopicName};
 
+use super::broker_modes;
 use super::op::ControllerOperation;
 use super::request::{AlterConfigs, ApiError, ConfigOp, Outcome, ReplaceConfigs, Response};
 use crate::generated::{ClearElrRecord, ConfigRecord, MetadataRecord};
@@ -213,8 +214,7 @@ impl ControllerOperation<'_> {
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 
-    /// Returns the reason to reject a change to a broker's `min.insync.replicas` or `cordoned.log.dirs`; `None` if the
-    /// change is allowed.
+    /// Returns the reason to reject a change to a broker config that the controller acts on; `None` if it is allowed.
     fn disallowed_reason(
         &self,
         resource: &ConfigResource,
@@ -225,6 +225,10 @@ impl ControllerOperation<'_> {
     ) -> Option<String> {
         if resource.kind != ConfigKind::Broker {
             return None;
+        }
+        if let Some(reason) = value.and_then(|it| broker_modes::invalid_reason(resource, name, it))
+        {
+            return Some(reason);
         }
         let elr = self.image.elr_enabled();
         if name == MIN_ISR && elr && !resource.name.is_empty() {

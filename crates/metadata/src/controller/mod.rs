@@ -6,6 +6,7 @@
 //! does no I/O and is independent of the wire format.
 
 mod acls;
+mod broker_modes;
 mod brokers;
 mod configs;
 mod core;
@@ -32,6 +33,7 @@ use std::time::Duration;
 use ottla_types::NodeId;
 
 pub use self::core::{Activation, Controller, Output, Proposal, Stats};
+pub use broker_modes::{BrokerMode, format_broker_ids, parse_broker_ids};
 pub use placement::propose_replicas;
 pub use quotas::Allowance;
 pub use recovery::{LogCondition, ReplicaLog};

@@ -3,12 +3,13 @@
 //! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Election order: (1) the current leader, if still acceptable;
 //! (2) the first acceptable ISR member; (3) an ELR member, if the ISR is empty; (4) the last known leader, if the ISR
 //! and ELR are empty and it has not reported its log for [unclean recovery](super::recovery); (5) any live replica, if
-//! unclean elections are enabled.
+//! unclean elections are enabled. A broker in maintenance mode comes last among the replicas that are equally safe.
 
 use std::collections::BTreeSet;
 
 use ottla_types::{DirectoryId, NodeId, PartitionIndex, TopicId};
 
+use super::BrokerMode;
 use super::op::ControllerOperation;
 use crate::generated::PartitionChangeRecord;
 use crate::image::topic::{NO_LEADER, NO_LEADER_CHANGE, nodes_to_wire};
@@ -121,7 +122,18 @@ impl<'a> PartitionChangeBuilder<'a> {
             op.recoveries.reported_log(&op.image, partition, *node).is_some()
         };
         let use_last_known = elr_enabled && !self.state.last_known_elr.iter().any(is_reported);
-        let elected = self.elect(use_last_known, &may_lead);
+        let mut elected = self.elect(use_last_known, &may_lead);
+        let in_maintenance = |node| BrokerMode::Maintenance.applies_to(&op.image, node);
+        if elected.0.is_some_and(in_maintenance) {
+            let (other, is_unclean) =
+                self.elect(use_last_known, &|node| may_lead(node) && !in_maintenance(node));
+            // The last known leader probably has the most records, so no other unclean choice is as safe.
+            let is_last_known =
+                use_last_known && self.state.last_known_elr.first() == elected.0.as_ref();
+            if other.is_some() && (!is_unclean || (elected.1 && !is_last_known)) {
+                elected = (other, is_unclean);
+            }
+        }
         self.set_leader_fields(&mut record, elected);
         let removes_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
         if record.leader == NO_LEADER_CHANGE && removes_replica {

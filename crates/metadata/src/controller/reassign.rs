@@ -55,7 +55,7 @@ impl ControllerOperation<'_> {
         };
         let change = match target {
             Some(target) => {
-                let target = self.check_assignment(target, None)?;
+                let target = self.check_assignment(target, None, &state.replicas)?;
                 if !allow_factor_change {
                     check_replication_factor(state, &target)?;
                 }

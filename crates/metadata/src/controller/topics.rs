@@ -8,6 +8,7 @@ use ottla_types::{
     DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName,
 };
 
+use super::broker_modes::{BrokerMode, format_broker_ids};
 use super::op::ControllerOperation;
 use super::placement::{UsableBroker, place};
 use super::request::{
@@ -161,17 +162,24 @@ impl ControllerOperation<'_> {
             .brokers()
             .values()
             .filter(|b| !self.sessions.is_shutting_down(b.id) && b.has_uncordoned_dirs())
+            .filter(|b| !BrokerMode::Draining.applies_to(&self.image, b.id))
             .map(|b| UsableBroker { id: b.id, rack: b.rack.clone(), fenced: b.fenced })
             .collect();
         let partitions = usize::try_from(partitions).expect("u32 fits in usize");
-        place(&usable, partitions, replicas, self.rng)
+        place(&usable, partitions, replicas, self.rng).map_err(|reason| {
+            match format_broker_ids(BrokerMode::Draining.brokers(&self.image)).as_str() {
+                "" => reason,
+                ids => format!("{reason} Draining brokers ({ids}) get no new replicas."),
+            }
+        })
     }
 
     /// A new partition whose ISR is its active replicas; `None` if no replica is active.
     fn new_partition(&self, replicas: Vec<NodeId>) -> Option<PartitionState> {
         let isr: Vec<NodeId> =
             replicas.iter().copied().filter(|node| self.image.is_active(*node)).collect();
-        let leader = *isr.first()?;
+        let leader =
+            *isr.iter().min_by_key(|it| BrokerMode::Maintenance.applies_to(&self.image, **it))?;
         let default_dir = |node: &NodeId| {
             if !self.version.supports_directory_assignment() {
                 return DirectoryId::MIGRATING;
@@ -217,7 +225,7 @@ impl ControllerOperation<'_> {
                     "Found multiple manual partition assignments for partition {partition}"
                 )));
             }
-            let replicas = self.check_assignment(brokers, factor)?;
+            let replicas = self.check_assignment(brokers, factor, &[])?;
             factor = Some(replicas.len());
             let state = self.new_partition(replicas);
             states.insert(*partition, state.ok_or_else(|| all_fenced_error(*partition))?);
@@ -229,11 +237,12 @@ impl ControllerOperation<'_> {
         Ok(states.into_values().collect())
     }
 
-    /// Validates the manual replica assignment of one partition.
+    /// Validates the manual replica assignment of one partition, which now has the replicas `current`.
     pub(super) fn check_assignment(
         &self,
         brokers: &[i32],
         factor: Option<usize>,
+        current: &[NodeId],
     ) -> Result<Vec<NodeId>, ApiError> {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, text);
         let includes = "The manual partition assignment includes";
@@ -253,6 +262,13 @@ impl ControllerOperation<'_> {
             if !broker.has_uncordoned_dirs() {
                 return Err(invalid(format!(
                     "{includes} broker {id}, but all its log directories are cordoned."
+                )));
+            }
+            if BrokerMode::Draining.applies_to(&self.image, broker.id)
+                && !current.contains(&broker.id)
+            {
+                return Err(invalid(format!(
+                    "{includes} broker {id}, but it is draining. Run `ottla broker undrain {id}` to use it again."
                 )));
             }
             if previous == Some(id) {
@@ -424,7 +440,7 @@ impl ControllerOperation<'_> {
         match assignments {
             Some(assignments) => {
                 for (at, brokers) in (current..).zip(assignments) {
-                    let nodes = self.check_assignment(brokers, Some(replicas))?;
+                    let nodes = self.check_assignment(brokers, Some(replicas), &[])?;
                     states.push(self.new_partition(nodes).ok_or_else(|| all_fenced_error(at))?);
                 }
             }
