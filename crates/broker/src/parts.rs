@@ -13,6 +13,7 @@ use ottla_config::Lookup;
 use ottla_coordinator_service::Coordinators;
 use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
+use ottla_metadata_service::quorum::balancer::BalancerHandle;
 use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
 use ottla_net::LimitsHandle;
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
@@ -39,6 +40,8 @@ pub(crate) struct NodeParts {
     pub(crate) quorum: QuorumHandle,
     /// A handle to this node's controller, if it has the controller role.
     pub(crate) controller: Option<ControllerHandle>,
+    /// Connects broker heartbeats to the automatic balancer.
+    pub(crate) balancer: BalancerHandle,
     /// Sends requests to the active controller.
     pub(crate) forwarder: Forwarder,
     pub(crate) authentication: Authentication,

@@ -2,8 +2,9 @@
 //!
 //! The reports, used for unclean recovery, are sent in an Ottla-specific tagged field that Kafka controllers and older
 //! releases skip. The field is not in the protocol schema, so a request without reports is byte-for-byte identical to
-//! Kafka's. See `docs/formats/quorum.md` for the layout.
+//! Kafka's. See `docs/formats/quorum.md` for the layout. A second such field carries disk usage for the balancer.
 
+use bytes::Bytes;
 use ottla_client::Request;
 use ottla_codec::{
     Counter, DecodeError, DecodeErrorKind, EncodeError, Message, Reader, Sink, encode_to_bytes,
@@ -11,8 +12,10 @@ use ottla_codec::{
 };
 use ottla_metadata::controller::{LogCondition, ReplicaLog};
 use ottla_node_context::Downgrade;
-use ottla_protocol::{ApiKey, BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_protocol::{ApiKey, BrokerHeartbeatRequest};
 use ottla_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+
+use crate::quorum::balancer::HeartbeatResponse;
 
 /// A BrokerHeartbeat request together with the broker's log reports.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,10 +24,14 @@ pub struct HeartbeatWithLogReports {
     pub heartbeat: BrokerHeartbeatRequest,
     /// End offsets and epochs of the broker's logs for leaderless partitions.
     pub logs: Vec<ReplicaLog>,
+    /// An encoded disk usage report, if the balancer has asked for one.
+    pub usage: Option<Bytes>,
 }
 
 /// Tag of the logs field, far above the tags that Kafka uses. A new layout requires a new tag.
 const LOGS_TAG: u32 = 20_000;
+/// Tag of the balancer's field, in both the request and the response.
+pub(crate) const USAGE_TAG: u32 = 20_001;
 /// Position of the tagged field count in all versions: after broker id, epoch, metadata offset and two flags.
 const TAG_COUNT_POSITION: usize = 4 + 8 + 8 + 1 + 1;
 /// Encoded sizes in bytes: `LOG_LEN` for a log report without its epoch entries, `EPOCH_LEN` for one epoch entry.
@@ -41,44 +48,64 @@ impl Message for HeartbeatWithLogReports {
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         let mut tags = reader.clone();
         let heartbeat = BrokerHeartbeatRequest::decode(reader, version)?;
-        let mut logs = Vec::new();
+        let (mut logs, mut usage) = (Vec::new(), None);
         tags.skip("heartbeat", TAG_COUNT_POSITION)?;
         tags.tags("tags", |tag, field| {
             if tag == LOGS_TAG {
                 logs = wire::array(field, "Logs", true, LOG_LEN, decode_log_report)?;
+            } else if tag == USAGE_TAG {
+                usage = Some(take_opaque_field(field)?);
             }
-            Ok(tag == LOGS_TAG)
+            Ok(tag == LOGS_TAG || tag == USAGE_TAG)
         })?;
-        Ok(Self { heartbeat, logs })
+        Ok(Self { heartbeat, logs, usage })
     }
 
     fn encode<S: Sink>(&self, version: i16, sink: &mut S) -> Result<(), EncodeError> {
-        if self.logs.is_empty() {
+        let own_fields = u8::from(!self.logs.is_empty()) + u8::from(self.usage.is_some());
+        if own_fields == 0 {
             return self.heartbeat.encode(version, sink);
         }
         let mut encoded = encode_to_bytes(&self.heartbeat, version)?.to_vec();
-        // Increment the tagged field count for the logs field. Kafka defines only two tagged fields, so the varint
-        // still fits in one byte.
-        *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += 1;
+        // Kafka defines only two tagged fields, so their count still fits in one byte.
+        *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += own_fields;
         sink.put(&encoded);
-        let mut size = Counter::default();
-        wire::put_array(&mut size, "Logs", true, &self.logs, encode_log_report)?;
-        wire::put_tag(sink, "Logs", LOGS_TAG, size)?;
-        wire::put_array(sink, "Logs", true, &self.logs, encode_log_report)
+        if !self.logs.is_empty() {
+            let mut size = Counter::default();
+            wire::put_array(&mut size, "Logs", true, &self.logs, encode_log_report)?;
+            wire::put_tag(sink, "Logs", LOGS_TAG, size)?;
+            wire::put_array(sink, "Logs", true, &self.logs, encode_log_report)?;
+        }
+        self.usage.iter().try_for_each(|usage| put_opaque_field(sink, USAGE_TAG, usage))
     }
 }
 
 impl Request for HeartbeatWithLogReports {
-    type Response = BrokerHeartbeatResponse;
+    type Response = HeartbeatResponse;
     const API: ApiKey = ApiKey::BrokerHeartbeat;
 }
 
 impl Downgrade for HeartbeatWithLogReports {
     fn downgrade(&self, version: i16) -> Option<Self> {
-        self.heartbeat
-            .downgrade(version)
-            .map(|heartbeat| Self { heartbeat, logs: self.logs.clone() })
+        self.heartbeat.downgrade(version).map(|heartbeat| Self { heartbeat, ..self.clone() })
     }
+}
+
+pub(crate) fn put_opaque_field<S: Sink>(
+    sink: &mut S,
+    tag: u32,
+    value: &[u8],
+) -> Result<(), EncodeError> {
+    let mut size = Counter::default();
+    size.put(value);
+    wire::put_tag(sink, "Usage", tag, size)?;
+    sink.put(value);
+    Ok(())
+}
+
+pub(crate) fn take_opaque_field(field: &mut Reader) -> Result<Bytes, DecodeError> {
+    // Copied, so that the value does not keep the connection's buffer alive.
+    Ok(Bytes::copy_from_slice(&field.bytes_exact("Usage", field.remaining())?))
 }
 
 fn encode_log_report<S: Sink>(sink: &mut S, log: &ReplicaLog) -> Result<(), EncodeError> {
@@ -112,7 +139,7 @@ fn decode_log_report(reader: &mut Reader) -> Result<ReplicaLog, DecodeError> {
     Ok(log)
 }
 
-fn parse_field<R: Copy + Into<i64>, T>(
+pub(crate) fn parse_field<R: Copy + Into<i64>, T>(
     field: &'static str,
     raw: R,
     parse: impl Fn(R) -> Option<T>,
@@ -136,7 +163,11 @@ mod tests {
             cordoned_log_dirs: Some(Vec::new()),
             ..Default::default()
         };
-        let newest = HeartbeatWithLogReports { heartbeat, logs: vec![log] };
+        let newest = HeartbeatWithLogReports {
+            heartbeat,
+            logs: vec![log],
+            usage: Some(Bytes::from_static(b"usage")),
+        };
         let (oldest, latest) = HeartbeatWithLogReports::VERSIONS;
         for version in oldest..=latest {
             let sent = newest.downgrade(version).unwrap_or_else(|| newest.clone());

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::HeartbeatWithLogReports;
+use crate::quorum::balancer::{HeartbeatResponse, UsageReporter};
 
 fn phase_message(phase: BrokerPhase) -> &'static str {
     match phase {
@@ -84,6 +85,7 @@ impl Lifecycle {
             published,
             listeners,
             was_running: false,
+            usage: UsageReporter::default(),
         };
         Self { node, stop, task: tokio::spawn(driver.run()) }
     }
@@ -121,6 +123,7 @@ struct LifecycleTask {
     listeners: Vec<AdvertisedListener>,
     /// Whether the broker has reached the `Running` phase, and so has opened its listeners.
     was_running: bool,
+    usage: UsageReporter,
 }
 
 enum Event {
@@ -436,8 +439,13 @@ impl LifecycleTask {
         let request = HeartbeatWithLogReports {
             heartbeat,
             logs: replicas.directories.leaderless_logs(&image),
+            usage: self.usage.take_report(),
         };
-        let response = self.args.forwarder.send(&request).await?;
+        let HeartbeatResponse { heartbeat: response, usage_request } =
+            self.args.forwarder.send(&request).await?;
+        if let Some(request) = usage_request.filter(|_| !stopping) {
+            self.usage.handle(request, replicas);
+        }
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(response),
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),

@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use crate::peers::Peers;
 use crate::publisher::Publisher;
 
+pub mod balancer;
 mod disk;
 mod fetch_snapshot;
 mod follow_recovery;

@@ -100,6 +100,7 @@ pub(super) fn assemble(
         controllers,
         quorum,
         controller,
+        balancer: Default::default(),
         authentication,
         authorization,
         certificates: ArcSwap::from_pointee(certificates),
@@ -148,6 +149,9 @@ pub(super) fn start_controller_tasks(
             forwarder: forwarder.with_own_connection("voter"),
             quorum: parts.quorum.clone(),
         }));
+    }
+    if let Some(controller) = parts.controller.clone() {
+        tasks.push(parts.balancer.start(node.clone(), parts.quorum.clone(), controller));
     }
     let lifecycle = config.roles.broker.then(|| {
         tasks.push(parts.replicas.isr_changes.start(&forwarder.with_own_connection("isr")));

@@ -11,15 +11,15 @@ use ottla_metadata::features::VersionRange;
 use ottla_metadata::{Endpoint, SecurityProtocol};
 use ottla_metadata_service::HeartbeatWithLogReports;
 use ottla_metadata_service::quorum::ControllerHandle;
-use ottla_node_context::NodeContext;
+use ottla_metadata_service::quorum::balancer::HeartbeatResponse;
 use ottla_protocol::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use ottla_protocol::*;
-use ottla_telemetry::Telemetry;
 use ottla_types::{
     BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
 };
 
 use super::{authorize_cluster, error_fields, send_to_controller, unexpected_response};
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn register_broker(
@@ -79,12 +79,15 @@ fn endpoint_from_wire(name: &str, host: &str, port: u16, protocol: i16) -> Optio
 }
 
 pub(crate) fn heartbeat(
-    (controller, node, telemetry): (Option<&ControllerHandle>, &Arc<NodeContext>, &Arc<Telemetry>),
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
-    HeartbeatWithLogReports { heartbeat: request, logs }: HeartbeatWithLogReports,
-) -> Reply<BrokerHeartbeatResponse> {
-    let error_response =
-        |code: ErrorCode| BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
+    HeartbeatWithLogReports { heartbeat: request, logs, usage }: HeartbeatWithLogReports,
+) -> Reply<HeartbeatResponse> {
+    let controller = parts.controller.as_ref();
+    let error_response = |code: ErrorCode| HeartbeatResponse {
+        heartbeat: BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() },
+        usage_request: None,
+    };
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(error_response(error.code));
     }
@@ -107,16 +110,18 @@ pub(crate) fn heartbeat(
         offline_dirs: dirs(&request.offline_log_dirs),
         cordoned_dirs: cordoned.map(dirs),
     });
-    let (clock, telemetry) = (node.clock, telemetry.clone());
+    let (clock, telemetry, balancer) =
+        (parts.node.clock, parts.telemetry.clone(), parts.balancer.clone());
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::Heartbeat(reply)) => {
             telemetry.record_heartbeat(broker, clock.now());
-            BrokerHeartbeatResponse {
+            let heartbeat = BrokerHeartbeatResponse {
                 is_caught_up: reply.caught_up,
                 is_fenced: reply.fenced,
                 should_shut_down: reply.should_shut_down,
                 ..Default::default()
-            }
+            };
+            HeartbeatResponse { heartbeat, usage_request: balancer.exchange(broker, epoch, usage) }
         }
         Ok(_) => error_response(ErrorCode::UnknownServerError),
         Err(error) => error_response(error.code),
