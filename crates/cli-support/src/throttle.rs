@@ -70,26 +70,6 @@ fn throttled_replicas(
 /// # Errors
 /// Fails if a topic or broker config cannot be altered.
 pub async fn apply(admin: &Admin, moves: &MoveMap, rate: u64) -> Result<(), ClientError> {
-    apply_to_brokers(admin, moves, rate, involved_brokers(moves)).await
-}
-
-/// The source and destination brokers of all these reassignments.
-pub fn involved_brokers(moves: &MoveMap) -> BTreeSet<i32> {
-    let involved =
-        moves.values().flat_map(|moving| moving.sources.iter().chain(&moving.destinations));
-    involved.copied().collect()
-}
-
-/// Like [`apply`], but sets the rate only on `brokers`, so that the caller can leave out those that are down.
-///
-/// # Errors
-/// Fails if a topic or broker config cannot be altered.
-pub async fn apply_to_brokers(
-    admin: &Admin,
-    moves: &MoveMap,
-    rate: u64,
-    brokers: BTreeSet<i32>,
-) -> Result<(), ClientError> {
     let leaders = throttled_replicas(moves, |moving| &moving.sources);
     let followers = throttled_replicas(moves, |moving| &moving.destinations);
     for (topic, leader_replicas) in leaders {
@@ -99,7 +79,9 @@ pub async fn apply_to_brokers(
         alter(admin, ResourceType::Topic, topic, &changes).await?;
     }
     let changes = BROKER_THROTTLE_KEYS.map(|name| set(name, rate.to_string()));
-    for broker in brokers {
+    let involved =
+        moves.values().flat_map(|moving| moving.sources.iter().chain(&moving.destinations));
+    for broker in BTreeSet::from_iter(involved) {
         alter(admin, ResourceType::Broker, &broker.to_string(), &changes).await?;
     }
     Ok(())
@@ -150,16 +132,6 @@ pub async fn clear_topic_throttles(
         alter(admin, ResourceType::Topic, topic, &changes).await?;
     }
     Ok(())
-}
-
-/// Whether this topic has throttled replicas.
-///
-/// # Errors
-/// Fails if the topic's configs cannot be described.
-pub async fn is_throttled(admin: &Admin, topic: &str) -> Result<bool, ClientError> {
-    let topic = ConfigResource::new(ResourceType::Topic, topic);
-    let found = admin.describe_configs(&topic, Some(&TOPIC_THROTTLE_KEYS), false).await?;
-    Ok(found.iter().any(|entry| entry.value.as_deref().is_some_and(|value| !value.is_empty())))
 }
 
 fn set(name: &str, value: String) -> ConfigAlteration {

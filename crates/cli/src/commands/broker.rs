@@ -1,22 +1,22 @@
-//! `ottla broker`: list, describe, unregister, drain.
+//! `ottla broker`: list, describe, unregister, drain, undrain, maintenance.
+
+mod drain;
+mod modes;
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata};
+use ottla_metadata::controller::BrokerMode;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::reassignment::cordon::{
-    cordon_broker, cordoned_brokers, fetch_brokers, warn_about_displaced_replicas,
-};
-use super::reassignment::placement::{Assignment, Brokers, PlannedReassignment, plan_drain};
-use super::reassignment::{ExecutionMode, ExecutionOptions, execute_throttled, fetch_assignments};
+use super::reassignment::snapshot;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, format_list, format_or_dash};
+use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -32,8 +32,18 @@ pub(crate) enum BrokerCommand {
     },
     /// Unregister a broker that is down
     Unregister(UnregisterArgs),
-    /// Cordon brokers and reassign all their replicas, so that they can be removed
-    Drain(DrainArgs),
+    /// Mark brokers as draining and reassign all their replicas, so that they can be removed
+    ///
+    /// A draining broker gets no new replicas. If the command is interrupted, run it again to resume.
+    Drain(drain::DrainArgs),
+    /// Let drained or cordoned brokers receive replicas again
+    Undrain {
+        /// Broker IDs
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<u32>,
+    },
+    /// Keep brokers in sync but without leaderships, until --off ends it
+    Maintenance(modes::MaintenanceArgs),
 }
 
 /// Arguments of `ottla broker unregister`.
@@ -49,23 +59,6 @@ pub(crate) struct UnregisterArgs {
     dry_run: bool,
 }
 
-/// Arguments of `ottla broker drain`.
-#[derive(Debug, Args)]
-pub(crate) struct DrainArgs {
-    /// Broker IDs
-    #[arg(value_name = "ID", required = true)]
-    ids: Vec<u32>,
-    /// Replication throttle for the reassignments, in bytes per second per broker
-    #[arg(long, value_name = "BYTES")]
-    throttle: Option<u64>,
-    /// Do not wait for the reassignments to complete; remove any throttle later with `ottla partition throttle none`
-    #[arg(long)]
-    no_wait: bool,
-    /// Show the planned reassignments without starting them or cordoning the brokers
-    #[arg(long)]
-    dry_run: bool,
-}
-
 pub(crate) async fn run(
     command: BrokerCommand,
     connection: &ConnectionArgs,
@@ -73,10 +66,12 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let admin = create_admin(connection)?;
     match command {
-        BrokerCommand::List => list(&admin, terminal).await,
+        BrokerCommand::List => list(&admin, None, terminal).await,
         BrokerCommand::Describe { id } => describe(&admin, NodeId(id), terminal).await,
         BrokerCommand::Unregister(args) => unregister(&admin, &args, terminal).await,
-        BrokerCommand::Drain(args) => drain(&admin, &args, terminal).await,
+        BrokerCommand::Drain(args) => drain::drain(&admin, &args, terminal).await,
+        BrokerCommand::Undrain { ids } => drain::undrain(&admin, &ids, terminal).await,
+        BrokerCommand::Maintenance(args) => modes::maintenance(&admin, &args, terminal).await,
     }
 }
 
@@ -90,6 +85,8 @@ struct Broker {
     replicas: usize,
     /// Number of out-of-sync replicas.
     lagging: usize,
+    draining: bool,
+    maintenance: bool,
 }
 
 impl Broker {
@@ -105,6 +102,8 @@ impl Broker {
             fenced: node.fenced,
             leaders: count(|partition, id| partition.leader == Some(id)),
             replicas,
+            draining: false,
+            maintenance: false,
             lagging: replicas
                 - count(|partition, id| {
                     partition.isr.contains(&id) && partition.replicas.contains(&id)
@@ -112,8 +111,13 @@ impl Broker {
         }
     }
 
-    fn state(&self) -> &'static str {
-        if self.fenced { "fenced" } else { "live" }
+    fn state(&self) -> String {
+        let states = [
+            Some(if self.fenced { "fenced" } else { "live" }),
+            self.draining.then_some(if self.replicas == 0 { "drained" } else { "draining" }),
+            self.maintenance.then_some("maintenance"),
+        ];
+        Vec::from_iter(states.into_iter().flatten()).join(",")
     }
 }
 
@@ -133,7 +137,7 @@ impl TableRow for Broker {
             self.id.to_string(),
             self.address.clone(),
             format_or_dash(self.rack.clone()),
-            self.state().to_owned(),
+            self.state(),
             self.leaders.to_string(),
             self.replicas.to_string(),
             self.lagging.to_string(),
@@ -141,23 +145,37 @@ impl TableRow for Broker {
     }
 }
 
-async fn list(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let cluster = admin.describe_cluster().await?;
-    let metadata = admin.client().metadata(None, false).await?;
-    let brokers = cluster.brokers.iter().map(|node| Broker::new(node, &metadata));
-    terminal.print(&brokers.collect::<Vec<_>>())?;
+/// Prints the brokers with these ids, or all.
+async fn list(
+    admin: &Admin,
+    ids: Option<&BTreeSet<NodeId>>,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let mut nodes = admin.describe_cluster().await?.brokers;
+    nodes.retain(|node| ids.is_none_or(|ids| ids.contains(&node.id)));
+    terminal.print(&fetch_brokers(admin, &nodes).await?)?;
     Ok(Exit::Ok)
 }
 
-async fn find_broker(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
-    select_broker(&admin.describe_cluster().await?.brokers, id).cloned()
+async fn fetch_brokers(admin: &Admin, nodes: &[Node]) -> Result<Vec<Broker>, Failure> {
+    let metadata = admin.client().metadata(None, false).await?;
+    let defaults = snapshot::fetch_defaults(admin).await?;
+    let broker = |node: &Node| Broker {
+        draining: snapshot::has_mode(&defaults, BrokerMode::Draining, node.id),
+        maintenance: snapshot::has_mode(&defaults, BrokerMode::Maintenance, node.id),
+        ..Broker::new(node, &metadata)
+    };
+    Ok(nodes.iter().map(broker).collect())
 }
 
-fn select_broker(brokers: &[Node], id: NodeId) -> Result<&Node, Failure> {
-    brokers.iter().find(|node| node.id == id).ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
-            .with_hint("Run `ottla broker list` to see the registered brokers.")
-    })
+async fn find_broker(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
+    let nodes = admin.describe_cluster().await?.brokers;
+    nodes.into_iter().find(|node| node.id == id).ok_or_else(|| not_registered(id))
+}
+
+fn not_registered(id: NodeId) -> Failure {
+    Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
+        .with_hint("Run `ottla broker list` to see the registered brokers.")
 }
 
 #[derive(Serialize)]
@@ -206,7 +224,6 @@ impl Render for BrokerDescription {
 
 async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit, Failure> {
     let node = find_broker(admin, id).await?;
-    let metadata = admin.client().metadata(None, false).await?;
     // A fenced broker is usually down, so its log directories cannot be described.
     let directories = if node.fenced { Vec::new() } else { admin.describe_log_dirs(id).await? };
     let directory = |directory: ottla_client::LogDir| Directory {
@@ -217,7 +234,7 @@ async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit,
         error: directory.error.map(|error| error.to_string()),
     };
     terminal.print(&BrokerDescription {
-        broker: Broker::new(&node, &metadata),
+        broker: fetch_brokers(admin, &[node]).await?.remove(0),
         directories: directories.into_iter().map(directory).collect(),
     })?;
     Ok(Exit::Ok)
@@ -258,66 +275,4 @@ async fn unregister(
     admin.unregister_broker(id).await?;
     terminal.info(format!("unregistered broker {id}"));
     Ok(Exit::Ok)
-}
-
-async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let leaving: BTreeSet<NodeId> = args.ids.iter().copied().map(NodeId).collect();
-    let nodes = admin.describe_cluster().await?.brokers;
-    let drained: Vec<&Node> =
-        leaving.iter().map(|id| select_broker(&nodes, *id)).collect::<Result<_, _>>()?;
-    let brokers = fetch_brokers(admin, &nodes, &leaving, terminal).await?;
-    // Plan before cordoning, so that an impossible drain changes nothing.
-    let mut plan = fetch_drain_plan(admin, &brokers, &leaving).await?;
-    for node in drained {
-        cordon_broker(admin, node, args.dry_run, terminal).await;
-    }
-    if !args.dry_run {
-        // Include the partitions that were created in the meantime.
-        plan = fetch_drain_plan(admin, &brokers, &leaving).await?;
-    }
-    for id in &leaving {
-        if !plan.iter().any(|entry| entry.from.contains(id)) {
-            terminal.info(format!("broker {id} has no replicas"));
-        }
-    }
-    warn_about_displaced_replicas(&brokers, &plan, terminal);
-    let mode = match (args.dry_run, args.no_wait) {
-        (true, _) => ExecutionMode::DryRun,
-        (_, true) => ExecutionMode::NoWait,
-        _ => ExecutionMode::Wait,
-    };
-    let options = ExecutionOptions { mode, max_rate: args.throttle, allow_factor_change: false };
-    execute_throttled(admin, &plan, options, terminal).await
-}
-
-async fn fetch_drain_plan(
-    admin: &Admin,
-    brokers: &Brokers,
-    leaving: &BTreeSet<NodeId>,
-) -> Result<Vec<PlannedReassignment>, Failure> {
-    let (_, assignments) = fetch_assignments(admin).await?;
-    plan_drain(brokers, &assignments, leaving).map_err(|stuck| too_few_brokers(brokers, stuck))
-}
-
-fn too_few_brokers(brokers: &Brokers, stuck: &Assignment) -> Failure {
-    let message = format!(
-        "cannot reassign {}: every live broker already has a replica, is cordoned or is being drained",
-        stuck.partition
-    );
-    let mut remedies = vec!["Add a broker".to_owned()];
-    let cordoned = cordoned_brokers(brokers);
-    if !cordoned.is_empty() {
-        remedies.push(format!(
-            "uncordon one (cordoned: {}) with `ottla config alter broker ID --delete cordoned.log.dirs`",
-            format_list(&cordoned)
-        ));
-    }
-    if 1 < stuck.target.len() {
-        remedies.push(format!(
-            "lower the replication factor: `ottla partition move {} --replication-factor {}`",
-            stuck.partition.topic,
-            stuck.target.len() - 1
-        ));
-    }
-    Failure::new(Exit::Conflict, message).with_hint(format!("{}.", remedies.join(", or ")))
 }

@@ -1,5 +1,6 @@
-//! `ottla cluster`: health, brokers, features, upgrades, API versions, log directories.
+//! `ottla cluster`: health, balancing, brokers, features, upgrades, API versions, log directories.
 
+mod balance;
 mod health;
 mod nodes;
 mod roll;
@@ -28,6 +29,11 @@ pub(crate) enum ClusterCommand {
     ///
     /// Exits with code 10 if there is a problem. To check advertised listeners, disks and clocks, use `ottla doctor`.
     Health,
+    /// Even out replicas, bytes and leaders across brokers and disks
+    ///
+    /// Shows the effect on each broker and asks for confirmation. The default throttle is
+    /// ottla.balancer.bytes.per.second (100 MB/s). If the command is interrupted, run it again to resume.
+    Balance(balance::BalanceArgs),
     /// Print the cluster ID
     Id,
     /// Show or change feature levels
@@ -69,6 +75,7 @@ pub(crate) async fn run(
     match command {
         ClusterCommand::Info => show_info(&admin, terminal).await?,
         ClusterCommand::Health => return health::run(&admin, terminal).await,
+        ClusterCommand::Balance(args) => return balance::run(&args, &admin, terminal).await,
         ClusterCommand::Id => {
             let id = admin.describe_cluster().await?.id;
             terminal.print(&ClusterId { cluster_id: id })?;

@@ -4,19 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_cli_support::pluralize;
-use ottla_cli_support::throttle;
 use ottla_client::{
     Admin, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
     TopicPartition,
 };
+use ottla_metadata::controller::BrokerMode;
+use ottla_planner::{Cluster, Goal, Move, Obstacle};
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
-use super::reassignment::cordon::{cordoned_brokers, fetch_brokers, warn_about_displaced_replicas};
-use super::reassignment::placement::{Assignment, PlacementPlanner, PlannedReassignment};
+use super::reassignment::throttles::{self, ThrottleRate, parse_throttle_rate};
 use super::reassignment::{
-    ExecutionMode, ExecutionOptions, apply_throttle, execute_throttled, fetch_assignments,
-    retain_live_brokers,
+    Execution, ExecutionArgs, blocked_failure, closed_brokers, snapshot, warn_about_side_effects,
 };
 use super::report_failures;
 use crate::args::ConnectionArgs;
@@ -68,17 +67,10 @@ pub(crate) struct MoveArgs {
     #[arg(short, long, value_name = "N", group = "target", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Cancel ongoing reassignments
-    #[arg(long, group = "target")]
+    #[arg(long, group = "target", conflicts_with_all = ["throttle", "max_moves"])]
     cancel: bool,
-    /// Replication throttle for the reassignments, in bytes per second per broker
-    #[arg(long, value_name = "BYTES", conflicts_with = "cancel")]
-    throttle: Option<u64>,
-    /// Do not wait for the reassignments to complete; remove any throttle later with `ottla partition throttle none`
-    #[arg(long)]
-    no_wait: bool,
-    /// Show the planned reassignments without starting them
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    execution: ExecutionArgs,
 }
 
 /// Arguments of `ottla partition throttle`.
@@ -87,17 +79,6 @@ pub(crate) struct ThrottleArgs {
     /// Throttle in bytes per second per broker, or `none` to remove all throttles
     #[arg(value_name = "BYTES|none", value_parser = parse_throttle_rate)]
     limit: ThrottleRate,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct ThrottleRate(Option<u64>);
-
-fn parse_throttle_rate(text: &str) -> Result<ThrottleRate, std::num::ParseIntError> {
-    if text == "none" {
-        Ok(ThrottleRate(None))
-    } else {
-        text.parse().map(|bytes| ThrottleRate(Some(bytes)))
-    }
 }
 
 /// Arguments of `ottla partition elect`.
@@ -224,7 +205,7 @@ pub(super) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassign
 /// Ongoing reassignments by partition; empty if the broker does not support listing them.
 pub(super) async fn fetch_reassignments(
     admin: &Admin,
-) -> Result<BTreeMap<TopicPartition, Reassignment>, Failure> {
+) -> Result<BTreeMap<TopicPartition, Reassignment>, ottla_client::ClientError> {
     let moving = match admin.list_reassignments(None).await {
         Err(ottla_client::ClientError::Unsupported { .. }) => Vec::new(),
         other => other?,
@@ -276,74 +257,51 @@ async fn move_partitions(
     args: &MoveArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let (metadata, assignments) = fetch_assignments(admin).await?;
-    let indexes: BTreeSet<_> =
-        select_partitions(&metadata, args)?.into_iter().map(|it| it.index).collect();
-    let selected: Vec<&Assignment> = assignments
-        .iter()
-        .filter(|it| it.partition.topic == args.topic && indexes.contains(&it.partition.partition))
-        .collect();
-    let plan = match args.replication_factor {
-        Some(factor) => plan_resize(admin, &assignments, &selected, factor, terminal).await?,
-        None => plan_explicit_move(&selected, &args.to, terminal),
+    let cluster = snapshot::fetch_for_planning(admin, terminal).await?;
+    let metadata = admin.client().metadata(None, false).await?;
+    let selected = select_partitions(&metadata, args)?.into_iter();
+    let names = selected.filter_map(|it| {
+        snapshot::from_client(&TopicPartition::new(args.topic.as_str(), it.index))
+    });
+    let rotated = |(rotation, name)| {
+        let mut to = Vec::from_iter(args.to.iter().copied().map(NodeId));
+        to.rotate_left(rotation % args.to.len().max(1));
+        (name, to)
     };
-    let mode = match (args.dry_run, args.no_wait) {
-        (true, _) => ExecutionMode::DryRun,
-        (_, true) => ExecutionMode::NoWait,
-        _ => ExecutionMode::Wait,
+    let goal = match args.replication_factor {
+        Some(factor) => Goal::Resize(names.collect(), factor.into()),
+        None => Goal::Assign(names.enumerate().map(rotated).collect()),
     };
-    let options = ExecutionOptions { mode, max_rate: args.throttle, allow_factor_change: true };
-    execute_throttled(admin, &plan, options, terminal).await
-}
-
-/// Plans `--replication-factor` for the `selected` partitions; `assignments` are those of the whole cluster.
-async fn plan_resize(
-    admin: &Admin,
-    assignments: &[Assignment],
-    selected: &[&Assignment],
-    factor: u16,
-    terminal: Terminal,
-) -> Result<Vec<PlannedReassignment>, Failure> {
-    let nodes = admin.describe_cluster().await?.brokers;
-    let brokers = fetch_brokers(admin, &nodes, &BTreeSet::new(), terminal).await?;
-    let mut planner = PlacementPlanner::new(&brokers, assignments);
-    let mut plan = Vec::new();
-    for assignment in selected {
-        let Some(to) = planner.resize(assignment, factor.into()) else {
-            let cordoned = cordoned_brokers(&brokers);
-            let live = nodes.iter().filter(|it| !it.fenced && !cordoned.contains(&it.id)).count();
-            let mut message = format!(
-                "replication factor {factor} is larger than the number of live brokers ({live})"
-            );
-            if !cordoned.is_empty() {
-                message += &format!(", not counting cordoned ones: {}", format_list(&cordoned));
-            }
-            return Err(Failure::new(Exit::Conflict, message));
-        };
-        plan.extend(assignment.reassign_to(to));
-    }
-    warn_about_displaced_replicas(&brokers, &plan, terminal);
-    Ok(plan)
-}
-
-/// Plans `--to`, rotating the list from one partition to the next.
-fn plan_explicit_move(
-    selected: &[&Assignment],
-    ids: &[u32],
-    terminal: Terminal,
-) -> Vec<PlannedReassignment> {
-    let resized = selected.iter().filter(|it| it.target.len() != ids.len()).count();
-    if 0 < resized {
-        let (partitions, factor) = (pluralize(resized, "partition"), ids.len());
+    let plan = ottla_planner::plan(&cluster, &goal);
+    let is_resized = |it: &&Move| {
+        cluster.partitions.get(&it.partition).is_some_and(|old| old.target().count() != it.to.len())
+    };
+    let resized = plan.moves.iter().filter(is_resized).count();
+    if let Some(factor) = args.replication_factor {
+        if plan.blocked.iter().any(|(_, obstacle)| *obstacle == Obstacle::TooFewBrokers) {
+            return Err(factor_too_large(&cluster, factor));
+        }
+        blocked_failure(&cluster, &plan).map_or(Ok(()), Err)?;
+        warn_about_side_effects(&cluster, &plan, &BTreeSet::new(), terminal);
+    } else if 0 < resized {
+        let (partitions, factor) = (pluralize(resized, "partition"), args.to.len());
         terminal.warn(format!("--to changes the replication factor of {partitions} to {factor}"));
     }
-    let mut plan = Vec::new();
-    for (rotation, assignment) in selected.iter().enumerate() {
-        let mut to: Vec<NodeId> = ids.iter().copied().map(NodeId).collect();
-        to.rotate_left(rotation % ids.len().max(1));
-        plan.extend(assignment.reassign_to(to));
+    let mut execution = Execution::new(admin, args.execution, terminal);
+    execution.allow_factor_change = true;
+    execution.run(&cluster, &plan).await?;
+    execution.finish("Nothing to reassign.", None).await
+}
+
+fn factor_too_large(cluster: &Cluster, factor: u16) -> Failure {
+    let live = cluster.brokers.values().filter(|broker| broker.accepts_replicas()).count();
+    let mut message =
+        format!("replication factor {factor} is larger than the number of live brokers ({live})");
+    let closed = closed_brokers(cluster);
+    if !closed.is_empty() {
+        message += &format!(", not counting draining and cordoned ones: {}", format_list(&closed));
     }
-    plan
+    Failure::new(Exit::Conflict, message)
 }
 
 async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {
@@ -359,7 +317,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         terminal.info("No reassignments to cancel.");
         return Ok(Exit::Ok);
     }
-    if args.dry_run {
+    if args.execution.dry_run {
         let count = pluralize(cancellations.len(), "reassignment");
         terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
@@ -368,6 +326,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
     for (_, result) in admin.alter_reassignments(&cancellations, true).await? {
         failures.extend(result.err().map(Failure::from));
     }
+    throttles::clean_up(admin, false, terminal).await;
     let done = cancellations.len() - failures.len();
     terminal.info(format!("cancelled {}", pluralize(done, "reassignment")));
     Ok(report_failures(terminal, cancellations.len(), failures))
@@ -378,28 +337,10 @@ async fn set_throttle(
     limit: ThrottleRate,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    if let ThrottleRate(Some(rate)) = limit {
-        let moving = admin.list_reassignments(None).await?;
-        let moves = throttle::merge_moves(&moving, &[], &BTreeMap::new());
-        apply_throttle(admin, &moves, rate, terminal).await?;
-        let count = pluralize(moving.len(), "reassignment");
-        terminal.info(format!("throttled {count} to {rate} bytes per second per broker"));
-        return Ok(Exit::Ok);
+    match limit.0 {
+        Some(rate) => throttles::set_rate(admin, rate, terminal).await?,
+        None => throttles::remove_all(admin, terminal).await?,
     }
-    let brokers = admin.describe_cluster().await?.brokers;
-    let ids: BTreeSet<i32> = brokers.iter().map(|node| node.id.to_wire()).collect();
-    let live = retain_live_brokers(admin, ids, terminal).await?;
-    let scope = if live.len() == brokers.len() { "all brokers" } else { "the live brokers" };
-    throttle::clear_broker_throttles(admin, live).await?;
-    let mut cleared = 0;
-    for topic in admin.client().metadata(None, false).await?.topics {
-        if throttle::is_throttled(admin, &topic.name).await? {
-            throttle::clear_topic_throttles(admin, [topic.name.as_str()]).await?;
-            cleared += 1;
-        }
-    }
-    terminal
-        .info(format!("removed the throttles from {scope} and {}", pluralize(cleared, "topic")));
     Ok(Exit::Ok)
 }
 
@@ -420,9 +361,11 @@ impl TableRow for ElectionRow {
 
 async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
+    let defaults = snapshot::fetch_defaults(admin).await?;
+    let may_lead = |id: NodeId| !snapshot::has_mode(&defaults, BrokerMode::Maintenance, id);
     let needs_election = |it: &&PartitionMetadata| match args.unclean {
         true => it.leader.is_none(),
-        false => it.leader != it.replicas.first().copied(),
+        false => it.replicas.first().is_some_and(|id| it.leader != Some(*id) && may_lead(*id)),
     };
     let mut targets = Vec::new();
     for topic in select_topics(&metadata, &args.topics)? {
@@ -441,6 +384,9 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
             .collect();
         let if_empty = match args.unclean {
             true => "No election needed: every partition has a leader.",
+            false if !metadata.brokers.iter().all(|it| may_lead(it.id)) => {
+                "No election needed: every preferred replica is leading or in maintenance mode."
+            }
             false => "No election needed: every partition is led by its preferred replica.",
         };
         terminal.print_rows(rows, if_empty)?;

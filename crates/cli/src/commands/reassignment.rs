@@ -1,68 +1,258 @@
-//! Partition reassignment: reading the current assignments, starting reassignments, and waiting for them.
+//! Executes the planner's moves for `broker drain`, `partition move` and `cluster balance`, and reports their outcomes.
 //!
-//! The client plans reassignments from the cluster metadata; the controller only validates them.
+//! Nothing is stored on the client. Running a command again plans from the cluster's state, and so resumes it.
 
-pub(super) mod cordon;
-pub(super) mod placement;
+mod executor;
+pub(super) mod snapshot;
+pub(super) mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use clap::Args;
 use ottla_cli_support::pluralize;
-use ottla_cli_support::throttle;
-use ottla_client::{Admin, ClientError, ClusterMetadata, PartitionOutcome, TopicPartition};
-use ottla_net::CallError;
-use ottla_types::NodeId;
+use ottla_client::Admin;
+use ottla_planner::{Cluster, Move, MoveState, Obstacle, Plan};
+use ottla_types::{NodeId, TopicPartition};
 use serde::Serialize;
-use tokio::time::Instant;
 
-use self::placement::{Assignment, PlannedReassignment};
-use super::partition::fetch_reassignments;
+use self::executor::Executor;
+use self::throttles::{ThrottleRate, parse_throttle_rate};
 use super::report_failures;
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, format_list};
+use crate::output::{TableRow, format_bytes, format_list};
 use crate::terminal::Terminal;
 
-/// Maximum number of partitions in one reassignment request.
-const MAX_PARTITIONS_PER_REQUEST: usize = 1_000;
-/// Interval at which ongoing reassignments are polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a broker's metadata may lag behind the controller's after a reassignment completes.
-const MAX_METADATA_LAG: Duration = Duration::from_secs(5);
-
 /// How to execute a plan.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ExecutionOptions {
-    pub(super) mode: ExecutionMode,
-    /// Replication throttle, in bytes per second per broker.
-    pub(super) max_rate: Option<u64>,
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct ExecutionArgs {
+    /// Throttle for the moves, in bytes per second per broker
+    #[arg(long, value_name = "BYTES|none", value_parser = parse_throttle_rate)]
+    pub(super) throttle: Option<ThrottleRate>,
+    /// Number of partitions that each broker sends or receives at a time
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    max_moves: u16,
+    /// Start all moves at once, and do not wait for them to complete
+    #[arg(long, conflicts_with = "max_moves")]
+    pub(super) no_wait: bool,
+    /// Show the plan without changing anything
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+/// The plans that one command executes.
+pub(super) struct Execution<'a> {
+    admin: &'a Admin,
+    args: ExecutionArgs,
+    terminal: Terminal,
     /// If false, the controller rejects a target that changes the replication factor (KIP-860). That protects against a
     /// plan made from stale metadata.
     pub(super) allow_factor_change: bool,
+    /// The throttle without `--throttle`. It does not apply to moves that were already in progress.
+    pub(super) default_rate: Option<u64>,
+    /// The brokers that this command has marked as draining. It starts no more moves once one of them is undrained.
+    pub(super) draining: BTreeSet<NodeId>,
+    outcomes: BTreeMap<TopicPartition, (Move, MoveState)>,
+    rejections: Vec<Failure>,
 }
 
-/// Whether to start the reassignments, and whether to wait for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ExecutionMode {
-    /// Only print the plan: `--dry-run`.
-    DryRun,
-    /// Start without waiting: `--no-wait`.
-    NoWait,
-    /// Start and wait for completion.
-    Wait,
+impl<'a> Execution<'a> {
+    pub(super) fn new(admin: &'a Admin, args: ExecutionArgs, terminal: Terminal) -> Self {
+        let (draining, outcomes, rejections) = Default::default();
+        Self {
+            admin,
+            args,
+            terminal,
+            allow_factor_change: false,
+            default_rate: None,
+            draining,
+            outcomes,
+            rejections,
+        }
+    }
+
+    /// Executes a plan, which supersedes the outdated moves of earlier ones.
+    pub(super) async fn run(&mut self, cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
+        self.outcomes.retain(|_, (_, state)| *state != MoveState::Outdated);
+        let running = plan.moves.iter().filter(|it| it.is_running).count();
+        if 0 < running {
+            self.terminal
+                .info(format!("{} already in progress.", pluralize(running, "reassignment")));
+        }
+        let mut executor = Executor::new(self, plan.moves.clone());
+        if !self.args.dry_run && !plan.moves.is_empty() {
+            if running < plan.moves.len() {
+                self.terminal.info(format!(
+                    "Reassigning {}.",
+                    pluralize(plan.moves.len() - running, "partition")
+                ));
+            }
+            executor.run(cluster).await?;
+        }
+        let Executor { scheduler, rejections, .. } = executor;
+        self.outcomes.extend(
+            scheduler.moves().map(|(it, state)| (it.partition.clone(), (it.clone(), state))),
+        );
+        self.rejections.extend(rejections);
+        Ok(())
+    }
+
+    /// Whether another plan may follow. It must not repeat a rejected move, or restart one that was cancelled.
+    pub(super) fn may_continue(&self) -> bool {
+        let is_settled =
+            |state| matches!(state, MoveState::Done | MoveState::Outdated | MoveState::Misplaced);
+        !self.args.dry_run
+            && !self.args.no_wait
+            && self.outcomes.values().all(|(_, state)| is_settled(*state))
+    }
+
+    /// Removes the unused throttles, and prints the outcomes. `unplanned` is the failure of anything not attempted.
+    pub(super) async fn finish(
+        self,
+        if_empty: &str,
+        unplanned: Option<Failure>,
+    ) -> Result<Exit, Failure> {
+        let is_throttled = self.rate().is_some() && !self.outcomes.is_empty();
+        if !self.args.dry_run && !self.args.no_wait {
+            throttles::clean_up(self.admin, is_throttled, self.terminal).await;
+        } else if !self.args.dry_run && is_throttled {
+            self.terminal.info(
+                "An Ottla controller removes the throttle when the moves complete. With Kafka's, run this command \
+                 again without --no-wait.",
+            );
+        }
+        let total = self.outcomes.len() + usize::from(unplanned.is_some());
+        let mut failures = self.rejections;
+        failures.extend(self.outcomes.iter().filter_map(|(name, (_, state))| {
+            let problem = match state {
+                MoveState::Cancelled => "was not reassigned: another client cancelled or changed the reassignment",
+                MoveState::Outdated => "was not reassigned: it or its brokers changed after planning; run the command again",
+                MoveState::Misplaced => "is not in the planned log directory; check `ottla cluster log-dirs`",
+                _ => return None,
+            };
+            Some(Failure::new(Exit::Failed, format!("{name} {problem}")))
+        }));
+        failures.extend(unplanned);
+        self.terminal
+            .print_rows(Vec::from_iter(self.outcomes.values().map(MoveRow::new)), if_empty)?;
+        Ok(report_failures(self.terminal, total, failures))
+    }
+
+    pub(super) fn rate(&self) -> Option<u64> {
+        self.args.throttle.map_or(self.default_rate, |rate| rate.0)
+    }
+}
+
+/// Warns about what a plan does beyond what was asked for. `leaving` are the brokers being drained.
+pub(super) fn warn_about_side_effects(
+    cluster: &Cluster,
+    plan: &Plan,
+    leaving: &BTreeSet<NodeId>,
+    terminal: Terminal,
+) {
+    for (id, _) in cluster
+        .brokers
+        .iter()
+        .filter(|(id, it)| it.is_cordoned && !it.is_draining && !leaving.contains(id))
+    {
+        if plan.moves.iter().any(|it| !it.is_running && it.from.contains(id) && !it.to.contains(id))
+        {
+            terminal.warn(format!(
+                "the reassigned partitions also leave broker {id}, because the controller rejects a target that \
+                 includes a cordoned broker"
+            ));
+        }
+    }
+    if let Some(first) = plan.fewer_racks.first() {
+        terminal.warn(format!(
+            "{}, such as {first}, will span fewer racks, because no broker in another rack can take the replica",
+            pluralize(plan.fewer_racks.len(), "partition")
+        ));
+    }
+}
+
+/// The failure for the partitions that a plan could not reassign, if there are any.
+pub(super) fn blocked_failure(cluster: &Cluster, plan: &Plan) -> Option<Failure> {
+    let (name, obstacle) = plan.blocked.iter().min_by_key(|(_, it)| *it == Obstacle::NoLeader)?;
+    let others = match plan.blocked.iter().filter(|(_, it)| it == obstacle).count() - 1 {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let TopicPartition { topic, partition } = name;
+    let hint = match obstacle {
+        Obstacle::NoLeader => format!(
+            "Run `ottla cluster health` to see which broker to start. To abandon the records instead, run `ottla \
+             partition move {topic} -p {partition} --to ID --no-wait`, then `ottla partition elect {topic} --unclean`."
+        ),
+        Obstacle::NoSpace => {
+            "Add a broker or disk space; `ottla cluster log-dirs` shows the free space.".to_owned()
+        }
+        _ => {
+            let mut remedies = vec!["Add a broker".to_owned()];
+            let closed = closed_brokers(cluster);
+            if !closed.is_empty() {
+                remedies.push(format!(
+                    "reuse a drained one ({}) with `ottla broker undrain ID`",
+                    format_list(&closed)
+                ));
+            }
+            if let factor @ 2.. = cluster.partitions.get(name).map_or(0, |it| it.target().count()) {
+                remedies.push(format!("lower the replication factor: `ottla partition move {topic} --replication-factor {}`", factor - 1));
+            }
+            format!("{}.", remedies.join(", or "))
+        }
+    };
+    Some(
+        Failure::new(Exit::Conflict, format!("cannot reassign {name}{others}: {obstacle}"))
+            .with_hint(hint),
+    )
+}
+
+/// The brokers that are draining or cordoned.
+pub(super) fn closed_brokers(cluster: &Cluster) -> Vec<NodeId> {
+    cluster
+        .brokers
+        .iter()
+        .filter(|(_, it)| it.is_draining || it.is_cordoned)
+        .map(|(id, _)| *id)
+        .collect()
 }
 
 #[derive(Serialize)]
-struct ReassignmentRow {
+struct MoveRow {
     topic: String,
     partition: u32,
     from: Vec<u32>,
     to: Vec<u32>,
     state: &'static str,
+    /// The bytes to copy.
+    bytes: u64,
+    /// The chosen log directories, by broker.
+    log_dirs: BTreeMap<u32, String>,
 }
 
-impl TableRow for ReassignmentRow {
-    const HEADER: &'static [&'static str] = &["topic", "partition", "from", "to", "state"];
+impl MoveRow {
+    fn new((planned, state): &(Move, MoveState)) -> Self {
+        Self {
+            topic: planned.partition.topic.to_string(),
+            partition: planned.partition.partition.0,
+            from: planned.from.iter().map(|id| id.0).collect(),
+            to: planned.to.iter().map(|id| id.0).collect(),
+            state: match state {
+                MoveState::Pending => "planned",
+                MoveState::Running => "begun",
+                MoveState::Done => "done",
+                MoveState::Rejected | MoveState::Misplaced => "refused",
+                _ => "given up",
+            },
+            bytes: planned.copied_bytes(),
+            log_dirs: planned.placements.iter().map(|it| (it.broker.0, it.path.clone())).collect(),
+        }
+    }
+}
+
+impl TableRow for MoveRow {
+    const HEADER: &'static [&'static str] =
+        &["topic", "partition", "from", "to", "state", "size", "log dirs"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -79,230 +269,10 @@ impl TableRow for ReassignmentRow {
                 other => other,
             }
             .to_owned(),
+            format_bytes(self.bytes),
+            format_list(&Vec::from_iter(
+                self.log_dirs.iter().map(|(id, path)| format!("{id}:{path}")),
+            )),
         ]
     }
-}
-
-/// Fetches the cluster metadata, and the assignments of all its partitions.
-pub(super) async fn fetch_assignments(
-    admin: &Admin,
-) -> Result<(ClusterMetadata, Vec<Assignment>), Failure> {
-    // During a reassignment, the metadata lists both the old and the new replicas. List the reassignments first, to
-    // recognize one that completes between the two requests.
-    let running = fetch_reassignments(admin).await?;
-    let metadata = admin.client().metadata(None, false).await?;
-    let without = |replicas: &[NodeId], excluded: &[NodeId]| -> Vec<NodeId> {
-        replicas.iter().copied().filter(|id| !excluded.contains(id)).collect()
-    };
-    let mut assignments = Vec::new();
-    for topic in &metadata.topics {
-        for state in &topic.partitions {
-            let partition = TopicPartition::new(topic.name.as_str(), state.index);
-            let (original, target) = match running.get(&partition) {
-                Some(moving) => (
-                    without(&moving.replicas, &moving.adding),
-                    without(&moving.replicas, &moving.removing),
-                ),
-                None => (state.replicas.clone(), state.replicas.clone()),
-            };
-            assignments.push(Assignment { partition, original, target });
-        }
-    }
-    Ok((metadata, assignments))
-}
-
-/// Like [`execute`], but first applies the replication throttle, if there is one.
-pub(super) async fn execute_throttled(
-    admin: &Admin,
-    plan: &[PlannedReassignment],
-    options: ExecutionOptions,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let mode = options.mode;
-    let max_rate = options.max_rate.filter(|_| mode != ExecutionMode::DryRun && !plan.is_empty());
-    let Some(rate) = max_rate else { return execute(admin, plan, options, terminal).await };
-    let raw = |ids: &[NodeId]| ids.iter().map(|id| id.to_wire()).collect::<Vec<_>>();
-    let from = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.from))).collect();
-    let to: Vec<_> = plan.iter().map(|entry| (entry.partition.clone(), raw(&entry.to))).collect();
-    let current = admin.list_reassignments(None).await?;
-    apply_throttle(admin, &throttle::merge_moves(&current, &to, &from), rate, terminal).await?;
-    if mode != ExecutionMode::Wait {
-        terminal
-            .info("The throttle remains in place until you run `ottla partition throttle none`.");
-        return execute(admin, plan, options, terminal).await;
-    }
-    let exit = execute(admin, plan, options, terminal).await?;
-    // Clear these topics' throttled replica lists. Clear the brokers' throttle rates only if no other reassignment is
-    // running; a leftover rate is harmless, because it applies only to listed replicas.
-    let topics: BTreeSet<&str> = plan.iter().map(|entry| entry.partition.topic.as_str()).collect();
-    throttle::clear_topic_throttles(admin, topics).await?;
-    if admin.list_reassignments(None).await?.is_empty() {
-        let brokers = plan.iter().flat_map(|entry| entry.from.iter().chain(&entry.to));
-        let brokers: BTreeSet<i32> = brokers.map(|id| id.to_wire()).collect();
-        let brokers = retain_live_brokers(admin, brokers, terminal).await?;
-        throttle::clear_broker_throttles(admin, brokers).await?;
-    }
-    Ok(exit)
-}
-
-/// Throttles these reassignments on the brokers that are live.
-pub(super) async fn apply_throttle(
-    admin: &Admin,
-    moves: &throttle::MoveMap,
-    rate: u64,
-    terminal: Terminal,
-) -> Result<(), Failure> {
-    let brokers = retain_live_brokers(admin, throttle::involved_brokers(moves), terminal).await?;
-    Ok(throttle::apply_to_brokers(admin, moves, rate, brokers).await?)
-}
-
-/// Leaves out the brokers that are down, with a warning: a broker's throttle rates can only be altered through it.
-pub(super) async fn retain_live_brokers(
-    admin: &Admin,
-    brokers: BTreeSet<i32>,
-    terminal: Terminal,
-) -> Result<BTreeSet<i32>, Failure> {
-    let nodes = admin.describe_cluster().await?.brokers;
-    let live: BTreeSet<i32> =
-        nodes.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire()).collect();
-    for id in brokers.difference(&live) {
-        terminal.warn(format!("broker {id} is down, so its throttle rates are unchanged"));
-    }
-    Ok(brokers.intersection(&live).copied().collect())
-}
-
-/// Executes the reassignments according to `options`, and prints the outcome of each.
-async fn execute(
-    admin: &Admin,
-    plan: &[PlannedReassignment],
-    options: ExecutionOptions,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let mode = options.mode;
-    let (running, new): (Vec<&PlannedReassignment>, Vec<&PlannedReassignment>) =
-        plan.iter().partition(|entry| entry.is_running);
-    let mut states: BTreeMap<TopicPartition, &'static str> =
-        running.iter().map(|entry| (entry.partition.clone(), "begun")).collect();
-    let mut failures = Vec::new();
-    if !running.is_empty() {
-        terminal.info(format!("{} already in progress.", pluralize(running.len(), "reassignment")));
-    }
-    if mode != ExecutionMode::DryRun && !new.is_empty() {
-        terminal.info(format!("Reassigning {}.", pluralize(new.len(), "partition")));
-        for chunk in new.chunks(MAX_PARTITIONS_PER_REQUEST) {
-            let targets: Vec<_> = chunk
-                .iter()
-                .map(|entry| (entry.partition.clone(), Some(entry.to.clone())))
-                .collect();
-            for (partition, result) in submit(admin, &targets, options.allow_factor_change).await? {
-                match result {
-                    Ok(()) => drop(states.insert(partition, "begun")),
-                    Err(rejection) => {
-                        states.insert(partition, "refused");
-                        failures.push(Failure::from(rejection));
-                    }
-                }
-            }
-        }
-    }
-    if mode == ExecutionMode::Wait {
-        let started = states.iter().filter(|(_, state)| **state == "begun");
-        let started: BTreeSet<TopicPartition> = started.map(|(entry, _)| entry.clone()).collect();
-        wait_for_completion(admin, &started, terminal).await?;
-        failures.extend(verify_outcomes(admin, plan, &mut states).await?);
-    }
-    let rows = plan.iter().map(|entry| ReassignmentRow {
-        topic: entry.partition.topic.clone(),
-        partition: entry.partition.partition.0,
-        from: entry.from.iter().map(|id| id.0).collect(),
-        to: entry.to.iter().map(|id| id.0).collect(),
-        state: states.get(&entry.partition).copied().unwrap_or("planned"),
-    });
-    terminal.print_rows(rows.collect::<Vec<_>>(), "Nothing to reassign.")?;
-    Ok(report_failures(terminal, plan.len(), failures))
-}
-
-async fn submit(
-    admin: &Admin,
-    targets: &[(TopicPartition, Option<Vec<NodeId>>)],
-    allow_factor_change: bool,
-) -> Result<Vec<PartitionOutcome>, ClientError> {
-    match admin.alter_reassignments(targets, allow_factor_change).await {
-        // Version 0 of the request cannot forbid a change of the replication factor. Nothing was sent.
-        Err(ClientError::Call(CallError::Encode(_))) if !allow_factor_change => {
-            admin.alter_reassignments(targets, true).await
-        }
-        other => other,
-    }
-}
-
-/// Waits until none of these partitions is being reassigned.
-async fn wait_for_completion(
-    admin: &Admin,
-    partitions: &BTreeSet<TopicPartition>,
-    terminal: Terminal,
-) -> Result<(), Failure> {
-    let bar = terminal.progress_bar(
-        partitions.len() as u64,
-        "{wide_bar} {pos} of {len} partitions reassigned, {elapsed}; Ctrl-C only stops waiting",
-    );
-    let timeout = admin.client().options().api_timeout;
-    let mut last_response = Instant::now();
-    loop {
-        match admin.list_reassignments(None).await {
-            Ok(ongoing) => {
-                last_response = Instant::now();
-                let remaining =
-                    ongoing.iter().filter(|entry| partitions.contains(&entry.partition)).count();
-                bar.set_position((partitions.len() - remaining) as u64);
-                if remaining == 0 {
-                    bar.finish_and_clear();
-                    return Ok(());
-                }
-            }
-            // Keep waiting through a broker or controller restart; the reassignments continue.
-            Err(error) if is_transient(&error) && last_response.elapsed() < timeout => {}
-            Err(error) => return Err(error.into()),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn is_transient(error: &ClientError) -> bool {
-    error.is_retriable() || error.is_connection_failure()
-}
-
-/// Determines the outcome of each reassignment: it is done if the partition has the target replicas; otherwise another
-/// client cancelled or changed it. Retries briefly, because the broker's metadata may lag behind the controller.
-async fn verify_outcomes(
-    admin: &Admin,
-    plan: &[PlannedReassignment],
-    states: &mut BTreeMap<TopicPartition, &'static str>,
-) -> Result<Vec<Failure>, Failure> {
-    let started = plan.iter().filter(|entry| states.get(&entry.partition) == Some(&"begun"));
-    let mut remaining: Vec<&PlannedReassignment> = started.collect();
-    states.extend(remaining.iter().map(|entry| (entry.partition.clone(), "done")));
-    let completed_at = Instant::now();
-    loop {
-        let metadata = admin.client().metadata(None, false).await?;
-        remaining.retain(|entry| {
-            let topic = metadata.topic(&entry.partition.topic);
-            let found = topic.and_then(|topic| topic.partition(entry.partition.partition));
-            found.is_none_or(|found| found.replicas != entry.to)
-        });
-        if remaining.is_empty() || MAX_METADATA_LAG < completed_at.elapsed() {
-            break;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    let mut failures = Vec::new();
-    for entry in remaining {
-        states.insert(entry.partition.clone(), "given up");
-        let message = format!(
-            "{} was not reassigned: another client cancelled or changed the reassignment",
-            entry.partition
-        );
-        failures.push(Failure::new(Exit::Failed, message));
-    }
-    Ok(failures)
 }

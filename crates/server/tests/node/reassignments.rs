@@ -1,5 +1,10 @@
 //! Broker and partition commands, and partition reassignment while records are produced.
 
+mod automatic;
+mod balance;
+mod modes;
+mod operator;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -42,7 +47,7 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
     ] {
         check_failure(&args.join(" "), &run_ottla(&with_bootstrap(&args))?, code, &[expected])?;
     }
-    // The failed drain has not cordoned the broker.
+    // The failed drain has not marked the broker as draining.
     run_ok(&with_bootstrap(&["topic", "create", "u"]), "")?;
     Ok(())
 }
@@ -161,13 +166,13 @@ fn drain_is_idempotent_and_drained_brokers_stay_empty() -> Result<()> {
     }
     run(&["broker", "drain", "3", "--dry-run"])?;
     let first = run(&["broker", "drain", "3", "--throttle", "1", "--no-wait"])?;
-    ensure!(first.contains("Cordoned broker 3") && first.contains("Reassigning 1"), "{first}");
+    ensure!(first.contains("Broker 3 is draining") && first.contains("Reassigning 1"), "{first}");
     let second = run(&["broker", "drain", "3", "--no-wait"])?;
     ensure!(second.contains("already in progress") && !second.contains("Reassigning"), "{second}");
     run(&["partition", "throttle", "none"])?;
     wait_for_replicas(&cluster, &brokers, &[1, 2])?;
 
-    // Broker 3 is empty and has the lowest id, but is cordoned.
+    // Broker 3 is empty and has the lowest id, but is draining.
     run(&["broker", "drain", "2", "4"])?;
     wait_for_replicas(&cluster, &brokers, &[1, 5])?;
     run(&["topic", "create", "new", "-p", "10", "-r", "2"])?;
@@ -175,35 +180,6 @@ fn drain_is_idempotent_and_drained_brokers_stay_empty() -> Result<()> {
         ensure!(!partition.replicas.contains(&3), "{partition:?}");
     }
     cluster.stop()
-}
-
-#[test]
-fn drain_of_a_stopped_broker_warns_and_completes() -> Result<()> {
-    binary();
-    let cluster = Cluster::start_with_separate_roles(3, 1, &[])?;
-    create_topic_on_1_and_3(&cluster, &[1, 2, 3])?;
-    cluster.stop_node(3)?;
-    for broker in [1, 2] {
-        wait_until("the broker to be fenced", TIMEOUT, || {
-            let list = run_ok(&["-b", cluster.bootstrap_of(broker), "broker", "list"], "");
-            list.is_ok_and(|text| text.contains("fenced"))
-        })?;
-    }
-    let run = |args: &[&str]| stderr_of(cluster.bootstrap_of(1), args);
-    let stderr = run(&["broker", "drain", "3", "--throttle", "10000000"])?;
-    ensure!(stderr.contains("cannot cordon broker 3: the broker is down"), "{stderr}");
-    ensure!(stderr.contains("its throttle rates are unchanged"), "{stderr}");
-    run(&["partition", "throttle", "none"])?;
-    wait_for_replicas(&cluster, &[1, 2], &[1, 2])
-}
-
-#[test]
-fn drain_warns_if_the_metadata_version_has_no_cordoning() -> Result<()> {
-    let format_arguments = vec!["--release-version".to_owned(), "4.2".to_owned()];
-    let node = running_node(NodeOptions { format_arguments, ..NodeOptions::default() })?;
-    let stderr = stderr_of(node.bootstrap(), &["broker", "drain", "1"])?;
-    ensure!(stderr.contains("cordoning needs metadata.version 4.3-IV0"), "{stderr}");
-    Ok(())
 }
 
 /// The log end offset of the topic's only partition on node 2, from its metrics.

@@ -3,6 +3,8 @@
 //! The cluster state is fetched first; the findings are a pure function of that state. `ottla doctor` checks whether
 //! clients can use the cluster from this machine.
 
+mod advisories;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use ottla_types::NodeId;
 use serde::Serialize;
 
 use super::super::partition::{fetch_reassignments, is_healthy};
+use super::super::reassignment::snapshot;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -65,11 +68,13 @@ struct Health {
     partitions: usize,
     moving: usize,
     findings: Vec<Finding>,
+    /// Warnings that do not make the cluster unhealthy.
+    advisories: Vec<Finding>,
 }
 
 impl Render for Health {
     fn text(&self, text: &mut Text) {
-        for finding in &self.findings {
+        for finding in self.findings.iter().chain(&self.advisories) {
             let severity = match finding.severity {
                 Severity::Warning => "warning ",
                 Severity::Failed => "FAILED  ",
@@ -113,8 +118,31 @@ pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failu
         partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
         moving: state.reassignments.len(),
         findings,
+        advisories: fetch_advisories(admin, &state, healthy, terminal).await,
     })?;
     Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
+}
+
+async fn fetch_advisories(
+    admin: &Admin,
+    state: &ClusterState,
+    is_healthy: bool,
+    terminal: Terminal,
+) -> Vec<Finding> {
+    // Without a controller, the requests below would only delay the report.
+    let Some(Ok(quorum)) = &state.quorum else { return Vec::new() };
+    let mut found = Vec::from_iter(advisories::check_voters(quorum));
+    match snapshot::fetch_assignments(admin).await {
+        Ok(mut cluster) => {
+            // An unhealthy cluster should be repaired before it is balanced.
+            if is_healthy {
+                snapshot::add_all_disks(admin, &mut cluster).await;
+            }
+            found.extend(advisories::check_brokers(&cluster, is_healthy));
+        }
+        Err(error) => terminal.warn(format!("cannot check broker modes and balance: {error}")),
+    }
+    found
 }
 
 async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
@@ -352,7 +380,10 @@ fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) ->
     };
     let voters: Vec<NodeId> =
         quorum.voters.iter().filter(is_lagging).map(|member| member.id).collect();
-    let live = quorum.observers.iter().filter(|member| brokers.contains(&member.id));
+    // A broker that has become a voter may still be listed as an observer too.
+    let live = quorum.observers.iter().filter(|member| {
+        brokers.contains(&member.id) && quorum.voters.iter().all(|voter| voter.id != member.id)
+    });
     let observers: Vec<NodeId> = live.filter(is_lagging).map(|member| member.id).collect();
     if voters.is_empty() && observers.is_empty() {
         return None;

@@ -1,0 +1,100 @@
+//! Warnings about how a cluster is set up. Nothing has failed, so they affect neither `healthy` nor the exit code.
+
+use std::collections::BTreeMap;
+
+use ottla_cli_support::pluralize;
+use ottla_client::QuorumDescription;
+use ottla_planner::{Broker, BrokerLoad, Cluster, Goal, Plan};
+use ottla_types::NodeId;
+
+use super::{Finding, Severity, to_strings};
+
+/// A broker is imbalanced if balancing would change its load by over a fifth, and by at least these amounts. Comparing
+/// with a plan instead of the mean avoids warnings that racks or one huge partition make impossible to act on.
+const CHANGE_DIVISOR: u64 = 5;
+const COUNT_CHANGE_MIN: u64 = 2;
+const BYTES_CHANGE_MIN: u64 = 16 << 20;
+
+pub(super) fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
+    let [voter] = quorum.voters.as_slice() else { return None };
+    let advice = "While it is down, no leader can be elected, and its disk holds the only authoritative metadata. Run three controllers.";
+    Some(warning(
+        "single_voter",
+        "the metadata quorum has a single voter".to_owned(),
+        advice,
+        vec![voter.id],
+    ))
+}
+
+/// `has_disks` is false if sizes and cordons were not fetched; the balance is then not checked.
+pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> {
+    let loads = Plan::default().loads(cluster);
+    let plan =
+        if has_disks { ottla_planner::plan(cluster, &Goal::Balance) } else { Plan::default() };
+    let balanced = plan.loads(cluster);
+    let mut relocated_bytes = BTreeMap::<NodeId, u64>::new();
+    for planned in plan.moves.iter().filter(|it| !it.is_running) {
+        planned.relocated().for_each(|id| *relocated_bytes.entry(id).or_default() += planned.bytes);
+    }
+    let is_large =
+        |change: u64, total: u64, min: u64| min <= change && total / CHANGE_DIVISOR < change;
+    let differs = |old: u64, new: u64, min| is_large(old.abs_diff(new), old.max(new), min);
+    let has_replicas = |id: NodeId| cluster.partitions.values().any(|it| it.replicas.contains(&id));
+    let mut findings = Vec::new();
+    let mut check =
+        |problem, state: &str, advice, applies: &dyn Fn(NodeId, &Broker, BrokerLoad) -> bool| {
+            let brokers = cluster
+                .brokers
+                .iter()
+                .filter(|(id, it)| applies(**id, it, loads.get(id).copied().unwrap_or_default()));
+            let ids = Vec::from_iter(brokers.map(|(id, _)| *id));
+            if !ids.is_empty() {
+                findings.push(warning(
+                    problem,
+                    format!("{} {state}", pluralize(ids.len(), "broker")),
+                    advice,
+                    ids,
+                ));
+            }
+        };
+    let advice = "Run `ottla broker drain ID` to complete the drain, or `ottla broker undrain ID` to end it.";
+    check("draining_brokers", "draining", advice, &|id, it, _| it.is_draining && has_replicas(id));
+    let advice = "Stop the broker and run `ottla broker unregister ID`, or reuse it with `ottla broker undrain ID`.";
+    check("drained_brokers", "drained", advice, &|id, it, _| {
+        (it.is_draining || it.is_cordoned) && !has_replicas(id)
+    });
+    let advice = "When the work is done, run `ottla broker maintenance ID --off`.";
+    check("maintenance_brokers", "in maintenance mode", advice, &|_, it, _| it.in_maintenance);
+    let advice =
+        "Existing partitions do not move to a new broker by default. Run `ottla cluster balance`.";
+    check("empty_brokers", "empty", advice, &|_, it, load| {
+        has_disks && it.is_balanced() && load.replicas == 0 && !cluster.partitions.is_empty()
+    });
+    let advice = "Run `ottla cluster balance --dry-run` to see what would move.";
+    check(
+        "imbalance",
+        "with an imbalance of replicas, leaders or bytes",
+        advice,
+        &|id, it, old| {
+            let new = balanced.get(&id).copied().unwrap_or_default();
+            it.is_balanced()
+                && (differs(old.replicas, new.replicas, COUNT_CHANGE_MIN)
+                    || differs(old.leaders, new.leaders, COUNT_CHANGE_MIN)
+                    || differs(old.bytes, new.bytes, BYTES_CHANGE_MIN)
+                    || relocated_bytes
+                        .get(&id)
+                        .is_some_and(|bytes| is_large(*bytes, old.bytes, BYTES_CHANGE_MIN)))
+        },
+    );
+    findings
+}
+
+fn warning(problem: &'static str, detail: String, advice: &str, nodes: Vec<NodeId>) -> Finding {
+    Finding {
+        problem,
+        severity: Severity::Warning,
+        detail,
+        advice: advice.to_owned(),
+        affected: to_strings(nodes),
+    }
+}
