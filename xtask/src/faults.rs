@@ -59,6 +59,13 @@ struct CombinedArguments {
     /// Number of fault phases per run, each followed by recovery and a full check [default: 3].
     #[arg(long, value_name = "N")]
     phases: Option<u64>,
+    /// Number of random steps per phase, each of which injects a fault, heals one or waits [default: 9].
+    #[arg(long, value_name = "N")]
+    steps: Option<u64>,
+    /// Grow the cluster from 3 to 6 brokers in one phase and shrink it in the next, with `ottla cluster balance` and
+    /// `ottla broker drain`. Changes the default to 2 phases.
+    #[arg(long)]
+    scale: bool,
 }
 
 #[derive(clap::Args)]
@@ -124,6 +131,8 @@ fn test_and_environment(
         ("OTTLA_BROKERS", arguments.brokers),
         ("OTTLA_CONTROLLERS", arguments.controllers),
         ("OTTLA_PHASES", combined.phases),
+        ("OTTLA_STEPS", combined.steps),
+        ("OTTLA_SCALE", combined.scale.then_some(1)),
         ("OTTLA_KEEP_GOING", combined.keep_going.then_some(1)),
     ];
     let test = if counts.iter().any(|(_, count, _)| count.is_some()) {

@@ -33,6 +33,7 @@ pub(super) struct Context {
     /// Random bytes. Record values are slices of this buffer, so the checker can keep every value without copying it.
     payload_pool: Bytes,
     initial_topic_ids: OnceLock<BTreeMap<&'static str, TopicId>>,
+    members: Mutex<Vec<NodeId>>,
     checker: Mutex<Checker>,
     load: Mutex<LoadPattern>,
     first_violation: OnceLock<Violation>,
@@ -54,12 +55,29 @@ impl Context {
             log_dirs: plan.broker_ids().into_iter().map(|id| (id, nodes.log_dirs(id))).collect(),
             payload_pool: Random::new(plan.seed).bytes(PAYLOAD_POOL_BYTES).into(),
             initial_topic_ids: OnceLock::new(),
+            members: Mutex::new(
+                plan.broker_ids().into_iter().filter(|id| !plan.joins_later(*id)).collect(),
+            ),
             checker: Mutex::new(checker),
             load: Mutex::new(LoadPattern::Wide),
             first_violation: OnceLock::new(),
             counters: Mutex::default(),
             timeline: Mutex::default(),
         }
+    }
+
+    /// The brokers that belong to the cluster now.
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        lock(&self.members).clone()
+    }
+
+    pub(super) fn set_members(&self, members: Vec<NodeId>) {
+        *lock(&self.members) = members;
+    }
+
+    /// The brokers that have not joined yet, or have been removed.
+    pub(super) fn absent_brokers(&self) -> Vec<NodeId> {
+        self.plan.broker_ids().into_iter().filter(|id| !self.members().contains(id)).collect()
     }
 
     pub(super) fn checker(&self) -> MutexGuard<'_, Checker> {

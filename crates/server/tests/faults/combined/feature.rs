@@ -94,6 +94,11 @@ impl Feature {
         )
     }
 
+    /// Random reassignments would keep undoing the operator's, and a disk that stays full would block them.
+    pub(super) fn allows_scaling(self) -> bool {
+        self != Self::Reassignments && !self.reclaims_disk_space()
+    }
+
     pub(super) fn fills_a_disk(self) -> bool {
         self.reclaims_disk_space() || matches!(self, Self::FullDisk | Self::NearlyFullDisk)
     }

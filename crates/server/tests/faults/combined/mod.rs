@@ -21,6 +21,7 @@ mod reclaim;
 mod recovery;
 mod replicas;
 mod run;
+mod scaling;
 mod schedule;
 mod tampering;
 mod violation;
@@ -67,5 +68,21 @@ fn combined_faults_break_no_guarantee() -> Result<()> {
             "no log directory had a journal during any fault: {result}"
         );
     }
+    Ok(())
+}
+
+#[test]
+fn cluster_grows_and_shrinks_under_faults() -> Result<()> {
+    let options = Options {
+        first_seed: ottla_testkit::seed(1),
+        shape: Some((6, 1)),
+        only: Some(feature::parse("transactions,kill")?),
+        scales: true,
+        steps: Some(2),
+        ..Options::default()
+    };
+    let result = campaign::run(&options)?.remove(0);
+    let faults = result["counters"]["faults_while_scaling"].as_u64();
+    ensure!(faults.is_some_and(|count| 0 < count), "the commands met no fault: {result}");
     Ok(())
 }

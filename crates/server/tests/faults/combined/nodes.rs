@@ -58,7 +58,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Mounts the disks, and formats and starts all nodes.
+    /// Mounts the disks, formats all nodes, and starts the initial ones.
     pub(super) fn launch(plan: &Plan, binary: &Path) -> Result<Self> {
         let dir = TempDir::new("faults")?;
         let processes =
@@ -77,7 +77,10 @@ impl Nodes {
             nodes.configure(plan, node)?;
             nodes.format(node)?;
         }
-        plan.node_ids().into_iter().try_for_each(|node| nodes.processes.start(node))?;
+        plan.node_ids()
+            .into_iter()
+            .filter(|node| !plan.joins_later(*node))
+            .try_for_each(|node| nodes.processes.start(node))?;
         Ok(nodes)
     }
 

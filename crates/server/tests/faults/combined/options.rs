@@ -18,6 +18,10 @@ pub(super) struct Options {
     pub(super) only: Option<Features>,
     pub(super) without: Features,
     pub(super) phases: Option<u64>,
+    /// The number of steps drawn per phase, not counting those that heal the remaining faults.
+    pub(super) steps: Option<u64>,
+    /// Whether the cluster starts with half of its brokers, and the phases grow and shrink it in turn.
+    pub(super) scales: bool,
     /// How long the campaign keeps starting new seeds; zero runs one seed.
     pub(super) duration: Duration,
     pub(super) keep_going: bool,
@@ -30,8 +34,12 @@ impl Options {
     pub(super) fn from_environment() -> Result<Option<Self>> {
         let Some(minutes) = env_number("OTTLA_MINUTES")? else { return Ok(None) };
         let list = |name| std::env::var(name).ok().map(|text| feature::parse(&text)).transpose();
+        let scales = std::env::var_os("OTTLA_SCALE").is_some();
         let shape = match (env_number("OTTLA_BROKERS")?, env_number("OTTLA_CONTROLLERS")?) {
             (None, None) => None,
+            (brokers, controllers) if scales => {
+                Some((brokers.unwrap_or(6).try_into()?, controllers.unwrap_or(1).try_into()?))
+            }
             (brokers, controllers) => {
                 Some((brokers.unwrap_or(3).try_into()?, controllers.unwrap_or(0).try_into()?))
             }
@@ -43,9 +51,11 @@ impl Options {
         Ok(Some(Self {
             first_seed: ottla_testkit::seed(1),
             shape,
+            scales,
             only: list("OTTLA_ONLY")?,
             without: list("OTTLA_WITHOUT")?.unwrap_or_default(),
             phases: env_number("OTTLA_PHASES")?,
+            steps: env_number("OTTLA_STEPS")?,
             duration: Duration::from_secs(60 * minutes),
             keep_going: std::env::var_os("OTTLA_KEEP_GOING").is_some(),
             binary: std::env::var_os(crate::BINARY_VARIABLE).map(PathBuf::from),
@@ -60,7 +70,9 @@ impl Options {
             self.shape.map(|it| format!("--brokers {} --controllers {}", it.0, it.1)),
             self.only.as_ref().map(|it| format!("--only {}", feature::join(it))),
             without.map(|it| format!("--without {}", feature::join(it))),
+            self.scales.then(|| "--scale".to_owned()),
             self.phases.map(|phases| format!("--phases {phases}")),
+            self.steps.map(|steps| format!("--steps {steps}")),
             self.binary.as_ref().map(|path| format!("--binary {}", path.display())),
         ];
         let command = format!("cargo xtask faults --seed {seed}");

@@ -18,6 +18,9 @@ use super::schedule::{self, Phase};
 const SHAPES: [(u32, u32); 10] =
     [(1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 1), (4, 0)];
 
+/// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
+const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
+
 /// The first topic is never compacted or deleted; the share group reads it.
 pub(super) const TOPICS: [&str; 4] = ["orders", "accounts", "events", "sessions"];
 
@@ -43,6 +46,7 @@ pub(super) struct Plan {
     pub(super) skipped: Features,
     pub(super) brokers: u32,
     pub(super) controllers: u32,
+    pub(super) scales: bool,
     pub(super) file_system: FileSystem,
     /// Number of log directories per broker; each is on its own file system.
     pub(super) log_dirs: usize,
@@ -74,9 +78,23 @@ impl Plan {
         let fits = |shape: &(u32, u32)| {
             options.only.iter().flatten().all(|feature| feature.fits_cluster_size(shape.0, shape.1))
         };
-        let shapes = Vec::from_iter(SHAPES.into_iter().filter(fits));
+        let shapes = if options.scales {
+            SCALING_SHAPES.to_vec()
+        } else {
+            Vec::from_iter(SHAPES.into_iter().filter(fits))
+        };
         let shape = options.shape.unwrap_or(*random.choose(&shapes));
         ensure!(fits(&shape), "--only names an operation or fault that needs more nodes");
+        if options.scales {
+            ensure!(
+                6 <= shape.0 && 0 < shape.1,
+                "--scale needs at least 6 brokers and a dedicated controller"
+            );
+            ensure!(
+                options.only.iter().flatten().all(|it| it.allows_scaling()),
+                "--scale excludes reassignments and the free-by-* faults"
+            );
+        }
         let (features, skipped) = draw_features(random, options, shape)
             .into_iter()
             .partition(|feature| support.allows(*feature));
@@ -87,6 +105,7 @@ impl Plan {
             skipped,
             brokers: shape.0,
             controllers: shape.1,
+            scales: options.scales,
             log_dirs: *random.choose(&[2, 2, 2, 3]),
             has_metadata_dir: random.once_in(2),
             broker_configs: draw_broker_configs(random),
@@ -94,8 +113,8 @@ impl Plan {
             phases: Vec::new(),
         };
         plan.topics = (0..TOPICS.len()).map(|index| plan.draw_topic(random, index)).collect();
-        let phases = 0..options.phases.unwrap_or(3);
-        plan.phases = phases.map(|_| schedule::draw_phase(&plan, random)).collect();
+        let phases = 0..options.phases.unwrap_or(if options.scales { 2 } else { 3 });
+        plan.phases = phases.map(|_| schedule::draw_phase(&plan, options.steps, random)).collect();
         Ok(plan)
     }
 
@@ -105,6 +124,11 @@ impl Plan {
 
     pub(super) fn broker_ids(&self) -> Vec<NodeId> {
         (1..=self.brokers).map(NodeId).collect()
+    }
+
+    /// Whether a node is a broker that is only started when the cluster grows.
+    pub(super) fn joins_later(&self, node: NodeId) -> bool {
+        self.scales && self.brokers / 2 < node.0 && node.0 <= self.brokers
     }
 
     pub(super) fn node_ids(&self) -> Vec<NodeId> {
@@ -173,8 +197,11 @@ impl Plan {
 /// Draws half of the operations and a quarter of the faults on average: a fault that is always present would mask
 /// others.
 fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> Features {
-    let is_allowed =
-        |it: &Feature| !options.without.contains(it) && it.fits_cluster_size(shape.0, shape.1);
+    let is_allowed = |it: &Feature| {
+        !options.without.contains(it)
+            && it.fits_cluster_size(shape.0, shape.1)
+            && (!options.scales || it.allows_scaling())
+    };
     if let Some(only) = &options.only {
         return only.iter().copied().filter(is_allowed).collect();
     }

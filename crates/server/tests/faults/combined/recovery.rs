@@ -17,7 +17,7 @@ use super::workload::{self, admin, consumer, share, transactions, writer};
 
 /// Succeeds if all topics exist, every partition accepts a write with `acks=all`, and all replicas are in sync.
 pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random) -> Result<()> {
-    let existing = BrokerClient::new(context, context.plan.broker_ids()[0]).assignments().await?;
+    let existing = BrokerClient::new(context, context.members()[0]).assignments().await?;
     for topic in &context.plan.topics {
         // A phase may end between the deletion and the creation of a topic.
         if !existing.iter().any(|it| it.partition.topic == topic.name) {
@@ -26,7 +26,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
     }
     let all = agreed_assignments(context).await?;
     context.set_initial_topic_ids(&all);
-    for broker in context.plan.broker_ids() {
+    for broker in context.members() {
         let led = Vec::from_iter(
             all.iter().filter(|it| it.leader == Some(broker)).map(|it| it.partition),
         );
@@ -52,7 +52,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
 /// Counts the log directory moves in progress. Fails if the count is not below `limit` or a directory is offline.
 pub(super) async fn count_moves(context: &Context, limit: usize) -> Result<usize> {
     let mut moves = Vec::new();
-    for broker in context.plan.broker_ids() {
+    for broker in context.members() {
         for log_dir in context.admin().describe_log_dirs(broker).await? {
             ensure!(log_dir.error.is_none(), "log directory {} is offline", log_dir.path);
             let futures = log_dir.replicas.iter().filter(|replica| replica.is_future);
@@ -90,7 +90,7 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
 
 /// Succeeds if every partition with committed records can be fetched from its leader, even if under-replicated.
 pub(super) async fn ensure_readable(context: &Context) -> Result<()> {
-    for broker in context.plan.broker_ids() {
+    for broker in context.members() {
         let client = &mut BrokerClient::new(context, broker);
         for Assignment { partition, leader, .. } in client.assignments().await? {
             if context.checker().committed_end(partition) == Offset::ZERO {
@@ -113,7 +113,7 @@ pub(super) async fn ensure_readable(context: &Context) -> Result<()> {
 
 /// Succeeds if the share group has received every committed record that is still in the log.
 pub(super) async fn ensure_delivered(context: &Context) -> Result<()> {
-    for broker in context.plan.broker_ids() {
+    for broker in context.members() {
         let client = &mut BrokerClient::new(context, broker);
         for Assignment { partition, leader, .. } in client.assignments().await? {
             if partition.topic == share::TOPIC && leader.context("no leader")? == broker {
@@ -128,10 +128,10 @@ pub(super) async fn ensure_delivered(context: &Context) -> Result<()> {
 /// The workload's partitions, provided that all brokers agree on them and report every partition as fully replicated.
 async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
     let mut agreed: Option<Vec<Assignment>> = None;
-    for broker in context.plan.broker_ids() {
+    for broker in context.members() {
         let metadata = BrokerClient::new(context, broker).metadata().await;
         let metadata = metadata.with_context(|| format!("metadata of broker {broker}"))?;
-        ensure!(metadata.brokers.len() == context.brokers.len(), "a broker is fenced");
+        ensure!(metadata.brokers.len() == context.members().len(), "a broker is fenced");
         ensure_in_sync(&metadata)?;
         let reported = assignments(&metadata, &TOPICS);
         let ids = |all: &[Assignment]| -> Vec<PartitionId> {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use ottla_testkit::{Random, wait_for};
+use ottla_types::NodeId;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
@@ -19,6 +20,7 @@ use super::injector::Injector;
 use super::nodes::Nodes;
 use super::plan::Plan;
 use super::reclaim::{self, BulkTopic};
+use super::scaling::{self, OperatorCommand};
 use super::schedule::{Action, Fault, FullDiskScenario, LoadPattern, Phase, Shutdown, Step};
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, share, writer};
@@ -26,6 +28,9 @@ use super::{interrupt, recovery, replicas};
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limit for a balance or a drain, once the faults have ended.
+const SCALING_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// How long a step waits for a write to be acknowledged. A timeout is not an error: active faults may block all writes.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,6 +43,8 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Run {
     // Fields are dropped in this order: the clients stop before the nodes.
     runtime: Runtime,
+    /// The scaling command that has not succeeded yet.
+    command: Option<OperatorCommand>,
     injector: Injector,
     pub(super) nodes: Nodes,
     pub(super) context: Arc<Context>,
@@ -52,7 +59,7 @@ impl Run {
         let context = Arc::new(Context::new(plan, &nodes));
         let mut random = Random::new(!plan.seed);
         let injector = Injector::new(Random::new(random.next_u64()));
-        Ok(Self { runtime, injector, nodes, context, random })
+        Ok(Self { runtime, command: None, injector, nodes, context, random })
     }
 
     pub(super) fn execute(&mut self) -> Result<()> {
@@ -84,13 +91,80 @@ impl Run {
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.fill_disk(reclaim, bulk)?;
         }
-        phase.steps.iter().try_for_each(|step| self.run_step(step))?;
+        match (self.context.plan.scales, self.context.absent_brokers().is_empty()) {
+            (false, _) => phase.steps.iter().try_for_each(|step| self.run_step(step))?,
+            (true, false) => self.grow(phase)?,
+            (true, true) => self.shrink(phase)?,
+        }
         self.stop_clients(clients)?;
         self.context.set_load(LoadPattern::Idle);
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.reclaim_space(phase, reclaim, bulk)?;
         }
-        self.recover()
+        let (assignments, context) = (self.recover()?, self.context.clone());
+        if context.plan.scales {
+            self.retry("checking the placement", async || scaling::ensure_scaled(&context).await)?;
+        }
+        Ok(assignments)
+    }
+
+    /// Starts the absent brokers, and balances the cluster during the steps.
+    fn grow(&mut self, phase: &Phase) -> Result<()> {
+        let context = self.context.clone();
+        context
+            .absent_brokers()
+            .into_iter()
+            .try_for_each(|node| self.nodes.processes.start(node))?;
+        context.set_members(context.plan.broker_ids());
+        self.retry("adding brokers", async || scaling::ensure_healthy(&context).await)?;
+        let balance = format!("cluster balance --yes {}", scaling::move_options(phase));
+        self.run_command(&balance, &phase.steps)?;
+        // The command has left out the brokers that were down when it planned.
+        self.retry("catching up", async || scaling::ensure_healthy(&context).await)?;
+        self.run_command(&balance, &[])
+    }
+
+    /// Drains a random half of the brokers during the steps, then stops and unregisters them.
+    fn shrink(&mut self, phase: &Phase) -> Result<()> {
+        let mut members = self.context.members();
+        self.random.shuffle(&mut members);
+        let leaving = members.split_off(members.len() / 2);
+        let ids = Vec::from_iter(leaving.iter().map(NodeId::to_string)).join(" ");
+        self.run_command(
+            &format!("broker drain {ids} {}", scaling::move_options(phase)),
+            &phase.steps,
+        )?;
+        self.nodes.stop(&leaving, RECOVERY_TIMEOUT)?;
+        self.context.set_members(members);
+        leaving
+            .iter()
+            .try_for_each(|id| self.run_command(&format!("broker unregister {id} --yes"), &[]))?;
+        self.await_progress()
+    }
+
+    /// Runs a command until it succeeds. It starts just before the first fault in `steps`.
+    fn run_command(&mut self, line: &str, steps: &[Step]) -> Result<()> {
+        let is_fault = |step: &Step| matches!(step.action, Action::Inject(_));
+        let (before, during) = steps.split_at(steps.iter().position(is_fault).unwrap_or(0));
+        before.iter().try_for_each(|step| self.run_step(step))?;
+        let log = self.nodes.directory(NodeId(1)).with_file_name("command.log");
+        self.command = Some(OperatorCommand::new(line.to_owned(), log));
+        let head_start = Duration::from_millis(300 + self.random.below(700));
+        self.watch_until(head_start, |run| run.command.is_none())?;
+        for step in during {
+            if let Some(command) = &mut self.command {
+                self.context.add_to_counter("faults_while_scaling", is_fault(step).into());
+                if self.random.once_in(6) {
+                    command.kill()?;
+                }
+            }
+            self.run_step(step)?;
+        }
+        self.context.set_load(LoadPattern::Wide);
+        self.watch_until(SCALING_TIMEOUT, |run| run.command.is_none())?;
+        let unfinished = self.command.as_ref().map(OperatorCommand::describe);
+        unfinished
+            .map_or(Ok(()), |detail| Err(ViolationKind::Unavailable.with_detail(detail).into()))
     }
 
     fn run_step(&mut self, step: &Step) -> Result<()> {
@@ -116,7 +190,8 @@ impl Run {
     fn recover(&mut self) -> Result<Vec<Assignment>> {
         let (context, mut random) = (self.context.clone(), Random::new(self.random.next_u64()));
         let started = Instant::now();
-        for node in self.nodes.ids() {
+        for node in self.nodes.ids().into_iter().filter(|id| !context.absent_brokers().contains(id))
+        {
             if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
                 bail!(ViolationKind::Unavailable.with_detail(format!("node {node} is not ready")));
             }
@@ -303,6 +378,11 @@ impl Run {
         interrupt::ensure_not_interrupted()?;
         self.context.violation().map_or(Ok(()), Err)?;
         self.nodes.check_running()?;
+        if let Some(command) = &mut self.command
+            && command.poll(&self.context)?
+        {
+            self.command = None;
+        }
         self.injector.refill_disks(&mut self.nodes).context("refilling a disk")
     }
 }

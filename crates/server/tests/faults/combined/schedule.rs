@@ -188,7 +188,7 @@ impl fmt::Display for Step {
     }
 }
 
-pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
+pub(super) fn draw_phase(plan: &Plan, step_count: Option<u64>, random: &mut Random) -> Phase {
     let (reclaims, mut faults): (Vec<Feature>, Vec<Feature>) =
         plan.features.iter().filter(|it| it.is_fault()).partition(|it| it.reclaims_disk_space());
     let reclaim = (!reclaims.is_empty() && (faults.is_empty() || random.once_in(2)))
@@ -206,7 +206,7 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
     let (load, active, steps) = (loads[0], Vec::new(), Vec::new());
     let mut generator = PhaseGenerator { plan, random, victim, focus, loads, load, active, steps };
     generator.push(Action::Wait);
-    for _ in 0..if reclaim.is_some() { 4 } else { 9 } {
+    for _ in 0..step_count.unwrap_or(if reclaim.is_some() { 4 } else { 9 }) {
         generator.next_step(&faults);
     }
     while !generator.active.is_empty() {

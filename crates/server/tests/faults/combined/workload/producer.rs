@@ -13,6 +13,7 @@ use super::pacing_interval;
 use super::writer::{as_new_record, borrowed_headers, new_record};
 use crate::combined::checker::{PartitionId, RecordId, TransactionId};
 use crate::combined::context::{Context, RETRY_TIMEOUT};
+use crate::combined::violation::ViolationKind;
 
 /// No records are added while this many bytes are unacknowledged.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;
@@ -37,6 +38,17 @@ pub(super) fn new_producer(context: &Arc<Context>, mut options: ProducerOptions)
     let is_transactional = options.transactional_id.is_some();
     let (client, context) = (context.client(), context.clone());
     Producer::with_receipts(client, options, move |receipt: &Receipt| {
+        // A transaction may time out under a fault, which fences its producer.
+        if let Err(error) = &receipt.result
+            && context.plan.scales
+            && !is_transactional
+            && error.code().is_some_and(|code| !code.retriable())
+            && !error.is_connection_failure()
+        {
+            context.ok_or_record_violation::<()>(Err(
+                ViolationKind::FatalProduceError.with_detail(error.to_string())
+            ));
+        }
         let Ok(Some(base)) = receipt.result else { return };
         let mut checker = context.checker();
         for (delta, tag) in (0..).zip(&receipt.tags) {
