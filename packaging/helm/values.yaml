@@ -21,8 +21,8 @@ controllers:
   tolerations: []
 
 brokers:
-  # Before scaling down, reassign the partitions with `ottla broker drain`. That cordons the broker: if you scale up
-  # again, run `ottla config alter broker ID --delete cordoned.log.dirs`.
+  # Before scaling down, reassign the partitions with `ottla broker drain`. That marks the broker as draining: if you
+  # scale up again, run `ottla broker undrain ID`, then `ottla cluster balance`.
   replicas: 3
   storage: {size: 20Gi, className: ""}
   resources:

@@ -59,6 +59,13 @@ impl Layout {
         let gap = source.replicas - destination.replicas;
         // Replicas of this size close the gap in bytes together with the gap in counts.
         let ideal_bytes = source.bytes.saturating_sub(destination.bytes) / gap as u64;
+        // Taking replicas from the fuller disks saves moves between the disks later.
+        let is_on_emptier_disk = |slot: usize| {
+            let disk = self.slots[slot].location.and_then(Location::disk);
+            disk.is_some_and(|disk| {
+                source.disks[disk].replicas * source.disks.len() < source.replicas
+            })
+        };
         let sample_size = (SAMPLE_BUDGET / self.slots.len()).clamp(SAMPLE_SIZES.0, SAMPLE_SIZES.1);
         let (mut result, mut least_cost) = (Search::NothingForRack, None);
         for (visited, position) in scattered(source.movable.len(), turn).enumerate() {
@@ -81,6 +88,7 @@ impl Layout {
                 !self.is_copied(slot),
                 surplus == 1,
                 is_ahead,
+                is_on_emptier_disk(slot),
                 self.items[item].bytes.abs_diff(ideal_bytes),
             );
             if 0 < surplus

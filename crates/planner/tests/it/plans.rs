@@ -250,6 +250,18 @@ fn large_replicas_are_swapped_for_small_ones_only_if_that_helps() {
 }
 
 #[test]
+fn filling_a_new_broker_leaves_the_old_disks_even() {
+    for count in (4..60).step_by(4) {
+        let mut cluster = brokers(2, 1, 2);
+        for index in 0..count {
+            add(&mut cluster, name(0, index), ids(&[1]), GIB);
+            cluster.partitions.get_mut(&name(0, index)).unwrap().logs[0].disk = index % 2;
+        }
+        assert_eq!(balance(&mut cluster).moves.iter().flat_map(Move::relocated).count(), 0);
+    }
+}
+
+#[test]
 fn leaders_are_balanced_along_a_chain_without_copying() {
     let mut cluster = example(4, &[&[1, 2], &[1, 4], &[2, 3], &[4, 3]]);
     assert_eq!(copies(&balance(&mut cluster)), 0);
