@@ -37,6 +37,8 @@ pub struct AppendInfo {
 
 // How far back each segment is searched for a producer's recent batches: enough for five in-flight requests of 1 MB.
 const PRODUCER_SCAN_BYTES: u64 = 8 << 20;
+// The most segments to search. Small ones may roll several times between a batch and its retry.
+const PRODUCER_SCAN_SEGMENTS: usize = 32;
 
 impl<S: Storage> PartitionLog<S> {
     /// Appends a batch as the partition's leader in `epoch`, assigning the next offsets to its records.
@@ -244,7 +246,13 @@ impl<S: Storage> PartitionLog<S> {
             return false;
         }
         let Self { segments, location, producers, .. } = self;
-        let older = segments.len().saturating_sub(2);
+        let mut budget = 2 * PRODUCER_SCAN_BYTES;
+        let newest = segments.iter().rev().take(PRODUCER_SCAN_SEGMENTS).take_while(|segment| {
+            let has_budget = 0 < budget;
+            budget = budget.saturating_sub(segment.size().min(PRODUCER_SCAN_BYTES));
+            has_budget
+        });
+        let older = segments.len() - newest.count();
         let headers = segments
             .iter_mut()
             .skip(older)

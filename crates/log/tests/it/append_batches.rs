@@ -165,3 +165,26 @@ fn duplicates_are_detected_after_clean_shutdown() {
     assert_eq!(send(9), (false, 9));
     assert_eq!(send(5), (true, 5));
 }
+
+#[test]
+fn duplicates_are_detected_after_clean_shutdown_and_several_rolls() {
+    let config = small_segment_config();
+    let (storage, mut log) = create(*config);
+    let batch = |sequence| {
+        prepare(
+            &config,
+            &BatchSpec { producer: Some((7, 0, sequence)), count: 1, len: 40, millis: 1 },
+        )
+    };
+    for sequence in 0..5 {
+        log.append(&batch(sequence), LeaderEpoch(0), wall_time(5)).expect("in order");
+        log.roll(wall_time(5)).expect("rolls");
+    }
+    log.close().expect("closes");
+    drop(log);
+    let (mut log, _) = reopen(&storage, &config, true, 5);
+    for sequence in 0..5 {
+        let info = log.append(&batch(sequence), LeaderEpoch(0), wall_time(5)).expect("a duplicate");
+        assert_eq!((info.duplicate, info.base_offset.0), (true, sequence.into()));
+    }
+}
