@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{NodeId, TopicId, TopicPartition};
 
 /// The input of the planner and the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +114,8 @@ impl Disk {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Partition {
+    /// Distinguishes a recreated topic from the one that a move was planned for.
+    pub topic_id: TopicId,
     /// All replicas, including those being added or removed. The first is the preferred leader.
     pub replicas: Vec<NodeId>,
     /// The replicas that a reassignment is adding.

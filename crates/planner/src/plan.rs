@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{NodeId, TopicId, TopicPartition};
 
 use crate::{Cluster, Partition};
 
@@ -116,6 +116,7 @@ pub struct Move {
     pub necessity: Necessity,
     /// The partition's target when the move was planned. If it changes, the move is outdated.
     pub(crate) planned_from: Vec<NodeId>,
+    pub(crate) topic_id: TopicId,
 }
 
 impl Move {
@@ -132,6 +133,7 @@ impl Move {
             elects_leader: false,
             necessity: Necessity::Explicit,
             planned_from,
+            topic_id: partition.topic_id,
         }
     }
 

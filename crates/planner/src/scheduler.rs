@@ -92,6 +92,15 @@ struct Task {
     /// The state in which the move will end unless the cluster changes, and since when that has been so.
     expiry: Option<(MoveState, MonoTime)>,
     is_throttle_repeated: bool,
+    /// One for each of the move's placements.
+    stages: Vec<PlacementStage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PlacementStage {
+    Requested,
+    Copying,
+    Settled,
 }
 
 impl Scheduler {
@@ -101,7 +110,8 @@ impl Scheduler {
         moves.sort_by(|a, b| a.partition.cmp(&b.partition));
         let task = |planned: Move| {
             let state = if planned.is_running { MoveState::Running } else { MoveState::Pending };
-            Task { planned, state, expiry: None, is_throttle_repeated: false }
+            let stages = vec![PlacementStage::Requested; planned.placements.len()];
+            Task { planned, state, stages, expiry: None, is_throttle_repeated: false }
         };
         Self { tasks: moves.into_iter().map(task).collect(), moves_per_broker }
     }
@@ -111,7 +121,8 @@ impl Scheduler {
         let (mut actions, mut ready) = (Actions::default(), Vec::new());
         for (index, task) in self.tasks.iter_mut().enumerate().filter(|(_, task)| task.is_active())
         {
-            match cluster.partitions.get(&task.planned.partition) {
+            let partition = cluster.partitions.get(&task.planned.partition);
+            match partition.filter(|it| it.topic_id == task.planned.topic_id) {
                 None => task.expire(now, MoveState::Done, METADATA_LAG_MAX),
                 Some(partition) if task.state == MoveState::Running => {
                     task.watch(now, cluster, partition, &mut actions)
@@ -298,14 +309,29 @@ impl Task {
         }
         let name = &self.planned.partition;
         let (mut is_copying, mut is_misplaced) = (partition.is_reassigning(), false);
-        for placement in &self.planned.placements {
+        for (placement, stage) in self.planned.placements.iter().zip(&mut self.stages) {
             let path =
                 |disk: usize| Some(&cluster.brokers.get(&placement.broker)?.disks.get(disk)?.path);
             match partition.final_log(placement.broker) {
-                Some(log) if path(log.disk) == Some(&placement.path) => is_copying |= log.is_future,
+                _ if *stage == PlacementStage::Settled => {}
+                Some(log) if path(log.disk) == Some(&placement.path) => {
+                    is_copying |= log.is_future;
+                    *stage = if log.is_future {
+                        PlacementStage::Copying
+                    } else {
+                        PlacementStage::Settled
+                    };
+                }
+                // Another client has chosen a different directory, or has ended its own move.
+                Some(log) if log.is_future || self.planned.is_running => {
+                    *stage = PlacementStage::Settled
+                }
                 _ => {
                     is_misplaced = true;
-                    actions.place.push((name.clone(), placement.clone()));
+                    // A copy that has disappeared was cancelled or has failed, and is not started again.
+                    if *stage == PlacementStage::Requested && !self.planned.is_running {
+                        actions.place.push((name.clone(), placement.clone()));
+                    }
                 }
             }
         }

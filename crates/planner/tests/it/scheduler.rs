@@ -1,6 +1,7 @@
 //! Execution: concurrency limits, lost requests, restarts, and changes by other clients.
 
 use ottla_planner::{Cluster, Goal, MoveState, Scheduler, plan};
+use ottla_types::{TopicId, Uuid};
 
 use crate::model::*;
 
@@ -74,4 +75,26 @@ fn changes_by_others_are_never_overwritten() {
     assert_eq!(outcome(false, |it| set_up(it, 1, false)), MoveState::Outdated);
     assert_eq!(outcome(true, |it| set_up(it, 2, false)), MoveState::Running);
     assert_eq!(outcome(true, |it| it.partitions.clear()), MoveState::Done);
+    let recreate = |cluster: &mut Cluster| {
+        *cluster = example(3, &[&[1]]);
+        cluster.partitions.values_mut().for_each(|it| it.topic_id = TopicId(Uuid([7; 16])));
+    };
+    assert_eq!([outcome(false, recreate), outcome(true, recreate)], [MoveState::Done; 2]);
+}
+
+#[test]
+fn log_directory_move_is_not_repeated_once_it_is_cancelled_or_redirected() {
+    for (is_cancelled, expected) in [(true, MoveState::Misplaced), (false, MoveState::Done)] {
+        let mut cluster = brokers(1, 1, 3);
+        (0..2).for_each(|index| add(&mut cluster, name(0, index), ids(&[1]), GIB));
+        let mut scheduler = Scheduler::new(plan(&cluster, &Goal::Balance).moves, None);
+        let actions = scheduler.step(at(0), &cluster);
+        perform(&mut cluster, &actions);
+        scheduler.step(at(1), &cluster);
+        let logs = &mut cluster.partitions.get_mut(&actions.place[0].0).unwrap().logs;
+        logs[1].disk = 3 - logs[1].disk;
+        logs.truncate(if is_cancelled { 1 } else { 2 });
+        (2..100).for_each(|second| assert_eq!(scheduler.step(at(second), &cluster).place, []));
+        assert_eq!(scheduler.moves().next().unwrap().1, expected);
+    }
 }

@@ -63,6 +63,7 @@ pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientEr
             .map_err(|error| ClientError::Invalid(error.message(&topic.name)))?;
         for state in topic.partitions {
             let mut partition = Partition::default();
+            partition.topic_id = ottla_types::TopicId(topic.id);
             (partition.replicas, partition.isr, partition.leader) =
                 (state.replicas, state.isr, state.leader);
             cluster.partitions.insert(TopicPartition::new(name.clone(), state.index), partition);

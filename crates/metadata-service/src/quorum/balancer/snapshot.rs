@@ -41,6 +41,7 @@ pub(super) fn cluster<'a>(
             let mut partition = Partition::new(state.replicas.clone());
             (partition.leader, partition.isr) = (state.leader, state.isr.clone());
             (partition.adding, partition.removing) = (state.adding.clone(), state.removing.clone());
+            partition.topic_id = topic.id;
             partition.logs = logs.remove(&(topic.id, index)).unwrap_or_default();
             cluster.partitions.insert(TopicPartition::new(topic.name.clone(), index), partition);
         }

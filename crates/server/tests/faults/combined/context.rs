@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,6 +34,8 @@ pub(super) struct Context {
     /// Random bytes. Record values are slices of this buffer, so the checker can keep every value without copying it.
     payload_pool: Bytes,
     initial_topic_ids: OnceLock<BTreeMap<&'static str, TopicId>>,
+    /// Stops the random log directory moves, which would keep undoing those of a scaling command.
+    pub(super) pauses_directory_moves: AtomicBool,
     members: Mutex<Vec<NodeId>>,
     checker: Mutex<Checker>,
     load: Mutex<LoadPattern>,
@@ -55,6 +58,7 @@ impl Context {
             log_dirs: plan.broker_ids().into_iter().map(|id| (id, nodes.log_dirs(id))).collect(),
             payload_pool: Random::new(plan.seed).bytes(PAYLOAD_POOL_BYTES).into(),
             initial_topic_ids: OnceLock::new(),
+            pauses_directory_moves: AtomicBool::new(false),
             members: Mutex::new(
                 plan.broker_ids().into_iter().filter(|id| !plan.joins_later(*id)).collect(),
             ),

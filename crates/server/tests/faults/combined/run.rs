@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -82,6 +83,7 @@ impl Run {
 
     fn run_phase(&mut self, phase: &Phase) -> Result<Vec<Assignment>> {
         self.context.set_load(phase.steps[0].load);
+        self.context.pauses_directory_moves.store(false, Ordering::Relaxed);
         let bulk = phase.reclaim.map(|reclaim| self.write_bulk_topic(reclaim)).transpose()?;
         let clients = {
             let _entered = self.runtime.enter();
@@ -117,7 +119,7 @@ impl Run {
             .try_for_each(|node| self.nodes.processes.start(node))?;
         context.set_members(context.plan.broker_ids());
         self.retry("adding brokers", async || scaling::ensure_healthy(&context).await)?;
-        let balance = format!("cluster balance --yes {}", scaling::move_options(phase));
+        let balance = format!("cluster balance --yes {}", scaling::THROTTLE);
         self.run_command(&balance, &phase.steps)?;
         // The command has left out the brokers that were down when it planned.
         self.retry("catching up", async || scaling::ensure_healthy(&context).await)?;
@@ -130,10 +132,7 @@ impl Run {
         self.random.shuffle(&mut members);
         let leaving = members.split_off(members.len() / 2);
         let ids = Vec::from_iter(leaving.iter().map(NodeId::to_string)).join(" ");
-        self.run_command(
-            &format!("broker drain {ids} {}", scaling::move_options(phase)),
-            &phase.steps,
-        )?;
+        self.run_command(&format!("broker drain {ids} {}", scaling::THROTTLE), &phase.steps)?;
         self.nodes.stop(&leaving, RECOVERY_TIMEOUT)?;
         self.context.set_members(members);
         leaving
@@ -142,15 +141,18 @@ impl Run {
         self.await_progress()
     }
 
-    /// Runs a command until it succeeds. It starts just before the first fault in `steps`.
+    /// Runs a command during the faults in `steps`, if there are any, and then again until it succeeds.
     fn run_command(&mut self, line: &str, steps: &[Step]) -> Result<()> {
         let is_fault = |step: &Step| matches!(step.action, Action::Inject(_));
         let (before, during) = steps.split_at(steps.iter().position(is_fault).unwrap_or(0));
         before.iter().try_for_each(|step| self.run_step(step))?;
         let log = self.nodes.directory(NodeId(1)).with_file_name("command.log");
-        self.command = Some(OperatorCommand::new(line.to_owned(), log));
-        let head_start = Duration::from_millis(300 + self.random.below(700));
-        self.watch_until(head_start, |run| run.command.is_none())?;
+        if !during.is_empty() {
+            // One move at a time, so that the moves overlap with many faults.
+            self.command = Some(OperatorCommand::new(format!("{line} --max-moves 1"), log.clone()));
+            let head_start = Duration::from_millis(300 + self.random.below(700));
+            self.watch_until(head_start, |run| run.command.is_none())?;
+        }
         for step in during {
             if let Some(command) = &mut self.command {
                 self.context.add_to_counter("faults_while_scaling", is_fault(step).into());
@@ -161,6 +163,10 @@ impl Run {
             self.run_step(step)?;
         }
         self.context.set_load(LoadPattern::Wide);
+        self.context.pauses_directory_moves.store(true, Ordering::Relaxed);
+        // Resume at the default concurrency: a partition may have hundreds of segments, each copied with an fsync.
+        self.command.iter_mut().try_for_each(OperatorCommand::kill)?;
+        self.command = Some(OperatorCommand::new(line.to_owned(), log));
         self.watch_until(SCALING_TIMEOUT, |run| run.command.is_none())?;
         let unfinished = self.command.as_ref().map(OperatorCommand::describe);
         unfinished

@@ -11,15 +11,11 @@ use ottla_client::{ConfigResource, ResourceType};
 use ottla_testkit::Process;
 
 use super::context::Context;
-use super::schedule::Phase;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const PANIC_EXIT_CODE: i32 = 101;
 
-/// The more steps a phase has, the fewer moves run at a time, so that they overlap with its faults.
-pub(super) fn move_options(phase: &Phase) -> String {
-    format!("--max-moves {} --throttle 20000000", if phase.steps.len() < 8 { 5 } else { 1 })
-}
+pub(super) const THROTTLE: &str = "--throttle 20000000";
 
 /// A command that is repeated until it succeeds.
 pub(super) struct OperatorCommand {

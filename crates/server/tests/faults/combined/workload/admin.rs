@@ -2,6 +2,7 @@
 //! the faults. An operation that allows records to disappear notifies the checker before it sends its request.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{
@@ -116,6 +117,7 @@ impl Operator {
     }
 
     async fn move_between_directories(&mut self, client: &mut BrokerClient) -> Result<()> {
+        ensure!(!self.context.pauses_directory_moves.load(Ordering::Relaxed), "paused");
         let broker = client.node;
         let mut hosted = client.assignments().await?;
         hosted.retain(|it| it.replicas.contains(&broker));
