@@ -30,6 +30,8 @@ pub(crate) struct Layout {
     groups: Vec<Group>,
     /// The bins that are not closed, as (replicas, bytes, bin).
     by_load: BTreeSet<(usize, u64, usize)>,
+    /// The racks of the balanced bins.
+    racks: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -39,10 +41,23 @@ pub(crate) struct Bin {
     pub(crate) disks: Vec<Space>,
     replicas: usize,
     bytes: u64,
-    /// The slots of movable items, in no particular order.
-    movable: Vec<usize>,
+    /// The replicas of movable items, in no particular order.
+    movable: Vec<Movable>,
     /// Incremented by every change, so that a failed search is not repeated.
     version: usize,
+}
+
+/// A replica that may move. It repeats what searches need, because looking up each candidate's slot and item would miss
+/// the cache and dominate the planning time.
+#[derive(Clone, Copy, Debug)]
+struct Movable {
+    slot: usize,
+    bytes: u64,
+    group: usize,
+    disk: u32,
+    is_copied: bool,
+    /// Whether all racks have equally many replicas of the item. No balancing step can change that.
+    is_rack_bound: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +100,8 @@ pub(crate) struct Location {
 #[derive(Debug, Default)]
 struct Group {
     slots: usize,
-    /// (bin, replicas), sorted. Sparse, because there may be as many topics as partitions.
+    /// (bin, replicas), sorted. A small group lists only its own bins, because there may be as many topics as
+    /// partitions; a large one lists all, for direct lookups.
     counts: Vec<(u32, u32)>,
 }
 
@@ -114,11 +130,22 @@ impl Bin {
 
 impl Group {
     fn count(&self, bin: usize) -> usize {
+        if let Some(entry) = self.counts.get(bin).filter(|entry| entry.0 as usize == bin) {
+            return entry.1 as usize;
+        }
         let found = self.counts.binary_search_by_key(&bin, |entry| entry.0 as usize);
         found.map_or(0, |index| self.counts[index].1 as usize)
     }
 
-    fn count_mut(&mut self, bin: u32) -> &mut u32 {
+    fn count_mut(&mut self, bin: u32, bins: usize) -> &mut u32 {
+        if (bins / 8..bins).contains(&self.counts.len()) {
+            let count =
+                |bin| self.counts.iter().find(|entry| entry.0 == bin).copied().unwrap_or((bin, 0));
+            self.counts = (0..).take(bins).map(count).collect();
+        }
+        if self.counts.len() == bins {
+            return &mut self.counts[bin as usize].1;
+        }
         let index =
             self.counts.binary_search_by_key(&bin, |entry| entry.0).unwrap_or_else(|index| {
                 self.counts.insert(index, (bin, 0));
@@ -144,7 +171,7 @@ impl Layout {
             self.slots.push(Slot { item, origin, location, position: 0 });
             self.groups[group].slots += 1;
             let Some(location) = location else { continue };
-            *self.groups[group].count_mut(location.bin) += 1;
+            *self.groups[group].count_mut(location.bin, self.bins.len()) += 1;
             let bin = &mut self.bins[location.bin()];
             bin.replicas += 1;
             bin.bytes += bytes;
@@ -159,17 +186,35 @@ impl Layout {
     pub(crate) fn index_bins(&mut self) {
         let open = self.bins.iter().enumerate().filter(|(_, bin)| bin.role != Role::Closed);
         self.by_load = open.map(|(index, bin)| (bin.replicas, bin.bytes, index)).collect();
+        self.racks = BTreeSet::from_iter(self.balanced_bins().map(|bin| self.bins[bin].rack))
+            .into_iter()
+            .collect();
     }
 
     /// Allows the balancing steps to change this item.
     pub(crate) fn make_movable(&mut self, item: usize) {
         assert!(!self.items[item].is_movable, "the item is already movable");
         self.items[item].is_movable = true;
-        for slot in self.items[item].slots.clone() {
+        self.list_as_movable(item, self.items[item].slots.clone());
+    }
+
+    fn list_as_movable(&mut self, item: usize, slots: Range<usize>) {
+        let Item { bytes, group, .. } = self.items[item];
+        let mut counts = self.racks.iter().map(|rack| self.replicas_in_rack(item, *rack));
+        let is_rack_bound = counts.next().is_some_and(|first| counts.all(|count| count == first));
+        for slot in slots {
             let Some(location) = self.slots[slot].location else { continue };
+            let is_copied = self.is_copied(slot);
             let movable = &mut self.bins[location.bin()].movable;
             self.slots[slot].position = movable.len();
-            movable.push(slot);
+            movable.push(Movable {
+                slot,
+                bytes,
+                group,
+                disk: location.disk,
+                is_copied,
+                is_rack_bound,
+            });
         }
     }
 
@@ -230,10 +275,15 @@ impl Layout {
         from == to || self.replicas_in_rack(item, to) < self.replicas_in_rack(item, from)
     }
 
-    /// How many more replicas of the item's group `from` has than `to`. A move with a surplus of 1 keeps the group's
+    fn may_change_rack(&self, replica: &Movable, from: usize, to: usize) -> bool {
+        self.bins[from].rack == self.bins[to].rack
+            || (!replica.is_rack_bound && self.keeps_racks(self.slots[replica.slot].item, from, to))
+    }
+
+    /// How many more replicas of a group `from` has than `to`. A move with a surplus of 1 keeps the group's
     /// spread, and one with more improves it.
-    fn group_surplus(&self, item: usize, from: usize, to: usize) -> usize {
-        let group = &self.groups[self.items[item].group];
+    fn group_surplus(&self, group: usize, from: usize, to: usize) -> usize {
+        let group = &self.groups[group];
         group.count(from).saturating_sub(group.count(to))
     }
 
@@ -281,33 +331,36 @@ impl Layout {
             return;
         };
         let Item { group, bytes, is_movable, .. } = self.items[item];
-        let is_copied = self.is_copied(slot);
+        let (is_copied, bins) = (self.is_copied(slot), self.bins.len());
         let bin = &mut self.bins[location.bin()];
         let is_indexed = self.by_load.remove(&(bin.replicas, bin.bytes, location.bin()));
-        let in_group = self.groups[group].count_mut(location.bin);
+        let in_group = self.groups[group].count_mut(location.bin, bins);
         let disk = location.disk().map(|disk| &mut bin.disks[disk]);
         if is_added {
             (bin.replicas, bin.bytes, *in_group) =
                 (bin.replicas + 1, bin.bytes + bytes, *in_group + 1);
             disk.into_iter().for_each(|disk| disk.add(bytes, is_copied));
-            if is_movable {
-                self.slots[slot].position = bin.movable.len();
-                bin.movable.push(slot);
-            }
         } else {
             (bin.replicas, bin.bytes, *in_group) =
                 (bin.replicas - 1, bin.bytes - bytes, *in_group - 1);
             disk.into_iter().for_each(|disk| disk.remove(bytes, is_copied));
             if is_movable {
-                assert_eq!(bin.movable.swap_remove(position), slot, "the slot's position is stale");
+                assert_eq!(
+                    bin.movable.swap_remove(position).slot,
+                    slot,
+                    "the slot's position is stale"
+                );
                 if let Some(swapped) = bin.movable.get(position) {
-                    self.slots[*swapped].position = position;
+                    self.slots[swapped.slot].position = position;
                 }
             }
         }
         bin.version += 1;
         if is_indexed {
             self.by_load.insert((bin.replicas, bin.bytes, location.bin()));
+        }
+        if is_added && is_movable {
+            self.list_as_movable(item, slot..slot + 1);
         }
     }
 }

@@ -21,8 +21,8 @@ struct Exchange {
     light: usize,
     /// The net transfer that is still wanted.
     wanted_bytes: u64,
-    /// The replicas that the light bin can give in return, as (group, bytes, slot). Those that may be swapped with any
-    /// group are also listed under `ANY_GROUP`.
+    /// The replicas that the light bin can give in return, as (group, bytes, slot). Each is also listed under
+    /// `ANY_GROUP`. Entries are checked when they are found, and dropped if they may not move.
     returns: BTreeSet<(usize, u64, usize)>,
 }
 
@@ -57,7 +57,7 @@ impl Layout {
         let tolerance = (source.bytes / TOLERANCE_DIVISOR).max(GAP_BYTES_MIN);
         let mut reachable_racks = BTreeMap::new();
         let is_reachable = |light: &usize| {
-            let may_move = |slot: &usize| self.keeps_racks(self.slots[*slot].item, heavy, *light);
+            let may_move = |replica| self.may_change_rack(replica, heavy, *light);
             let entry = reachable_racks.entry(self.bins[*light].rack);
             *entry.or_insert_with(|| source.movable.iter().any(may_move))
                 && self.find_disk(0, *light, Fill::Normal).is_some()
@@ -82,17 +82,20 @@ impl Layout {
         let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
         let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
         let gain_min = self.gain_min(heavy, light);
-        let mut offers = Vec::from_iter(
-            self.candidates(heavy, light, |slot| gain_min <= self.item_of(slot).bytes),
-        );
+        let offers = self.bins[heavy].movable.iter().filter(|it| gain_min <= it.bytes);
+        let mut offers = Vec::from_iter(offers.map(|it| (it.bytes, it.slot)));
         offers.sort_unstable();
         let Some(&(largest, _)) = offers.last() else { return false };
-        let is_return =
-            |slot| self.item_of(slot).bytes < largest && (!only_copied || self.is_copied(slot));
-        let returns = self.candidates(light, heavy, is_return).flat_map(|(bytes, slot)| {
-            [(self.item_of(slot).group, bytes, slot), (ANY_GROUP, bytes, slot)]
-        });
+        let returns = self.bins[light]
+            .movable
+            .iter()
+            .filter(|it| it.bytes < largest && (!only_copied || it.is_copied));
+        let returns =
+            returns.flat_map(|it| [(it.group, it.bytes, it.slot), (ANY_GROUP, it.bytes, it.slot)]);
         let mut exchange = Exchange { heavy, light, wanted_bytes, returns: returns.collect() };
+        if exchange.returns.is_empty() && self.bins[heavy].replicas <= self.bins[light].replicas {
+            return false;
+        }
         // The largest replicas that do not overshoot need the fewest moves. Of the others, the smallest copy least.
         let mut too_large = Vec::new();
         let is_done = |exchange: &Exchange| exchange.wanted_bytes <= wanted_bytes / 8;
@@ -109,19 +112,8 @@ impl Layout {
         exchange.wanted_bytes < wanted_bytes
     }
 
-    /// The selected replicas that may move between these bins, as (bytes, slot).
-    fn candidates(
-        &self,
-        from: usize,
-        to: usize,
-        is_selected: impl Fn(usize) -> bool,
-    ) -> impl Iterator<Item = (u64, usize)> {
-        self.bins[from].movable.iter().filter_map(move |&slot| {
-            let item = self.slots[slot].item;
-            let may_move =
-                is_selected(slot) && !self.holds(to, item) && self.keeps_racks(item, from, to);
-            may_move.then(|| (self.items[item].bytes, slot))
-        })
+    fn may_move(&self, item: usize, from: usize, to: usize) -> bool {
+        !self.holds(to, item) && self.keeps_racks(item, from, to)
     }
 
     /// Smaller gains would not close the gap even if every replica were swapped. This keeps one huge partition from
@@ -135,11 +127,14 @@ impl Layout {
     fn try_swap(&mut self, exchange: &mut Exchange, slot: usize) {
         let Exchange { heavy, light, wanted_bytes, .. } = *exchange;
         let item = self.slots[slot].item;
+        if !self.may_move(item, heavy, light) {
+            return;
+        }
         let Some(destination) = self.find_space(item, light, Fill::Normal) else { return };
         let bytes = self.items[item].bytes;
         let ideal_bytes = bytes.saturating_sub(wanted_bytes);
         // A swap within a group never changes the group's spread.
-        let may_leave_group = 0 < self.group_surplus(item, heavy, light);
+        let may_leave_group = 0 < self.group_surplus(self.items[item].group, heavy, light);
         let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
         let any_group =
             may_leave_group.then(|| self.nearest_returns(exchange, ANY_GROUP, ideal_bytes));
@@ -184,8 +179,10 @@ impl Layout {
                     false => exchange.returns.range((group, bytes, 0)..(group, u64::MAX, 0)).next(),
                 }?;
                 let item = self.slots[entry.2].item;
-                if group != ANY_GROUP
-                    || 0 < self.group_surplus(item, exchange.light, exchange.heavy)
+                let Exchange { heavy, light, .. } = *exchange;
+                if self.may_move(item, light, heavy)
+                    && (group != ANY_GROUP
+                        || 0 < self.group_surplus(self.items[item].group, light, heavy))
                 {
                     return Some(entry.2);
                 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fill, Layout, Location, scattered};
+use super::{Fill, Layout, Location, Movable, scattered};
 
 /// The number of candidates compared for each move is this budget divided by the number of replicas, within
 /// `SAMPLE_SIZES`. Small clusters are searched completely, and large ones in linear time.
@@ -59,45 +59,42 @@ impl Layout {
         let gap = source.replicas - destination.replicas;
         // Replicas of this size close the gap in bytes together with the gap in counts.
         let ideal_bytes = source.bytes.saturating_sub(destination.bytes) / gap as u64;
-        // Taking replicas from the fuller disks saves moves between the disks later.
-        let is_on_emptier_disk = |slot: usize| {
-            let disk = self.slots[slot].location.and_then(Location::disk);
-            disk.is_some_and(|disk| {
-                source.disks[disk].replicas * source.disks.len() < source.replicas
-            })
-        };
-        let sample_size = (SAMPLE_BUDGET / self.slots.len()).clamp(SAMPLE_SIZES.0, SAMPLE_SIZES.1);
-        let (mut result, mut least_cost) = (Search::NothingForRack, None);
-        for (visited, position) in scattered(source.movable.len(), turn).enumerate() {
-            if sample_size <= visited && least_cost.is_some() {
-                break;
-            }
-            let slot = source.movable[position];
-            let item = self.slots[slot].item;
-            if !self.keeps_racks(item, from, to) {
-                continue;
-            }
-            if least_cost.is_none() {
-                result = Search::NothingForBin;
-            }
-            let surplus = if self.holds(to, item) { 0 } else { self.group_surplus(item, from, to) };
+        let cost = |replica: &Movable| {
+            let surplus = self.group_surplus(replica.group, from, to);
             // Whether the group is already more even between the two bins than the replicas as a whole.
-            let is_ahead =
-                surplus * self.slots.len() < self.groups[self.items[item].group].slots * gap;
-            let cost = (
-                !self.is_copied(slot),
-                surplus == 1,
-                is_ahead,
-                is_on_emptier_disk(slot),
-                self.items[item].bytes.abs_diff(ideal_bytes),
-            );
-            if 0 < surplus
-                && least_cost.is_none_or(|least| cost < least)
-                && let Some(location) = self.find_space(item, to, Fill::Normal)
-            {
-                (result, least_cost) = (Search::Found(slot, location), Some(cost));
+            let is_ahead = surplus * self.slots.len() < self.groups[replica.group].slots * gap;
+            // Taking replicas from the fuller disks saves moves between the disks later.
+            let disk = source.disks.get(replica.disk as usize);
+            let is_on_emptier_disk =
+                disk.is_some_and(|it| it.replicas * source.disks.len() < source.replicas);
+            let drawbacks = [!replica.is_copied, surplus == 1, is_ahead, is_on_emptier_disk];
+            let rank = drawbacks.into_iter().fold(0, |rank, it| 2 * rank + u8::from(it));
+            (0 < surplus).then(|| (rank, replica.bytes.abs_diff(ideal_bytes), replica.slot))
+        };
+        let may_leave = |at: usize| self.may_change_rack(&source.movable[at], from, to);
+        if !scattered(source.movable.len(), turn).any(may_leave) {
+            return Search::NothingForRack;
+        }
+        let sample_size = (SAMPLE_BUDGET / self.slots.len()).clamp(SAMPLE_SIZES.0, SAMPLE_SIZES.1);
+        let mut positions = scattered(source.movable.len(), turn);
+        loop {
+            // Copy the sample first, so that its cache misses overlap.
+            let mut sample = Vec::with_capacity(sample_size);
+            sample.extend(positions.by_ref().take(sample_size).map(|at| source.movable[at]));
+            if sample.is_empty() {
+                return Search::NothingForBin;
+            }
+            let mut costs = Vec::from_iter(sample.into_iter().filter_map(|it| cost(&it)));
+            costs.sort_unstable();
+            for (.., slot) in costs {
+                let item = self.slots[slot].item;
+                if !self.holds(to, item)
+                    && self.keeps_racks(item, from, to)
+                    && let Some(location) = self.find_space(item, to, Fill::Normal)
+                {
+                    return Search::Found(slot, location);
+                }
             }
         }
-        result
     }
 }

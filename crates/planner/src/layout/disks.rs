@@ -2,25 +2,39 @@
 
 use super::{Bin, Layout, Location, Role};
 
+/// A replica, with locations whose bins are the disks of its broker.
+#[derive(Clone, Copy)]
+struct DiskItem {
+    slot: usize,
+    bytes: u64,
+    origin: Option<Location>,
+    location: Option<Location>,
+    is_leader: bool,
+    is_movable: bool,
+}
+
 impl Layout {
     /// Evens out replicas and bytes. Leaders and followers are the groups, so the moves also spread the leaders.
     pub(crate) fn balance_disks(&mut self, leaders: &[Option<usize>]) {
         let mut slots_by_bin = vec![Vec::new(); self.bins.len()];
         for (index, slot) in self.slots.iter().enumerate() {
-            if let Some(location) = slot.location.filter(|it| it.disk().is_some()) {
-                slots_by_bin[location.bin()].push(index);
+            if let Some(location) = slot
+                .location
+                .filter(|it| it.disk().is_some() && 1 < self.bins[it.bin()].disks.len())
+            {
+                slots_by_bin[location.bin()].push(self.disk_item(index, location, leaders));
             }
         }
         for (bin, slots) in slots_by_bin.into_iter().enumerate() {
             if self.bins[bin].role != Role::Balanced || !self.can_move_between_disks(bin) {
                 continue;
             }
-            let mut disks = self.disk_layout(bin, &slots, leaders);
+            let mut disks = self.disk_layout(bin, &slots);
             disks.balance();
-            for (slot, planned) in slots.into_iter().zip(disks.slots) {
+            for (replica, planned) in slots.into_iter().zip(disks.slots) {
                 let location = planned.location.map(|it| Location::new(bin, Some(it.bin())));
-                if location != self.slots[slot].location {
-                    self.relocate(slot, location);
+                if planned.location != replica.location {
+                    self.relocate(replica.slot, location);
                 }
             }
         }
@@ -32,7 +46,7 @@ impl Layout {
         1 < disks.len() && !disks.iter().any(|disk| disk.is_offline)
     }
 
-    fn disk_layout(&self, bin: usize, slots: &[usize], leaders: &[Option<usize>]) -> Self {
+    fn disk_layout(&self, bin: usize, replicas: &[DiskItem]) -> Self {
         let mut disks = Self::default();
         for space in &self.bins[bin].disks {
             let role = if space.is_open { Role::Balanced } else { Role::Closed };
@@ -40,17 +54,26 @@ impl Layout {
             space.replicas = 0;
             disks.bins.push(Bin::new(0, role, vec![space]));
         }
-        let as_bin = |location: Option<Location>| Some(Location::new(location?.disk()?, Some(0)));
-        for (index, slot) in slots.iter().map(|slot| self.slots[*slot]).enumerate() {
-            let origin = self.origins(slot.item).find(|it| it.bin() == bin);
-            let (item, group) =
-                (&self.items[slot.item], usize::from(leaders[slot.item] == Some(bin)));
-            disks.add_item(group, item.bytes, [(as_bin(origin), as_bin(slot.location))]);
-            if item.is_movable {
+        for (index, it) in replicas.iter().enumerate() {
+            disks.add_item(it.is_leader.into(), it.bytes, [(it.origin, it.location)]);
+            if it.is_movable {
                 disks.make_movable(index);
             }
         }
         disks.index_bins();
         disks
+    }
+
+    fn disk_item(&self, slot: usize, location: Location, leaders: &[Option<usize>]) -> DiskItem {
+        let item = self.slots[slot].item;
+        let as_bin = |location: Location| Some(Location::new(location.disk()?, Some(0)));
+        DiskItem {
+            slot,
+            bytes: self.items[item].bytes,
+            origin: self.origins(item).find(|it| it.bin() == location.bin()).and_then(as_bin),
+            location: as_bin(location),
+            is_leader: leaders[item] == Some(location.bin()),
+            is_movable: self.items[item].is_movable,
+        }
     }
 }

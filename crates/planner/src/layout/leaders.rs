@@ -31,11 +31,18 @@ impl Layout {
             transfers: vec![BTreeMap::new(); self.bins.len()],
         };
         state.leaders.iter().flatten().for_each(|bin| state.counts[*bin] += 1);
+        let items = 0..self.items.len();
+        items
+            .clone()
+            .filter(|item| self.items[*item].is_movable)
+            .for_each(|item| state.list_transfers(item));
         // Items that are reassigned anyway are listed last, and therefore used first.
-        let movable = scattered(self.items.len(), 0).filter(|item| self.items[*item].is_movable);
-        let (unchanged, changed): (Vec<_>, Vec<_>) =
-            movable.partition(|item| self.locations(*item).eq(self.origins(*item)));
-        unchanged.into_iter().chain(changed).for_each(|item| state.list_transfers(item));
+        let is_changed =
+            Vec::from_iter(items.map(|item| !self.locations(item).eq(self.origins(item))));
+        for (turn, list) in state.transfers.iter_mut().flat_map(BTreeMap::values_mut).enumerate() {
+            *list = scattered(list.len(), turn).map(|at| list[at]).collect();
+            list.sort_by_key(|item| is_changed[*item]);
+        }
         let mut sources = Vec::from_iter(self.balanced_bins());
         while let Some(&from) = sources.iter().max_by_key(|bin| state.counts[**bin]) {
             match state.find_chain(from) {

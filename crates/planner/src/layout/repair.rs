@@ -66,10 +66,8 @@ impl Layout {
     }
 
     fn free_disk(&mut self, bin: usize, disk: usize) {
-        let here = Some(Location::new(bin, Some(disk)));
-        let slots =
-            self.bins[bin].movable.iter().filter(|slot| self.slots[**slot].location == here);
-        let mut by_size = BTreeSet::from_iter(slots.map(|slot| (self.item_of(*slot).bytes, *slot)));
+        let replicas = self.bins[bin].movable.iter().filter(|it| it.disk as usize == disk);
+        let mut by_size = BTreeSet::from_iter(replicas.map(|it| (it.bytes, it.slot)));
         // Replicas below this size would not make a difference even together.
         let bytes_min =
             self.bins[bin].disks[disk].excess_bytes() / (100 * by_size.len().max(1) as u64);
@@ -95,10 +93,9 @@ impl Layout {
 
     /// Moves replicas that share a rack to racks with fewer replicas of their item. Returns whether any moved.
     pub(super) fn spread_racks(&mut self) -> bool {
-        let racks = BTreeSet::from_iter(self.balanced_bins().map(|bin| self.bins[bin].rack));
         let mut has_moved = false;
-        for item in 0..if racks.len() < 2 { 0 } else { self.items.len() } {
-            while let Some((slot, to)) = self.find_better_rack(item, &racks) {
+        for item in 0..if self.racks.len() < 2 { 0 } else { self.items.len() } {
+            while let Some((slot, to)) = self.find_better_rack(item) {
                 self.relocate(slot, Some(to));
                 has_moved = true;
             }
@@ -106,7 +103,7 @@ impl Layout {
         has_moved
     }
 
-    fn find_better_rack(&self, item: usize, racks: &BTreeSet<usize>) -> Option<(usize, Location)> {
+    fn find_better_rack(&self, item: usize) -> Option<(usize, Location)> {
         let crowding = |slot: usize| {
             let bin = &self.bins[self.slots[slot].location?.bin()];
             let may_move = self.items[item].is_movable && bin.role == Role::Balanced;
@@ -114,7 +111,7 @@ impl Layout {
         };
         let (in_rack, _, slot) = self.items[item].slots.clone().filter_map(crowding).max()?;
         let is_better = |rack: usize| self.replicas_in_rack(item, rack) + 1 < in_rack;
-        if in_rack == 1 || !racks.iter().copied().any(is_better) {
+        if in_rack == 1 || !self.racks.iter().copied().any(is_better) {
             return None;
         }
         let is_allowed =
