@@ -61,6 +61,17 @@ fn reassignments_match_golden_file() {
 }
 
 #[test]
+fn partitions_added_during_a_reassignment_keep_the_replication_factor() {
+    let setup = "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2\ncreate t assign=1\nmove t-0 to=2";
+    let output = run(&format!("{setup}\ngrow t to=2\ngrow t to=3 assign=2"));
+    assert!(
+        [1, 2].iter().any(|id| output.contains(&format!("Partition 1 replicas=[{id}]"))),
+        "{output}"
+    );
+    assert!(output.contains("Partition 2 replicas=[2]"), "{output}");
+}
+
+#[test]
 fn maintenance_mode_and_draining_match_golden_file() {
     check_golden("broker_modes", &run(include_str!("testdata/broker_modes.script")));
 }

@@ -417,7 +417,10 @@ impl ControllerOperation<'_> {
             )));
         }
         let additional = u32::try_from(request.count - current).expect("checked to be positive");
-        let replicas = topic.partitions.values().next().map_or(1, |state| state.replicas.len());
+        // Kafka also counts the replicas that a reassignment is removing, which gives the new partitions too many.
+        let first = topic.partitions.values().next();
+        let replicas =
+            first.map_or(1, |it| it.replicas.iter().filter(|id| !it.removing.contains(id)).count());
         let assignments = match &request.assignments {
             Some(assignments) if u32::try_from(assignments.len()) != Ok(additional) => {
                 let text = format!(
