@@ -257,7 +257,17 @@ async fn move_partitions(
     args: &MoveArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let cluster = snapshot::fetch_for_planning(admin, terminal).await?;
+    let cluster = if args.replication_factor.is_some() {
+        snapshot::fetch_for_planning(admin, terminal).await?
+    } else {
+        // Sizes are only displayed, so ask as few brokers as possible, and ignore those that fail.
+        let mut cluster = snapshot::fetch_settled(admin).await?;
+        let partitions =
+            cluster.partitions.iter().filter(|(name, _)| name.topic.as_str() == args.topic);
+        let leaders = partitions.filter_map(|(_, it)| it.leader).collect();
+        snapshot::add_disks(admin, &mut cluster, leaders).await;
+        cluster
+    };
     let metadata = admin.client().metadata(None, false).await?;
     let selected = select_partitions(&metadata, args)?.into_iter();
     let names = selected.filter_map(|it| {

@@ -27,6 +27,13 @@ pub(crate) async fn fetch_for_planning(
     admin: &Admin,
     terminal: Terminal,
 ) -> Result<Cluster, Failure> {
+    let mut cluster = fetch_settled(admin).await?;
+    add_all_disks(admin, &mut cluster).await.iter().for_each(|warning| terminal.warn(warning));
+    Ok(cluster)
+}
+
+/// Like [`fetch_assignments`], but reads until two results agree.
+pub(crate) async fn fetch_settled(admin: &Admin) -> Result<Cluster, ClientError> {
     // Reassignments come from the controller and replicas from a broker. Around the start and the end of a reassignment
     // they disagree, and its old and new replicas together look like a higher replication factor.
     let mut cluster = fetch_assignments(admin).await?;
@@ -40,7 +47,6 @@ pub(crate) async fn fetch_for_planning(
             break;
         }
     }
-    add_all_disks(admin, &mut cluster).await.iter().for_each(|warning| terminal.warn(warning));
     Ok(cluster)
 }
 
