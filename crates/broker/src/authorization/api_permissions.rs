@@ -1,4 +1,4 @@
-//! The permissions that each API requires, and how a denial appears in the response. The rules match Kafka 4.3.
+//! The permissions that each API requires, and how a denial appears in the response. The rules match Kafka 4.4.
 //!
 //! Handlers call [`RequestContext::check_topic`](crate::request::RequestContext::check_topic) and related methods,
 //! which look up the API's row here.

@@ -1,6 +1,6 @@
 //! Log directories, topic management and the defaults for topic configs.
 //!
-//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.4; descriptions and support status are Ottla's.
 
 use crate::key::{Check, Key, boolean, class, double, int, list, long, string};
 

@@ -1,6 +1,6 @@
 //! Quotas, metrics and telemetry.
 //!
-//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.4; descriptions and support status are Ottla's.
 
 use crate::key::{Key, class, int, list, long, string};
 

@@ -1,6 +1,6 @@
 //! Replication between brokers.
 //!
-//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.4; descriptions and support status are Ottla's.
 
 use crate::key::{Key, boolean, int, long, string};
 

@@ -1,6 +1,6 @@
 //! Topic configs, each with the broker keys that provide its default.
 //!
-//! Data only: names, types, defaults and bounds match Apache Kafka 4.3; descriptions and support status are Ottla's.
+//! Data only: names, types, defaults and bounds match Apache Kafka 4.4; descriptions and support status are Ottla's.
 
 use crate::key::{Check, Key, boolean, double, hours, int, list, long, minutes, same_unit, string};
 
