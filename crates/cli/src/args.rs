@@ -297,7 +297,7 @@ pub enum StorageCommand {
     RandomUuid,
     /// Show the feature levels of a release
     VersionMapping {
-        /// Release or metadata version, such as 4.3 or 4.3-IV0; defaults to the latest
+        /// Release or metadata version, such as 4.3 or 4.3-IV0; defaults to 4.3
         #[arg(short, long, value_name = "VERSION")]
         release_version: Option<String>,
     },
@@ -324,7 +324,7 @@ pub struct StorageFormatArgs {
     #[arg(short = 'g', long)]
     pub ignore_formatted: bool,
 
-    /// Release that determines the initial feature levels; defaults to the latest
+    /// Release that determines the initial feature levels; defaults to 4.3
     #[arg(short, long, value_name = "VERSION")]
     pub release_version: Option<String>,
 

@@ -91,7 +91,7 @@ pub(crate) struct AclArgs {
     /// Treat the resource name as a prefix
     #[arg(long, conflicts_with = "cluster")]
     prefixed: bool,
-    /// Client IP address that the ACLs apply to
+    /// Client IP address or subnet that the ACLs apply to
     #[arg(long, value_name = "ADDRESS", default_value = WILDCARD, hide_default_value = true)]
     host: String,
     /// Use the permission type DENY instead of ALLOW; a DENY ACL takes precedence over any ALLOW ACL
