@@ -31,6 +31,7 @@ use identity::{
     check_identities, check_metadata_location, check_migrated, check_owner, contents_suffix,
     identities,
 };
+pub use ottla_metadata_service::quorum::ControllerReport;
 pub use recovery::{
     RecoveryError, RecoveryPlan, RecoverySource, StoppedNode, find_running_controllers,
 };

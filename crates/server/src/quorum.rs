@@ -1,14 +1,14 @@
 //! `ottla quorum recover` and `ottla quorum rejoin`, which repair a quorum on the directories of a stopped node.
 
 use ottla_broker::storage::{
-    RecoveryError, RecoveryPlan, RecoverySource, StoppedNode, StorageError,
+    ControllerReport, RecoveryError, RecoveryPlan, RecoverySource, StoppedNode, StorageError,
     find_running_controllers,
 };
 use ottla_cli::{
     Exit, Failure, QuorumRecoverArgs, QuorumRepairArgs, Render, Table, Terminal, Text,
     format_with_causes, read_settings,
 };
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Loaded};
 use ottla_log::DirectoryError;
 use ottla_metadata::RecoveryElection;
 use serde::Serialize;
@@ -20,7 +20,9 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
     let QuorumRepairArgs { config, dry_run, yes, .. } = &args.repair;
     let loaded = read_settings(Some(&config.config), &config.overrides, false)?;
     let node = StoppedNode::lock(&loaded.config, *dry_run).map_err(to_failure)?;
-    let running = find_running_controllers(&loaded, node.cluster_id()).await.map_err(to_failure)?;
+    let plan = node.plan_recovery(&args.from, args.ignore_local);
+    // A running controller is reported first, because it may make an unusable copy irrelevant.
+    let running = probe(&loaded, &node, plan.as_ref().ok(), terminal).await?;
     if let Some(report) = running.iter().max_by_key(|report| report.leader) {
         let (state, hint) = match report.leader {
             Some(_) => (
@@ -38,7 +40,17 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
         }
         terminal.warn(text);
     }
-    let plan = node.plan_recovery(&args.from).map_err(to_failure)?;
+    let plan = plan.map_err(to_failure)?;
+    let election =
+        if args.keep_isr { RecoveryElection::RecordedIsr } else { RecoveryElection::LongestLog };
+    if !dry_run && plan.applied_election().is_some_and(|applied| applied != election) {
+        let applied = if args.keep_isr { "without" } else { "with" };
+        let text = format!("this node was already recovered {applied} --keep-isr");
+        return Err(Failure::new(Exit::Conflict, text).with_hint(
+            "To change that, add --ignore-local, and pass the original copy with --from. This node's previous \
+             metadata is in __cluster_metadata-0.backupN-stray.",
+        ));
+    }
     let mut report = RecoveryReport::new(&loaded.config, &plan, args.keep_isr);
     if plan.is_done {
         report.outcome = Outcome::Unchanged;
@@ -50,11 +62,6 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
             eprint!("{}", text.into_string());
         }
         terminal.confirm(*yes, &format!("Make node {} the only voter?", report.node))?;
-        let election = if args.keep_isr {
-            RecoveryElection::RecordedIsr
-        } else {
-            RecoveryElection::LongestLog
-        };
         let backup = node.recover(&plan, election, wall_time()).map_err(to_failure)?;
         (report.outcome, report.backup) = (Outcome::Changed, Some(backup.display().to_string()));
         report.is_plan_shown = !yes;
@@ -69,10 +76,20 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
         require_dynamic_controller(&loaded.config)?;
     }
     let node = StoppedNode::lock(&loaded.config, args.dry_run).map_err(to_failure)?;
-    let running = find_running_controllers(&loaded, node.cluster_id()).await.map_err(to_failure)?;
-    let mut report =
-        RejoinReport { node: loaded.config.node_id.0, outcome: Outcome::DryRun, backup: None };
-    if !node.needs_rejoin(&running).map_err(to_failure)? {
+    let running = probe(&loaded, &node, None, terminal).await?;
+    let mut report = RejoinReport {
+        node: loaded.config.node_id.0,
+        outcome: Outcome::DryRun,
+        backup: None,
+        is_controller: loaded.config.roles.controller,
+    };
+    let needs_rejoin = node.needs_rejoin(&running).map_err(|error| match error {
+        RecoveryError::Metadata(_) | RecoveryError::Quorum(_) => to_failure(error).with_hint(
+            "If this node's metadata is corrupt, follow \"Recover one node\" in docs/quorum.md instead.",
+        ),
+        _ => to_failure(error),
+    });
+    if !needs_rejoin? {
         report.outcome = Outcome::Unchanged;
     } else if !args.dry_run {
         terminal.confirm(args.yes, "Move this node's metadata to a backup directory, so that it can join the recovered quorum?")?;
@@ -81,6 +98,21 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
     }
     terminal.print(&report)?;
     Ok(Exit::Ok)
+}
+
+/// Returns the reports of the running controllers, and warns of those that may be running too.
+async fn probe(
+    loaded: &Loaded,
+    node: &StoppedNode<'_>,
+    plan: Option<&RecoveryPlan>,
+    terminal: Terminal,
+) -> Result<Vec<ControllerReport>, Failure> {
+    let (reports, failures) =
+        find_running_controllers(loaded, node.cluster_id(), plan).await.map_err(to_failure)?;
+    for failure in failures {
+        terminal.warn(format!("cannot check whether a controller is running at {failure}"));
+    }
+    Ok(reports)
 }
 
 fn require_dynamic_controller(config: &BrokerConfig) -> Result<(), Failure> {
@@ -108,6 +140,10 @@ fn to_failure(error: RecoveryError) -> Failure {
         ),
         RecoveryError::Storage(error) => storage_failure(&error),
         RecoveryError::Security(_) => Failure::usage(text),
+        RecoveryError::Diverged { .. } => Failure::new(Exit::Conflict, text).with_hint(
+            "Controllers that ran from wiped or restored disks write a history of their own. Keep only the copies \
+             that you trust: omit a --from, or add --ignore-local to leave out this node's.",
+        ),
         RecoveryError::NotSuperseded => Failure::new(Exit::Conflict, text).with_hint(
             "Start the recovered controller first. If there was no recovery, see \"Recover one node\" in \
              docs/quorum.md.",
@@ -239,6 +275,8 @@ fn consequences(source: &RecoverySource, keep_isr: bool) -> Vec<String> {
         "Topics, partitions and replicas that those changes added are not served; their records stay in *-stray \
          directories."
             .to_owned(),
+        "A partition that those changes reassigned returns to its previous brokers, which may have deleted its records."
+            .to_owned(),
         "Configs, quotas, ACLs and credentials revert: revoked access returns, and a shorter retention deletes records."
             .to_owned(),
     ];
@@ -247,7 +285,8 @@ fn consequences(source: &RecoverySource, keep_isr: bool) -> Vec<String> {
     }
     all.push(String::from(match keep_isr {
         true => "Leaders are elected from the recorded ISRs. If an ISR is outdated, acknowledged records are truncated.",
-        false => "A replicated partition stays offline until all its replicas are back; the longest log then leads.",
+        false => "A replicated partition stays offline until all its replicas are back; the longest log then leads. \
+                  With unclean.leader.election.enable=true, it does not wait.",
     }));
     all.push(
         "All other controllers lose their vote, and the quorum is dynamic (kraft.version=1)."
@@ -278,6 +317,8 @@ struct RejoinReport {
     node: u32,
     outcome: Outcome,
     backup: Option<String>,
+    #[serde(skip)]
+    is_controller: bool,
 }
 
 impl Render for RejoinReport {
@@ -290,7 +331,9 @@ impl Render for RejoinReport {
         }
         text.line(format!("Node {} can join the recovered quorum.", self.node));
         describe_backup(self.backup.as_deref(), text);
-        text.line("Start it, then make it a voter with `ottla quorum add`.");
+        if self.is_controller {
+            text.line("Start it, then make it a voter with `ottla quorum add`.");
+        }
     }
 }
 

@@ -54,8 +54,8 @@ pub(crate) async fn check_standalone(
     }
     let warning = "--standalone creates a new quorum, so use it on only one controller; format the others in \
                    controller.quorum.bootstrap.servers with --no-initial-controllers";
-    let running = match storage::find_running_controllers(loaded, cluster_id).await {
-        Ok(running) => running,
+    let running = match storage::find_running_controllers(loaded, cluster_id, None).await {
+        Ok((running, _)) => running,
         // Key stores may be installed only after formatting.
         Err(error) => return Ok(Some(format!("{warning} (they were not contacted: {error})"))),
     };

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_config::{BrokerConfig, Loaded};
+use ottla_config::{BrokerConfig, HostPort, Loaded};
 use ottla_log::{FsStorage, LogDirectory};
 use ottla_metadata::RecoveryElection;
 use ottla_metadata_service::quorum::{self, ControllerReport, MetadataCopy, MetadataDiskError};
@@ -41,6 +41,14 @@ pub enum RecoveryError {
         "no metadata was found; pass a copy of another node's metadata log directory with --from"
     )]
     NoMetadata,
+    #[error("it has no metadata; copy __cluster_metadata-0 and any ottla-quorum.* files too")]
+    EmptyCopy,
+    #[error("the metadata histories differ: {newest} lacks committed changes of {other}")]
+    Diverged { newest: String, other: String },
+    #[error(
+        "it predates the recovered quorum that this node has run, whose epochs would be reused"
+    )]
+    PredatesRecovery,
     #[error("the quorum has no leader epochs left for another recovery")]
     EpochOverflow,
     #[error(
@@ -66,6 +74,16 @@ impl RecoverySource {
     pub fn end(&self) -> SnapshotId {
         self.copy.recovered_from().unwrap_or_else(|| self.copy.end())
     }
+
+    fn has_metadata(&self) -> bool {
+        self.copy.image.stable().metadata_version().is_some()
+    }
+
+    fn describe(&self) -> String {
+        let (SnapshotId { end, epoch }, path) = (self.end(), self.path.display());
+        let topics = self.copy.image.stable().topics().len();
+        format!("{path} (node {}, epoch {epoch}, end offset {end}, topics: {topics})", self.node)
+    }
 }
 
 /// The copies that a recovery can choose from.
@@ -80,6 +98,35 @@ pub struct RecoveryPlan {
     pub skipped: Vec<(String, Option<RecoveryError>)>,
     /// Whether this node already holds the result of recovering from the newest copy.
     pub is_done: bool,
+}
+
+impl RecoveryPlan {
+    /// If the recovery is done, how it elects leaders; `None` also if no partition is replicated.
+    pub fn applied_election(&self) -> Option<RecoveryElection> {
+        let topics = self.newest.copy.image.topics().values().filter(|_| self.is_done);
+        let partitions = topics.flat_map(|topic| topic.partitions.values());
+        let replicated = partitions.filter(|it| it.replicas.len() > 1);
+        let has_candidates = replicated.map(|it| !it.isr.is_empty() || !it.elr.is_empty()).max()?;
+        Some(if has_candidates {
+            RecoveryElection::RecordedIsr
+        } else {
+            RecoveryElection::LongestLog
+        })
+    }
+
+    /// The controller addresses in the copies. A static quorum's log has no voter set, but it has registrations.
+    fn recorded_controllers(&self, listener: Option<&String>) -> Vec<HostPort> {
+        let mut addresses = Vec::new();
+        for RecoverySource { copy, .. } in std::iter::once(&self.newest).chain(&self.others) {
+            let voters = copy.contents.control.voters.iter().flat_map(|voters| voters.iter());
+            let endpoints = voters.filter_map(|voter| voter.endpoints.first());
+            addresses.extend(endpoints.map(|it| HostPort::new(it.host.clone(), it.port)));
+            let registered = copy.image.controllers().values().flat_map(|it| &it.listeners);
+            let registered = registered.filter(|it| Some(&it.name) == listener);
+            addresses.extend(registered.map(|it| HostPort::new(it.host.clone(), it.port)));
+        }
+        addresses
+    }
 }
 
 /// The locked directories of a stopped node.
@@ -113,28 +160,54 @@ impl<'a> StoppedNode<'a> {
         &self.cluster_id
     }
 
-    /// Compares this node's metadata with the copies in the directories `others`.
+    /// Compares the copies in the directories `others` and, unless `ignore_local` is set, this node's metadata.
     ///
     /// # Errors
-    /// One of `others` is unusable, or there is no metadata. This node's own copy may be corrupt if there is another.
-    pub fn plan_recovery(&self, others: &[PathBuf]) -> Result<RecoveryPlan, RecoveryError> {
-        let (mut sources, mut skipped) = (Vec::new(), Vec::new());
+    /// One of `others` is unusable, the copies contradict each other, or there is no metadata. This node's own copy
+    /// may be corrupt if there is another.
+    pub fn plan_recovery(
+        &self,
+        others: &[PathBuf],
+        ignore_local: bool,
+    ) -> Result<RecoveryPlan, RecoveryError> {
+        let (mut sources, mut skipped, mut local_epoch) =
+            (Vec::new(), Vec::new(), LeaderEpoch::ZERO);
+        let local = "this node's own metadata".to_owned();
+        quorum::check_not_superseded(self.root.path())?;
         match self.read_source(self.root.path(), &mut skipped) {
-            Err(error) if !others.is_empty() && is_corruption(&error) => {
-                skipped.push(("this node's own metadata".to_owned(), Some(error)));
+            Err(error) if ignore_local || !others.is_empty() && is_corruption(&error) => {
+                skipped.push((local, Some(error)));
             }
-            own => sources.push(own?),
+            Ok(own) if ignore_local => {
+                local_epoch = own.end().epoch;
+                skipped.push((format!("{local} in {}", own.describe()), None));
+            }
+            own => sources.extend(Some(own?).filter(RecoverySource::has_metadata)),
         }
         for path in others {
-            let source = self.read_source(path, &mut skipped);
+            let source = self.read_source(path, &mut skipped).and_then(|source| {
+                if is_recovery_between(source.end().epoch, local_epoch) {
+                    return Err(RecoveryError::PredatesRecovery);
+                }
+                Some(source).filter(RecoverySource::has_metadata).ok_or(RecoveryError::EmptyCopy)
+            });
             sources
                 .push(source.map_err(|error| RecoveryError::Source(path.clone(), error.into()))?);
         }
-        sources.retain(|source| source.copy.image.stable().metadata_version().is_some());
         // The sort is stable, so this node's own copy wins a tie.
         sources.sort_by_key(|source| std::cmp::Reverse((source.end().epoch, source.end().end)));
         let mut sources = sources.into_iter();
         let newest = sources.next().ok_or(RecoveryError::NoMetadata)?;
+        // Controllers that ran from wiped or restored disks can have the highest epoch without the newest metadata.
+        let is_missing = |other: &&RecoverySource| {
+            other.copy.recovered_from().is_none() && newest.copy.lacks_log_of(&other.copy)
+        };
+        if let Some(other) = sources.as_slice().iter().find(is_missing) {
+            return Err(RecoveryError::Diverged {
+                newest: newest.describe(),
+                other: other.describe(),
+            });
+        }
         let is_done = newest.path == self.root.path() && newest.copy.recovered_from().is_some();
         Ok(RecoveryPlan { newest, others: sources.collect(), skipped, is_done })
     }
@@ -239,21 +312,27 @@ fn is_corruption(error: &RecoveryError) -> bool {
     )
 }
 
-/// Asks the other controllers in a stopped node's config about their quorum; returns the responses from this cluster.
+/// Asks the other controllers about their quorum: those in a stopped node's config, and those that the copies of `plan`
+/// record, because the config may already have been edited. Returns what [`quorum::probe_controllers`] does.
 ///
 /// # Errors
 /// The security settings of the controller listener are unusable.
 pub async fn find_running_controllers(
     loaded: &Loaded,
     cluster_id: &str,
-) -> Result<Vec<ControllerReport>, RecoveryError> {
+    plan: Option<&RecoveryPlan>,
+) -> Result<(Vec<ControllerReport>, Vec<String>), RecoveryError> {
     let config = &loaded.config;
     let voters = config.quorum.voters.iter().map(|voter| &voter.address);
     let configured = voters.chain(&config.quorum.bootstrap_servers);
-    let others: Vec<_> =
-        configured.filter(|at| !super::is_local_controller_address(config, at)).cloned().collect();
+    let listener = config.listeners.controller_names.first();
+    let mut others = plan.map(|plan| plan.recorded_controllers(listener)).unwrap_or_default();
+    others.extend(configured.cloned());
+    others.sort_by_cached_key(ToString::to_string);
+    others.dedup();
+    others.retain(|at| !super::is_local_controller_address(config, at));
     if others.is_empty() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), Vec::new()));
     }
     let security = OutgoingSecurity::for_controllers(config, &loaded.settings.texts())?;
     Ok(quorum::probe_controllers(others, cluster_id, &security).await)

@@ -61,6 +61,10 @@ pub struct QuorumRecoverArgs {
     #[arg(long, value_name = "DIR")]
     pub from: Vec<PathBuf>,
 
+    /// Use only the copies in --from, for example because this controller ran from a wiped or restored disk
+    #[arg(long, requires = "from")]
+    pub ignore_local: bool,
+
     /// Elect leaders from the recorded ISRs instead of comparing the replicas' logs; an outdated ISR loses records
     #[arg(long)]
     pub keep_isr: bool,

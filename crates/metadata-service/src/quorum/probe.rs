@@ -1,12 +1,14 @@
 //! Asks controllers for their epoch and leader. It needs no running node, so offline commands use it too.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use ottla_client::{HostPort, Security};
+use ottla_client::{ClientError, HostPort, Security};
 use ottla_codec::Str;
+use ottla_net::ConnectError;
 use ottla_node_context::{Link, LinkTimeouts, send_downgraded};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use ottla_types::{LeaderEpoch, NodeId, Uuid};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Uuid, format_with_causes};
 use tokio::task::JoinSet;
 
 use super::fetch_snapshot::FetchError;
@@ -27,25 +29,42 @@ pub struct ControllerReport {
     pub leader_address: Option<HostPort>,
 }
 
-/// Asks all addresses at once. Those without a reachable controller of this cluster are left out of the result.
+/// Asks all addresses at once. Returns the reports from this cluster's controllers, and the addresses at which one may
+/// be running but gave no report, each with the reason.
 pub async fn probe_controllers(
     addresses: Vec<HostPort>,
     cluster_id: &str,
     security: &Security,
-) -> Vec<ControllerReport> {
+) -> (Vec<ControllerReport>, Vec<String>) {
     let mut probes = JoinSet::new();
     for address in addresses {
         let (cluster_id, security) = (Str::from(cluster_id), security.clone());
-        probes.spawn(async move {
-            let probed = probe(&address, cluster_id, &security).await;
-            probed.inspect_err(
-                |error| tracing::debug!(%address, %error, "failed to probe a controller"),
-            )
-        });
+        probes.spawn(async move { (probe(&address, cluster_id, &security).await, address) });
     }
-    let mut reports: Vec<_> = probes.join_all().await.into_iter().flatten().collect();
-    reports.sort_by_cached_key(|report| report.address.to_string());
-    reports
+    let mut outcomes = probes.join_all().await;
+    outcomes.sort_by_cached_key(|(_, address)| address.to_string());
+    let (mut reports, mut failures) = (Vec::new(), Vec::new());
+    for (outcome, address) in outcomes {
+        match outcome {
+            Ok(report) => reports.push(report),
+            Err(error) => {
+                tracing::debug!(%address, %error, "failed to probe a controller");
+                if !proves_absence(&error) {
+                    failures.push(format!("{address}: {}", format_with_causes(&error)));
+                }
+            }
+        }
+    }
+    (reports, failures)
+}
+
+fn proves_absence(error: &FetchError) -> bool {
+    match error {
+        FetchError::Client(ClientError::Connect(ConnectError::Refused { source, .. })) => {
+            source.kind() == ErrorKind::ConnectionRefused
+        }
+        other => matches!(other, FetchError::Rejected(ErrorCode::InconsistentClusterId)),
+    }
 }
 
 async fn probe(

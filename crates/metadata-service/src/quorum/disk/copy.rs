@@ -25,6 +25,8 @@ pub struct MetadataCopy {
     pub last_timestamp: Timestamp,
     /// Whether the log continues with a torn or corrupt batch, or after a gap.
     pub has_unreadable_tail: bool,
+    /// The end and the checksum of each batch after the snapshot.
+    batches: Vec<(SnapshotId, u32)>,
 }
 
 impl MetadataCopy {
@@ -39,6 +41,7 @@ impl MetadataCopy {
             image: ClusterImage::new(),
             last_timestamp: Timestamp::NONE,
             has_unreadable_tail: false,
+            batches: Vec::new(),
         };
         if let Some((id, _)) = snapshot::list(&storage, &directory)?.pop() {
             let loaded = snapshot::load(&storage, &directory, id)?;
@@ -74,6 +77,25 @@ impl MetadataCopy {
     /// The end offset and last epoch of the image.
     pub fn end(&self) -> SnapshotId {
         SnapshotId { end: self.image.end(), epoch: self.image.epoch() }
+    }
+
+    /// Whether this copy evidently lacks a batch of `other`'s metadata log. A batch that this copy's snapshot covers is
+    /// assumed to be included, unless its epoch contradicts that.
+    pub fn lacks_log_of(&self, other: &Self) -> bool {
+        let LogEnds { end, last_epoch: Some(epoch) } = other.contents.log else { return false };
+        let last = SnapshotId { end, epoch };
+        match self.contents.snapshot {
+            Some(snapshot) if end < snapshot.end => snapshot.epoch < epoch,
+            Some(snapshot) if end == snapshot.end => snapshot != last,
+            // Controllers that have lost metadata reuse epochs and offsets, so the checksums must match too.
+            _ => self
+                .checksum(last)
+                .is_none_or(|own| other.checksum(last).is_some_and(|it| it != own)),
+        }
+    }
+
+    fn checksum(&self, end: SnapshotId) -> Option<u32> {
+        self.batches.iter().find(|(id, _)| *id == end).map(|(_, checksum)| *checksum)
     }
 
     /// If a forced recovery wrote this copy and no node has started on it, the end of the log that it came from.
@@ -121,6 +143,8 @@ impl MetadataCopy {
     fn apply(&mut self, batch: &Batch) -> Result<(), MetadataDiskError> {
         self.contents.control.observe(batch)?;
         self.last_timestamp = batch.header().max_timestamp;
-        apply_batch(&mut self.image, batch)
+        apply_batch(&mut self.image, batch)?;
+        self.batches.push((self.end(), batch.header().crc));
+        Ok(())
     }
 }

@@ -23,7 +23,7 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
     let (mut interval, mut suspects) = (INTERVAL_MIN, Vec::new());
     for round in 0_u64.. {
         let (addresses, outgoing) = (addresses_to_probe(args).await, node.outgoing.load_full());
-        let mut reports =
+        let (mut reports, _) =
             probe_controllers(addresses, node.cluster_id(), &outgoing.controllers).await;
         let status = quorum.status();
         let recovered = reports.iter().find(|it| is_recovery_between(status.epoch, it.epoch));

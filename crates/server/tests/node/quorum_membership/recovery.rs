@@ -1,6 +1,7 @@
 //! `ottla quorum recover` and `ottla quorum rejoin`.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -9,8 +10,10 @@ use ottla_testkit::{Node, ProgramOutput, wait_until};
 use serde_json::{Value, json};
 
 use super::TIMEOUT;
-use super::support::{format, format_quorum, launch, prepare, run_on, set, wait_for_output};
-use crate::brokers::{create_topic, start_all};
+use super::support::{
+    BOOTSTRAP_SERVERS, format, format_quorum, launch, prepare, run_on, set, wait_for_output,
+};
+use crate::brokers::{create_topic, quorum_leader, start_all};
 use crate::controllers::{corrupt_file, wait_for_voters};
 use crate::support::{check_failure, properties_path, run_ottla};
 
@@ -26,6 +29,11 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     check_failure("running", &repair(&nodes[0], &["recover", "--yes"])?, 7, &["is locked"])?;
     nodes[0].stop()?;
     check_failure("not lost", &repair(&nodes[0], &["recover", "--yes"])?, 7, &["is running"])?;
+    // The other voters are found in the metadata, although the config lists only an address that never responds.
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let servers = format!("{BOOTSTRAP_SERVERS}={}", silent.local_addr()?);
+    let unlisted = repair(&nodes[0], &["recover", "--yes", "--override", &servers])?;
+    check_failure("unlisted", &unlisted, 7, &["is running and", "cannot check whether"])?;
     check_failure("a voter", &repair(&nodes[0], &["rejoin", "--yes"])?, 7, &["no controller"])?;
 
     // Node 1 misses all of this, and still has broker 4 in the ISR.
@@ -51,6 +59,13 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     let backup = Path::new(done["backup"].as_str().context("no backup")?);
     ensure!(fs::read(backup.join("ottla-quorum.wal"))? == before);
     ensure!(repair_json(&nodes[0], &["recover", "--yes"])?["outcome"] == "unchanged");
+    let backup = backup.display().to_string();
+    let redo = ["recover", "--yes", "--ignore-local", "--from", &backup];
+    for (flags, applied) in [(&["--keep-isr"][..], "without --keep-isr"), (&[], "with --keep-isr")]
+    {
+        check_failure(applied, &repair(&nodes[0], &[&redo[..2], flags].concat())?, 7, &[applied])?;
+        ensure!(repair_json(&nodes[0], &[&redo[..], flags].concat())?["outcome"] == "changed");
+    }
     nodes[0].restart()?;
 
     // A broker that was left running exits instead of deleting the topic that the quorum has lost.
@@ -143,6 +158,46 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
         wait_for_records(&nodes[1], "orders", expected)?;
     }
     Ok(())
+}
+
+#[test]
+fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
+    let mut nodes = prepare(&["controller", "broker"], 1)?;
+    format_quorum(&nodes, 1)?;
+    start_all(&mut nodes)?;
+    create_topic(&nodes[1], "orders", "1")?;
+    run_on(&nodes[1], "produce orders", "a\n")?;
+    nodes.iter_mut().try_for_each(Node::kill9)?;
+    fs::remove_dir_all(nodes[0].data_dir())?;
+    format(&nodes[0], &["--standalone"])?;
+    let copy = nodes[0].dir().join("copy");
+    fs::create_dir(&copy)?;
+    fs::copy(nodes[1].data_dir().join("meta.properties"), copy.join("meta.properties"))?;
+    let from = copy.display().to_string();
+    let recover = ["recover", "--yes", "--from", &from, "--ignore-local"];
+    let run_controller = |node: &mut Node| {
+        node.restart()?;
+        wait_until("a leader", TIMEOUT, || quorum_leader(node).is_some())?;
+        node.stop().map(drop)
+    };
+    run_controller(&mut nodes[0])?;
+    check_failure("empty", &repair(&nodes[0], &recover[..4])?, 1, &["it has no metadata"])?;
+
+    let log = "__cluster_metadata-0";
+    fs::create_dir(copy.join(log))?;
+    for entry in fs::read_dir(nodes[1].data_dir().join(log))?.flatten() {
+        fs::copy(entry.path(), copy.join(log).join(entry.file_name()))?;
+    }
+    // The controller is first in the same epoch as the broker, then in a higher one.
+    for _ in 0..2 {
+        check_failure("diverged", &repair(&nodes[0], &recover[..4])?, 7, &["histories differ"])?;
+        run_controller(&mut nodes[0])?;
+    }
+    repair_json(&nodes[0], &recover)?;
+    start_all(&mut nodes)?;
+    wait_for_records(&nodes[1], "orders", "a\n")?;
+    nodes.iter_mut().try_for_each(Node::kill9)?;
+    check_failure("used", &repair(&nodes[0], &recover)?, 1, &["predates the recovered quorum"])
 }
 
 fn grow_to_three_voters(nodes: &mut [Node]) -> Result<()> {
