@@ -6,7 +6,7 @@ use ottla_config::BrokerConfig;
 use ottla_log::{DirectoryError, FsStorage, LogDirectory, MetaProperties};
 use ottla_metadata_service::quorum::QUORUM_STATE_FILE;
 use ottla_partitions::METADATA_TOPIC;
-use ottla_types::{DirectoryId, TopicPartition};
+use ottla_types::{DirectoryId, TopicPartition, Uuid};
 
 use super::{StorageError, random_uuid};
 
@@ -43,7 +43,12 @@ pub(super) fn check_identities(
             });
         };
         check_owner(config, (path, Some(meta)), cluster.as_deref().unwrap_or_default())?;
-        if let Some(id) = meta.directory_id.filter(|id| id.0.is_reserved()) {
+        // Earlier releases formatted controllers with reserved ids. Only a broker's registration rejects all of them.
+        let is_registered =
+            config.roles.broker && config.dirs.log_dirs.iter().any(|dir| Path::new(dir) == path);
+        let is_unusable =
+            |id: &DirectoryId| id.0 == Uuid::ZERO || is_registered && id.0.is_reserved();
+        if let Some(id) = meta.directory_id.filter(is_unusable) {
             let reason = format!("directory.id {id} is reserved");
             return Err(
                 DirectoryError::Malformed { path: path.join("meta.properties"), reason }.into()

@@ -17,6 +17,7 @@ use ottla_types::NodeId;
 use serde::Serialize;
 
 use super::super::partition::{fetch_reassignments, is_healthy};
+use super::super::quorum::{QUORUM_CONFLICT_ADVICE, find_quorum_conflict};
 use super::super::reassignment::snapshot;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
@@ -39,6 +40,8 @@ struct ClusterState {
     eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
     /// The quorum, or the error from describing it.
     quorum: Option<Result<QuorumDescription, String>>,
+    /// The leader's description of another quorum with this cluster's id.
+    quorum_conflict: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -154,6 +157,10 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
     // Ignore errors: listing fails without an active controller, which `check_active_controller` reports.
     state.reassignments = fetch_reassignments(admin).await.unwrap_or_default();
     state.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
+    if matches!(state.quorum, Some(Ok(_))) {
+        // Ignore errors: the same request has just succeeded, so the controller has changed or failed since.
+        state.quorum_conflict = find_quorum_conflict(admin).await.unwrap_or_default();
+    }
     for topic in &metadata.topics {
         let is_under_replicated =
             |partition: &&PartitionMetadata| partition.isr.len() < partition.replicas.len();
@@ -188,6 +195,13 @@ pub(super) async fn fetch_min_isr(admin: &Admin, topic: &str) -> Result<usize, C
 fn findings(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(state.quorum.as_ref().and_then(check_active_controller));
+    findings.extend(state.quorum_conflict.clone().map(|detail| Finding {
+        problem: "quorum_conflict",
+        severity: Severity::Failed,
+        detail,
+        advice: QUORUM_CONFLICT_ADVICE.to_owned(),
+        affected: Vec::new(),
+    }));
     findings.extend(check_offline_partitions(state));
     findings.extend(check_under_min_isr(state));
     findings.extend(check_under_replicated(state));

@@ -36,8 +36,14 @@ fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
     for (node, other) in [(0, 1), (1, 0)] {
         let conflict = format!("same cluster id, at {}", nodes[other].controller_address());
         wait_for_output(nodes[node].process()?, &conflict)?;
-        let doctor = run_ottla(&["-b", nodes[node].bootstrap(), "doctor"])?;
-        ensure!(doctor.code == Some(10) && doctor.stdout.contains(&conflict), "{}", doctor.stdout);
+        for command in [&["doctor"][..], &["cluster", "health"]] {
+            let result = run_ottla(&[&["-b", nodes[node].bootstrap()], command].concat())?;
+            ensure!(
+                result.code == Some(10) && result.stdout.contains(&conflict),
+                "{}",
+                result.stdout
+            );
+        }
     }
     nodes[1].kill9()?;
     wait_until("the conflict to end", TIMEOUT, || run_on(&nodes[0], "doctor", "").is_ok())
@@ -50,6 +56,19 @@ fn initial_controller_listed_twice_is_rejected() -> Result<()> {
     let result = format(&nodes[0], &["--initial-controllers", &format!("{voter},{voter}")]);
     ensure!(result.is_err_and(|error| error.to_string().contains("more than once")));
     Ok(())
+}
+
+#[test]
+fn controller_with_a_reserved_directory_id_from_an_earlier_release_starts() -> Result<()> {
+    let mut nodes = prepare(&["controller"], 1)?;
+    set(&nodes[0], "controller.quorum.voters", &quorum_voters_config(&nodes))?;
+    format(&nodes[0], &[])?;
+    let meta = format!(
+        "version=1\ncluster.id={CLUSTER_ID}\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
+    );
+    fs::write(nodes[0].data_dir().join("meta.properties"), meta)?;
+    start_all(&mut nodes)?;
+    wait_until("a leader", TIMEOUT, || quorum_leader(&nodes[0]).is_some())
 }
 
 #[test]
