@@ -72,6 +72,17 @@ fn partitions_added_during_a_reassignment_keep_the_replication_factor() {
 }
 
 #[test]
+fn cordoned_broker_keeps_its_replicas_but_gets_no_new_ones() {
+    let brokers =
+        "activate 1\nregister 1\nregister 2\nregister 3\nheartbeat 1\nheartbeat 2\nheartbeat 3";
+    let setup = format!("{brokers}\ncreate t assign=1,2;2,3\nheartbeat 1 cordoned=10");
+    for (command, is_rejected) in [("move t-0 to=1,3", false), ("move t-1 to=2,1", true)] {
+        let output = run(&format!("{setup}\n{command}"));
+        assert_eq!(output.contains("log directories are cordoned"), is_rejected, "{output}");
+    }
+}
+
+#[test]
 fn maintenance_mode_and_draining_match_golden_file() {
     check_golden("broker_modes", &run(include_str!("testdata/broker_modes.script")));
 }

@@ -14,11 +14,19 @@ pub struct Cluster {
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// The disk usage above which replicas are moved off a disk.
     pub disk_threshold_percent: u8,
+    /// Whether the controller accepts a target that keeps a replica on a cordoned broker. Kafka 4.4's does not, so a
+    /// partition that must be reassigned then also leaves such brokers, and any other is left alone.
+    pub keeps_cordoned_replicas: bool,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { brokers: BTreeMap::new(), partitions: BTreeMap::new(), disk_threshold_percent: 85 }
+        Self {
+            brokers: BTreeMap::new(),
+            partitions: BTreeMap::new(),
+            disk_threshold_percent: 85,
+            keeps_cordoned_replicas: false,
+        }
     }
 }
 
@@ -41,8 +49,7 @@ pub struct Broker {
     pub is_draining: bool,
     /// Whether the broker is kept without leaderships. Balancing leaves it alone.
     pub in_maintenance: bool,
-    /// Whether all its log directories are cordoned. The controller then rejects any target that includes the broker,
-    /// even if it already has the replica (KIP-1066).
+    /// Whether all its log directories are cordoned, so that it gets no new replicas (KIP-1066).
     pub is_cordoned: bool,
     /// Its log directories; empty if they are unknown.
     pub disks: Vec<Disk>,

@@ -34,7 +34,8 @@ pub struct Plan {
     pub blocked: Vec<(TopicPartition, Obstacle)>,
     /// The partitions that end up in fewer racks, because no broker in a better rack can take the replica.
     pub fewer_racks: Vec<TopicPartition>,
-    /// The number of partitions that were not balanced because a replica is out of sync or on a cordoned broker.
+    /// The number of partitions that were not balanced because a replica is out of sync, or is on a cordoned broker
+    /// without [`Cluster::keeps_cordoned_replicas`].
     pub skipped: usize,
 }
 

@@ -24,23 +24,26 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
     }
     let (mut planner, mut plan) = (Planner::new(cluster, goal), Plan::default());
     planner.make_required_moves(&mut plan);
-    planner.select_movable(&mut plan);
+    let skipped = planner.select_movable();
+    let lagging = planner.find_lagging(&skipped);
     let layout = &mut planner.layout;
     let leaders = match goal {
         Goal::Balance => {
-            layout.free_disks();
+            layout.free_disks(&lagging);
             layout.balance();
             let leaders = layout.balance_leaders();
             layout.balance_disks(&leaders);
             leaders
         }
         Goal::FreeDisks => {
-            layout.free_disks();
+            layout.free_disks(&lagging);
             layout.leaders()
         }
         Goal::Drain(_) => layout.balance_leaders(),
         Goal::Resize(..) | Goal::Assign(_) => layout.leaders(),
     };
+    plan.skipped =
+        skipped.iter().filter(|it| layout.locations(**it).eq(layout.origins(**it))).count();
     let moves =
         leaders.into_iter().enumerate().filter_map(|(item, leader)| planner.to_move(item, leader?));
     Plan { moves: moves.collect(), ..plan }
@@ -53,16 +56,18 @@ struct Planner<'a> {
     /// The partition of each item.
     partitions: Vec<(&'a TopicPartition, &'a Partition)>,
     leaving: BTreeSet<NodeId>,
+    /// For each bin, whether the controller rejects any target that includes it.
+    is_rejected: Vec<bool>,
     layout: Layout,
 }
 
-/// Stands for a broker that has replicas but no registration. As with a cordoned one, no target may include it.
+/// Stands for a broker that has replicas but no registration.
 static UNREGISTERED: Broker = Broker {
     rack: None,
     liveness: Liveness::Down,
     is_draining: false,
     in_maintenance: false,
-    is_cordoned: true,
+    is_cordoned: false,
     disks: Vec::new(),
 };
 
@@ -79,7 +84,12 @@ impl<'a> Planner<'a> {
             _ => BTreeSet::new(),
         };
         let (brokers, partitions) = (Vec::from_iter(brokers), Vec::from_iter(&cluster.partitions));
-        let mut planner = Self { goal, brokers, partitions, leaving, layout: Layout::default() };
+        let is_rejected = Vec::from_iter(brokers.iter().map(|(id, broker)| {
+            !cluster.brokers.contains_key(id)
+                || (broker.is_cordoned && !cluster.keeps_cordoned_replicas)
+        }));
+        let mut planner =
+            Self { goal, brokers, partitions, leaving, is_rejected, layout: Layout::default() };
         planner.add_bins(cluster);
         planner.add_items();
         planner.layout.index_bins();
@@ -165,9 +175,8 @@ impl<'a> Planner<'a> {
         items.sort_by_key(|item| Reverse(self.layout.items[*item].bytes));
         for item in items {
             let ((name, partition), factor) = (self.partitions[item], self.factor(item));
-            let must_leave = |bin: usize| {
-                self.leaving.contains(&self.brokers[bin].0) || self.brokers[bin].1.is_cordoned
-            };
+            let must_leave =
+                |bin: usize| self.leaving.contains(&self.brokers[bin].0) || self.is_rejected[bin];
             let is_undesirable = |bin: usize| {
                 let (id, broker) = self.brokers[bin];
                 let is_lagging = partition.replicas.contains(&id) && !partition.isr.contains(&id);
@@ -191,23 +200,49 @@ impl<'a> Planner<'a> {
         plan.fewer_racks.sort();
     }
 
-    fn select_movable(&mut self, plan: &mut Plan) {
+    /// Returns the items that a cluster-wide goal has to leave out.
+    fn select_movable(&mut self) -> Vec<usize> {
+        let mut skipped = Vec::new();
         let is_cluster_wide = matches!(self.goal, Goal::Balance | Goal::FreeDisks);
         for (item, (_, partition)) in self.partitions.iter().enumerate() {
             if partition.is_moving() || !(is_cluster_wide || self.must_change(item)) {
                 continue;
             }
             let is_healthy = |location: Location| {
-                let (id, broker) = self.brokers[location.bin()];
-                !broker.is_cordoned
+                let id = self.brokers[location.bin()].0;
+                !self.is_rejected[location.bin()]
                     && (partition.isr.contains(&id) || !partition.replicas.contains(&id))
             };
             if partition.leader.is_some() && self.layout.locations(item).all(is_healthy) {
                 self.layout.make_movable(item);
-            } else {
-                plan.skipped += usize::from(is_cluster_wide);
+            } else if is_cluster_wide {
+                skipped.push(item);
             }
         }
+        skipped
+    }
+
+    /// For each live bin, those of `items` whose replica on it is out of sync and could be replaced. A full disk takes
+    /// its replicas out of the ISR, so it could never be freed if only healthy partitions moved.
+    fn find_lagging(&self, items: &[usize]) -> BTreeMap<usize, Vec<usize>> {
+        let mut lagging = BTreeMap::<_, Vec<_>>::new();
+        for &item in items {
+            let partition = self.partitions[item].1;
+            let bins = || self.layout.locations(item).map(Location::bin);
+            if partition.leader.is_none()
+                || self.must_change(item)
+                || bins().any(|bin| self.is_rejected[bin])
+            {
+                continue;
+            }
+            for bin in bins() {
+                let (id, broker) = self.brokers[bin];
+                if broker.liveness == Liveness::Live && !partition.isr.contains(&id) {
+                    lagging.entry(bin).or_default().push(item);
+                }
+            }
+        }
+        lagging
     }
 
     fn to_move(&self, item: usize, leader: usize) -> Option<Move> {
@@ -238,7 +273,10 @@ impl<'a> Planner<'a> {
         Some(Move {
             placements,
             elects_leader: *self.goal == Goal::Balance || partition.replicas.first() != to.first(),
-            necessity: if self.must_change(item) {
+            // An item that is neither movable nor moving only changes to take a lagging replica off a full disk.
+            necessity: if self.must_change(item)
+                || !(layout.items[item].is_movable || partition.is_moving())
+            {
                 Necessity::Required
             } else {
                 Necessity::Optional

@@ -124,9 +124,15 @@ impl<'a> Execution<'a> {
         let mut failures = self.rejections;
         failures.extend(self.outcomes.iter().filter_map(|(name, (_, state))| {
             let problem = match state {
-                MoveState::Cancelled => "was not reassigned: another client cancelled or changed the reassignment",
-                MoveState::Outdated => "was not reassigned: it or its brokers changed after planning; run the command again",
-                MoveState::Misplaced => "is not in the planned log directory; check `ottla cluster log-dirs`",
+                MoveState::Cancelled => {
+                    "was not reassigned: another client cancelled or changed the reassignment"
+                }
+                MoveState::Outdated => {
+                    "was not reassigned: it or its brokers changed after planning; run the command again"
+                }
+                MoveState::Misplaced => {
+                    "is not in the planned log directory; check `ottla cluster log-dirs`"
+                }
                 _ => return None,
             };
             Some(Failure::new(Exit::Failed, format!("{name} {problem}")))
@@ -153,6 +159,7 @@ pub(super) fn warn_about_side_effects(
         .brokers
         .iter()
         .filter(|(id, it)| it.is_cordoned && !it.is_draining && !leaving.contains(id))
+        .filter(|_| !cluster.keeps_cordoned_replicas)
     {
         if plan.moves.iter().any(|it| !it.is_running && it.from.contains(id) && !it.to.contains(id))
         {
@@ -191,12 +198,15 @@ pub(super) fn blocked_failure(cluster: &Cluster, plan: &Plan) -> Option<Failure>
             let closed = closed_brokers(cluster);
             if !closed.is_empty() {
                 remedies.push(format!(
-                    "reuse a drained one ({}) with `ottla broker undrain ID`",
+                    "reuse a drained or cordoned one ({}) with `ottla broker undrain ID`",
                     format_list(&closed)
                 ));
             }
             if let factor @ 2.. = cluster.partitions.get(name).map_or(0, |it| it.target().count()) {
-                remedies.push(format!("lower the replication factor: `ottla partition move {topic} --replication-factor {}`", factor - 1));
+                remedies.push(format!(
+                    "lower the replication factor: `ottla partition move {topic} --replication-factor {}`",
+                    factor - 1
+                ));
             }
             format!("{}.", remedies.join(", or "))
         }

@@ -259,14 +259,15 @@ impl ControllerOperation<'_> {
                     "{includes} broker {id}, but no such broker is registered."
                 )));
             };
-            if !broker.has_uncordoned_dirs() {
+            // Kafka 4.4 also rejects a cordoned broker that has the replica already, so that no other replica of the
+            // partition can be reassigned. Kafka 4.3.1 accepts it.
+            let is_new = !current.contains(&broker.id);
+            if is_new && !broker.has_uncordoned_dirs() {
                 return Err(invalid(format!(
                     "{includes} broker {id}, but all its log directories are cordoned."
                 )));
             }
-            if BrokerMode::Draining.applies_to(&self.image, broker.id)
-                && !current.contains(&broker.id)
-            {
+            if is_new && BrokerMode::Draining.applies_to(&self.image, broker.id) {
                 return Err(invalid(format!(
                     "{includes} broker {id}, but it is draining. Run `ottla broker undrain {id}` to use it again."
                 )));

@@ -1,6 +1,6 @@
 //! Moves that a rule demands: off a drained broker, off a full disk, into another rack, or to a replication factor.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fill, Layout, Location, Role};
 use crate::Obstacle;
@@ -54,20 +54,28 @@ impl Layout {
         Ok(())
     }
 
-    /// Moves replicas off each disk that is above the threshold, until it is below the normal limit.
-    pub(crate) fn free_disks(&mut self) {
-        for bin in Vec::from_iter(self.balanced_bins()) {
+    /// Moves replicas off each disk that is above the threshold, until it is below the normal limit. `lagging` has,
+    /// by bin, the items that are not movable, but whose replica in that bin may move.
+    pub(crate) fn free_disks(&mut self, lagging: &BTreeMap<usize, Vec<usize>>) {
+        for bin in 0..self.bins.len() {
             for disk in 0..self.bins[bin].disks.len() {
-                if self.bins[bin].disks[disk].is_above_threshold() {
-                    self.free_disk(bin, disk);
+                if self.bins[bin].role != Role::Reserve
+                    && self.bins[bin].disks[disk].is_above_threshold()
+                {
+                    self.free_disk(bin, disk, lagging.get(&bin).map_or(&[], Vec::as_slice));
                 }
             }
         }
     }
 
-    fn free_disk(&mut self, bin: usize, disk: usize) {
+    fn free_disk(&mut self, bin: usize, disk: usize, lagging: &[usize]) {
         let replicas = self.bins[bin].movable.iter().filter(|it| it.disk as usize == disk);
         let mut by_size = BTreeSet::from_iter(replicas.map(|it| (it.bytes, it.slot)));
+        let here = Some(Location::new(bin, Some(disk)));
+        for item in lagging.iter().map(|item| &self.items[*item]) {
+            let slot = item.slots.clone().find(|slot| self.slots[*slot].location == here);
+            by_size.extend(slot.map(|slot| (item.bytes, slot)));
+        }
         // Replicas below this size would not make a difference even together.
         let bytes_min =
             self.bins[bin].disks[disk].excess_bytes() / (100 * by_size.len().max(1) as u64);
@@ -80,9 +88,9 @@ impl Layout {
             let item = self.slots[slot].item;
             let is_allowed =
                 |to: usize| self.bins[to].role == Role::Balanced && self.keeps_racks(item, bin, to);
-            let sibling = self
-                .find_disk(bytes, bin, Fill::Normal)
-                .filter(|_| self.can_move_between_disks(bin));
+            let sibling = self.find_disk(bytes, bin, Fill::Normal).filter(|_| {
+                self.bins[bin].role == Role::Balanced && self.can_move_between_disks(bin)
+            });
             if let Some(to) =
                 sibling.or_else(|| self.choose(item, Fill::Normal, is_allowed, &|_| false))
             {

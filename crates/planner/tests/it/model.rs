@@ -93,6 +93,7 @@ pub(crate) fn skewed_size(random: &mut Random) -> u64 {
 pub(crate) fn troubled_cluster(random: &mut Random) -> Cluster {
     let (racks, disks) = (1 + random.index(4), 1 + random.index(3));
     let mut cluster = random_cluster(random, racks, disks, skewed_size);
+    cluster.keeps_cordoned_replicas = random.once_in(2);
     let mut all = Vec::from_iter(cluster.brokers.keys().copied());
     for partition in cluster.partitions.values_mut() {
         partition.logs.iter_mut().for_each(|log| log.disk = random.index(disks));

@@ -73,10 +73,8 @@ fn plans_respect_factors_racks_cordons_and_running_reassignments() {
             );
             assert!(partition.leader.is_some());
             for (id, broker) in it.to.iter().map(|id| (id, &cluster.brokers[id])) {
-                assert!(
-                    !broker.is_cordoned && (old.contains(id) || broker.accepts_replicas()),
-                    "{it:?}"
-                );
+                let may_stay = cluster.keeps_cordoned_replicas || !broker.is_cordoned;
+                assert!((may_stay && old.contains(id)) || broker.accepts_replicas(), "{it:?}");
             }
             let keeps_racks = racks(&cluster, &old).min(factor) <= racks(&cluster, &it.to);
             if it.necessity == Necessity::Optional {
@@ -303,4 +301,36 @@ fn drain_stays_in_the_rack_and_shrinking_drops_lagging_replicas() {
         plan(&cluster, &Goal::Resize([name(0, 0)].into(), 2)).moves[0].to,
         ids::<Vec<_>>(&[2, 3])
     );
+}
+
+#[test]
+fn cordoned_broker_keeps_its_replicas_if_the_controller_allows_it() {
+    let mut cluster = example(4, &[&[1, 3, 4]]);
+    broker(&mut cluster, 4).is_cordoned = true;
+    let drain = Goal::Drain(ids(&[3]));
+    assert_eq!(plan(&cluster, &drain).blocked[0].1, Obstacle::TooFewBrokers);
+    cluster.keeps_cordoned_replicas = true;
+    assert_eq!(plan(&cluster, &drain).moves[0].to, ids::<Vec<_>>(&[1, 2, 4]));
+}
+
+#[test]
+fn full_disk_is_freed_even_if_it_is_cordoned_or_its_replicas_lag() {
+    for (is_cordoned, is_lagging) in [(true, false), (false, true), (true, true)] {
+        for goal in [Goal::FreeDisks, Goal::Balance] {
+            let mut cluster = example(3, &[&[1_u32, 2][..]; 10]);
+            size_disks(&mut cluster, |id, used| if id == 2 { used } else { 100 * GIB });
+            cluster.keeps_cordoned_replicas = true;
+            broker(&mut cluster, 2).is_cordoned = is_cordoned;
+            cluster
+                .partitions
+                .values_mut()
+                .filter(|_| is_lagging)
+                .for_each(|it| it.isr = ids(&[1]));
+            let planned = plan(&cluster, &goal);
+            execute(&mut cluster, &planned);
+            let replicas = loads(&cluster, |it| it.replicas);
+            assert!(replicas[1] <= 8, "{goal:?}, {is_cordoned}, {is_lagging}: {replicas:?}");
+            assert_eq!(planned.skipped, if is_lagging { 8 } else { 0 });
+        }
+    }
 }

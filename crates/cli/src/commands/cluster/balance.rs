@@ -73,9 +73,10 @@ fn find_omissions(cluster: &Cluster, plan: &Plan) -> Vec<String> {
     }
     if 0 < plan.skipped {
         let count = pluralize(plan.skipped, "partition");
-        omissions.push(format!(
-            "skipping {count} with a replica that is out of sync or on a cordoned broker"
-        ));
+        let has_cordons =
+            !cluster.keeps_cordoned_replicas && cluster.brokers.values().any(|it| it.is_cordoned);
+        let cordoned = if has_cordons { " or on a cordoned broker" } else { "" };
+        omissions.push(format!("skipping {count} with a replica that is out of sync{cordoned}"));
     }
     omissions
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_client::{Admin, ClientError, ConfigResource, ResourceType};
+use ottla_client::{Admin, AlterOp, ClientError, ConfigAlteration, ConfigResource, ResourceType};
 use ottla_config::BalancerConfig;
 use ottla_metadata::controller::{BrokerMode, parse_broker_ids};
 use ottla_planner::throttle::Configs;
@@ -29,7 +29,21 @@ pub(crate) async fn fetch_for_planning(
 ) -> Result<Cluster, Failure> {
     let mut cluster = fetch_settled(admin).await?;
     add_all_disks(admin, &mut cluster).await.iter().for_each(|warning| terminal.warn(warning));
+    if cluster.brokers.values().any(|broker| broker.is_cordoned) {
+        cluster.keeps_cordoned_replicas = supports_broker_modes(admin).await;
+    }
     Ok(cluster)
+}
+
+/// Whether the controller is known to have broker modes, and so to let cordoned brokers keep their replicas. Other
+/// controllers reject list operations on the modes' configs. The request is only validated.
+async fn supports_broker_modes(admin: &Admin) -> bool {
+    let name = BrokerMode::Draining.config_key().to_owned();
+    let change = ConfigAlteration { name, op: AlterOp::Subtract, value: Some("0".to_owned()) };
+    admin
+        .alter_configs(&ConfigResource::new(ResourceType::Broker, ""), &[change], true)
+        .await
+        .is_ok()
 }
 
 /// Like [`fetch_assignments`], but reads until two results agree.
@@ -125,7 +139,9 @@ pub(crate) async fn add_disks(
             Ok(response) => response,
             Err(error) => {
                 broker.liveness = Liveness::Unresponsive;
-                warnings.push(format!("broker {id} did not describe its log directories, so it is not chosen for replicas: {error}"));
+                warnings.push(format!(
+                    "broker {id} did not describe its log directories, so it is not chosen for replicas: {error}"
+                ));
                 continue;
             }
         };
@@ -158,7 +174,8 @@ pub(crate) async fn add_disks(
         }
     }
     warnings.extend(hidden_topics.first().map(|topic| {
-        format!("some topics, such as {topic}, are not planned: they have just changed, or you lack the Describe permission")
+        format!("some topics, such as {topic}, are not planned: they have just changed, or you lack the Describe \
+            permission")
     }));
     warnings
 }

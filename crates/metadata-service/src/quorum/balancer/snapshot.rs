@@ -15,6 +15,7 @@ pub(super) fn cluster<'a>(
     report_of: impl Fn(NodeId) -> Option<&'a UsageReport>,
 ) -> Cluster {
     let (mut cluster, mut logs) = (Cluster::default(), BTreeMap::<_, Vec<_>>::new());
+    cluster.keeps_cordoned_replicas = true;
     for (&id, registration) in image.brokers() {
         let (mut broker, report) = (Broker::default(), report_of(id));
         broker.rack.clone_from(&registration.rack);
