@@ -6,8 +6,8 @@ use clap::Args;
 use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType};
 use ottla_metadata::controller::BrokerMode;
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
-use ottla_planner::{Cluster, Goal, Obstacle};
-use ottla_types::NodeId;
+use ottla_planner::{Cluster, Goal, Obstacle, Plan};
+use ottla_types::{ErrorCode, NodeId};
 use tokio::time::Instant;
 
 use super::modes::{registered_ids, set_mode};
@@ -39,11 +39,17 @@ pub(super) async fn drain(
 ) -> Result<Exit, Failure> {
     let leaving = BTreeSet::from_iter(args.ids.iter().copied().map(NodeId));
     let mut cluster = snapshot::fetch_for_planning(admin, terminal).await?;
+    let hidden = find_hidden_topic(admin, &cluster, &leaving).await?;
+    let unplanned = |cluster: &Cluster, plan: &Plan| {
+        blocked_failure(cluster, plan).or_else(|| hidden.as_deref().map(hidden_topic_failure))
+    };
     for id in
         leaving.iter().filter(|id| !cluster.partitions.values().any(|it| it.replicas.contains(id)))
     {
         cluster.brokers.get(id).ok_or_else(|| not_registered(*id))?;
-        terminal.info(format!("broker {id} has no replicas"));
+        if hidden.is_none() {
+            terminal.info(format!("broker {id} has no replicas"));
+        }
     }
     let goal = Goal::Drain(leaving.clone());
     let mut plan = ottla_planner::plan(&cluster, &goal);
@@ -58,17 +64,13 @@ pub(super) async fn drain(
         warn_about_side_effects(&cluster, &plan, &leaving, terminal);
         execution.run(&cluster, &plan).await?;
         if !execution.may_continue() {
-            return execution
-                .finish("Nothing to reassign.", blocked_failure(&cluster, &plan))
-                .await;
+            return execution.finish("Nothing to reassign.", unplanned(&cluster, &plan)).await;
         }
         cluster = snapshot::fetch_for_planning(admin, terminal).await?;
         plan = ottla_planner::plan(&cluster, &goal);
         if plan.moves.is_empty() {
             execution.run(&cluster, &plan).await?;
-            return execution
-                .finish("Nothing to reassign.", blocked_failure(&cluster, &plan))
-                .await;
+            return execution.finish("Nothing to reassign.", unplanned(&cluster, &plan)).await;
         }
     }
     let failure = Failure::new(
@@ -81,6 +83,39 @@ pub(super) async fn drain(
             Some(failure.with_hint("Check `ottla cluster health`, and run the command again.")),
         )
         .await
+}
+
+/// A topic that has a log on one of the live `brokers`, but that the user may not describe. Metadata responses omit
+/// such topics, so the brokers would look empty.
+async fn find_hidden_topic(
+    admin: &Admin,
+    cluster: &Cluster,
+    brokers: &BTreeSet<NodeId>,
+) -> Result<Option<String>, Failure> {
+    let live = brokers.iter().copied().filter(|id| cluster.is_up(*id)).collect();
+    let responses = snapshot::describe_log_dirs(admin, live, true).await;
+    let topics =
+        responses.values().flatten().flat_map(|it| &it.results).flat_map(|dir| &dir.topics);
+    let stored = BTreeSet::from_iter(topics.map(|topic| topic.name.as_str()));
+    let visible = BTreeSet::from_iter(cluster.partitions.keys().map(|it| it.topic.as_str()));
+    let unknown = Vec::from_iter(stored.difference(&visible).copied());
+    if unknown.is_empty() {
+        return Ok(None);
+    }
+    // The others have just been created or deleted.
+    let mut topics = admin.client().metadata(Some(&unknown), false).await?.topics.into_iter();
+    let denied = topics.find(|it| {
+        it.error.as_ref().is_some_and(|it| it.code == ErrorCode::TopicAuthorizationFailed)
+    });
+    Ok(denied.map(|topic| topic.name))
+}
+
+fn hidden_topic_failure(topic: &str) -> Failure {
+    let message =
+        format!("cannot reassign the replicas of topic {topic}: access to the topic is denied");
+    Failure::new(Exit::Denied, message).with_hint(
+        "The drain is incomplete. Run it again as a user with the Describe permission on all topics.",
+    )
 }
 
 pub(super) async fn undrain(
@@ -125,8 +160,12 @@ async fn mark_as_draining(
             set_cordon(admin, cluster, *id, true).await.map(|()| "cordoned")
         };
         match marked {
-            Ok(state) => terminal.info(format!("Broker {id} is {state}: it gets no new replicas. To undo: `ottla broker undrain {id}`.")),
-            Err(failure) => terminal.warn(format!("{failure}; new topics and later drains may place replicas on broker {id}")),
+            Ok(state) => terminal.info(format!(
+                "Broker {id} is {state}: it gets no new replicas. To undo: `ottla broker undrain {id}`."
+            )),
+            Err(failure) => terminal.warn(format!(
+                "{failure}; new topics and later drains may place replicas on broker {id}"
+            )),
         }
     }
     let defaults = snapshot::fetch_defaults(admin).await?;

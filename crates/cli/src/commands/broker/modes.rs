@@ -78,7 +78,9 @@ pub(super) async fn maintenance(
             Vec::from_iter(cluster.partitions.iter().filter(|(_, it)| it.leader == Some(*id)));
         if let Some((first, _)) = led.first() {
             let count = pluralize(led.len(), "partition");
-            terminal.warn(format!("broker {id} still leads {count}, such as {first}, that no other broker can take over"));
+            terminal.warn(format!(
+                "broker {id} still leads {count}, such as {first}, that no other broker can take over"
+            ));
         }
     }
     list(admin, Some(&ids), terminal).await

@@ -1,11 +1,12 @@
 //! Draining and maintenance mode as states of the cluster.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::Cluster;
+use ottla_testkit::{Cluster, NodeOptions, wait_until};
 use serde_json::json;
 
+use super::TIMEOUT;
 use super::operator::Operator;
-use crate::support::{binary, check_failure};
+use crate::support::{binary, check_failure, running_node};
 
 #[test]
 fn broker_in_maintenance_leads_only_as_a_last_resort() -> Result<()> {
@@ -65,4 +66,32 @@ fn stopped_broker_is_drained_and_stays_empty_when_it_returns() -> Result<()> {
     operator.run("broker undrain 3")?;
     operator.run("partition move t --to 1,3")?;
     cluster.stop()
+}
+
+#[test]
+fn drain_leaves_the_replicas_of_a_cordoned_broker_in_place() -> Result<()> {
+    binary();
+    let cluster = Cluster::start_with_separate_roles(3, 1, &["broker.heartbeat.interval.ms=200"])?;
+    let operator = Operator(cluster.bootstrap_of(1));
+    operator.run("topic create t -p 1 -r 2")?;
+    operator.run("partition move t --to 1,2")?;
+    operator.run("config alter broker 1 --set cordoned.log.dirs=*")?;
+    wait_until("the controller to see the cordon", TIMEOUT, || {
+        operator.run("topic create wide -r 3 --dry-run").is_err()
+    })?;
+    ensure!(operator.rows("broker drain 2")?[0]["to"] == json!([1, 3]));
+    cluster.stop()
+}
+
+#[test]
+fn drain_fails_if_the_user_cannot_see_a_topic_on_the_broker() -> Result<()> {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let options = NodeOptions::default().with_property("authorizer.class.name", authorizer);
+    let node = running_node(options.with_property("allow.everyone.if.no.acl.found", "true"))?;
+    let operator = Operator(node.bootstrap());
+    operator.run("topic create t")?;
+    operator.produce(0, 1)?;
+    operator.run("acl grant * describe --topic t --deny")?;
+    operator.expect("broker list", "replicas", json!([0]))?;
+    check_failure("drain", &operator.attempt("broker drain 1")?, 5, &["topic t", "Describe"])
 }
