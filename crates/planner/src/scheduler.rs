@@ -29,7 +29,7 @@ pub enum MoveState {
     Done,
     /// Never started, because the partition or a broker has changed since it was planned.
     Outdated,
-    /// Another client cancelled or replaced the reassignment.
+    /// Another client cancelled or replaced the reassignment, or cancelled one of the same topic before this started.
     Cancelled,
     /// The partition has its new replicas, but a broker did not move one to the planned log directory.
     Misplaced,
@@ -119,13 +119,17 @@ impl Scheduler {
     /// Advances all moves. The snapshot needs the disks and logs of [`Self::watched_brokers`] only.
     pub fn step(&mut self, now: MonoTime, cluster: &Cluster) -> Actions {
         let (mut actions, mut ready) = (Actions::default(), Vec::new());
+        let mut cancelled_topics = BTreeSet::new();
         for (index, task) in self.tasks.iter_mut().enumerate().filter(|(_, task)| task.is_active())
         {
             let partition = cluster.partitions.get(&task.planned.partition);
             match partition.filter(|it| it.topic_id == task.planned.topic_id) {
                 None => task.expire(now, MoveState::Done, METADATA_LAG_MAX),
                 Some(partition) if task.state == MoveState::Running => {
-                    task.watch(now, cluster, partition, &mut actions)
+                    task.watch(now, cluster, partition, &mut actions);
+                    if task.state == MoveState::Cancelled && task.is_reverted(partition) {
+                        cancelled_topics.insert(task.planned.partition.topic.clone());
+                    }
                 }
                 Some(partition) => {
                     if task.check_ready(now, cluster, partition) {
@@ -137,6 +141,15 @@ impl Scheduler {
                 actions.ended.push(task.planned.partition.clone());
             }
         }
+        // An operator can cancel only the moves that have started, but means the rest of the topic too.
+        for task in &mut self.tasks {
+            if task.state == MoveState::Pending
+                && cancelled_topics.contains(&task.planned.partition.topic)
+            {
+                task.state = MoveState::Cancelled;
+            }
+        }
+        ready.retain(|(index, _)| self.tasks[*index].is_active());
         // Partitions that have lost redundancy go first.
         ready.sort_by_key(|(_, partition)| partition.replicas.len() <= partition.isr.len());
         let (mut busy, mut running) = (self.busy_brokers(cluster), self.progress().running);
@@ -243,6 +256,11 @@ impl Task {
 
     fn has_target(&self, partition: &Partition) -> bool {
         partition.target().eq(self.planned.to.iter().copied())
+    }
+
+    /// Whether the partition has its original replicas again. Cancelling does not always restore their order.
+    fn is_reverted(&self, partition: &Partition) -> bool {
+        BTreeSet::from_iter(&partition.replicas) == BTreeSet::from_iter(&self.planned.from)
     }
 
     /// Ends the move in `state` once every step has asked for that for `timeout`.

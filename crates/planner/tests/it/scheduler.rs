@@ -83,6 +83,18 @@ fn changes_by_others_are_never_overwritten() {
 }
 
 #[test]
+fn cancelling_a_move_also_cancels_the_pending_moves_of_its_topic() {
+    let mut cluster = example(2, &[&[1], &[1], &[1]]);
+    add(&mut cluster, name(1, 0), ids(&[1]), GIB);
+    let mut scheduler = Scheduler::new(plan(&cluster, &Goal::Drain(ids(&[1]))).moves, Some(1));
+    // The first move is accepted, and is cancelled before the next snapshot.
+    assert_eq!(scheduler.step(at(0), &cluster).reassign[0].0, name(0, 0));
+    scheduler.confirm(&name(0, 0));
+    let next = (1..100).find_map(|second| scheduler.step(at(second), &cluster).reassign.pop());
+    assert_eq!((next.unwrap().0, scheduler.progress().failed), (name(1, 0), 3));
+}
+
+#[test]
 fn log_directory_move_is_not_repeated_once_it_is_cancelled_or_redirected() {
     for (is_cancelled, expected) in [(true, MoveState::Misplaced), (false, MoveState::Done)] {
         let mut cluster = brokers(1, 1, 3);
