@@ -2,8 +2,8 @@
 //!
 //! The configs themselves show which throttles are *managed*, so any client can remove what a killed one left behind:
 //!
-//! - A managed entry in a topic's list of throttled replicas has a zero before the broker id: `7:03`. Brokers read it as
-//!   `7:3`, but APPEND and SUBTRACT treat it as a different entry.
+//! - A managed entry in a topic's list of throttled replicas has a zero before the broker id: `7:03`. Brokers read it
+//!   as `7:3`, but APPEND and SUBTRACT treat it as a different entry.
 //! - A managed rate is a cluster-wide default, with a marker config of the same value. It also reaches brokers that are
 //!   down, and an operator's per-broker rate takes precedence.
 

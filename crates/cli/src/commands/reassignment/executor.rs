@@ -38,6 +38,10 @@ impl<'a> Executor<'a> {
         let Execution { admin, args, terminal, .. } = *self.execution;
         if self.execution.rate().is_some() {
             throttles::warn_about_other_rates(admin, planned_from, terminal).await?;
+        } else if args.throttle.is_some() {
+            // `--throttle none` also applies to the moves that an earlier run has started.
+            let adopted = self.scheduler.moves().filter(|(it, _)| it.is_running);
+            throttles::release(admin, adopted.map(|(it, _)| &it.partition).collect()).await?;
         }
         let total = self.scheduler.moves().count();
         let bar = terminal.progress_bar(total as u64, "{bar:20} {elapsed} {wide_msg}");

@@ -10,7 +10,7 @@ use ottla_planner::throttle::{Change, Changes, PINNED_KEY, REPLICA_KEYS, Throttl
 use ottla_planner::{Cluster, Liveness, Move};
 use ottla_protocol::DescribeConfigsRequest;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;
-use ottla_types::{ErrorCode, NodeId, TopicName};
+use ottla_types::{ErrorCode, NodeId, TopicName, TopicPartition};
 
 use super::snapshot::{self, BROKER_TIMEOUT, SETTLE_INTERVAL};
 use crate::terminal::Terminal;
@@ -83,10 +83,23 @@ pub(crate) async fn remove_all(admin: &Admin, terminal: Terminal) -> Result<(), 
     Ok(())
 }
 
+/// Removes these partitions' managed entries from the lists of throttled replicas.
+pub(super) async fn release(
+    admin: &Admin,
+    partitions: BTreeSet<&TopicPartition>,
+) -> Result<(), ClientError> {
+    let current = fetch(admin, partitions.iter().map(|it| &it.topic).collect()).await?;
+    let mut others = current.managed_partitions();
+    others.retain(|it| !partitions.contains(it));
+    alter(admin, current.release_replicas(&others)).await
+}
+
 /// Removes the managed throttles that no move uses, including those of commands that were killed.
 pub(crate) async fn clean_up(admin: &Admin, has_throttled: bool, terminal: Terminal) {
     if let Err(error) = try_clean_up(admin, has_throttled).await {
-        terminal.warn(format!("failed to remove unused throttles; `ottla partition throttle none` removes all: {error}"));
+        terminal.warn(format!(
+            "failed to remove unused throttles; `ottla partition throttle none` removes all: {error}"
+        ));
     }
 }
 
@@ -131,7 +144,9 @@ pub(super) async fn warn_about_other_rates(
         );
     }
     for id in brokers_with_own_rate(admin, cluster).await {
-        terminal.warn(format!("broker {id} keeps its own throttle rate; `ottla partition throttle` changes or removes it"));
+        terminal.warn(format!(
+            "broker {id} keeps its own throttle rate; `ottla partition throttle` changes or removes it"
+        ));
     }
     Ok(())
 }

@@ -72,6 +72,17 @@ fn undrain_stops_a_drain_and_the_controller_removes_its_throttle() -> Result<()>
 }
 
 #[test]
+fn resuming_without_a_throttle_releases_the_running_moves() -> Result<()> {
+    let cluster = lopsided_cluster()?;
+    let operator = Operator(cluster.bootstrap_of(1));
+    operator.run("partition move t -p 0 --to 2 --throttle 1 --no-wait")?;
+    operator.expect_throttles(&["1", "1", "1", "0:02", "0:01"])?;
+    operator.run("partition move t -p 0 --to 2 --throttle none")?;
+    operator.expect_throttles(&[])?;
+    cluster.stop()
+}
+
+#[test]
 fn replicas_are_spread_over_a_new_disk() -> Result<()> {
     let dir = TempDir::new("disks")?;
     let [old, new] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
