@@ -1,6 +1,6 @@
 //! Warnings about how a cluster is set up. Nothing has failed, so they affect neither `healthy` nor the exit code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
 use ottla_client::QuorumDescription;
@@ -17,7 +17,8 @@ const BYTES_CHANGE_MIN: u64 = 16 << 20;
 
 pub(super) fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
     let [voter] = quorum.voters.as_slice() else { return None };
-    let advice = "While it is down, no leader can be elected, and its disk holds the only authoritative metadata. Run three controllers.";
+    let advice = "While it is down, no leader can be elected, and its disk holds the only authoritative metadata. \
+        Run three controllers.";
     Some(warning(
         "single_voter",
         "the metadata quorum has a single voter".to_owned(),
@@ -65,11 +66,20 @@ pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> 
     });
     let advice = "When the work is done, run `ottla broker maintenance ID --off`.";
     check("maintenance_brokers", "in maintenance mode", advice, &|_, it, _| it.in_maintenance);
-    let advice =
-        "Existing partitions do not move to a new broker by default. Run `ottla cluster balance`.";
-    check("empty_brokers", "empty", advice, &|_, it, load| {
+    let is_empty = |it: &Broker, load: BrokerLoad| {
         has_disks && it.is_balanced() && load.replicas == 0 && !cluster.partitions.is_empty()
-    });
+    };
+    let is_filled = |(id, it): (&NodeId, &Broker)| {
+        is_empty(it, loads.get(id).copied().unwrap_or_default())
+            && balanced.get(id).is_some_and(|load| 0 < load.replicas)
+    };
+    let advice = if cluster.brokers.iter().any(is_filled) {
+        "Existing partitions do not move to a new broker by default. Run `ottla cluster balance`."
+    } else {
+        "Balancing would not change this: there are too few replicas, or too little free space. Check `ottla cluster \
+         log-dirs`, or add partitions."
+    };
+    check("empty_brokers", "empty", advice, &|_, it, load| is_empty(it, load));
     let advice = "Run `ottla cluster balance --dry-run` to see what would move.";
     check(
         "imbalance",
@@ -86,7 +96,25 @@ pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> 
                         .is_some_and(|bytes| is_large(*bytes, old.bytes, BYTES_CHANGE_MIN)))
         },
     );
+    findings.extend(check_racks(cluster, &plan));
     findings
+}
+
+/// A drain or an evacuation may have had to put two replicas in one rack, and nothing undoes that by itself.
+fn check_racks(cluster: &Cluster, plan: &Plan) -> Option<Finding> {
+    let racks = |replicas: &[NodeId]| {
+        BTreeSet::from_iter(replicas.iter().filter_map(|id| Some(&cluster.brokers.get(id)?.rack)))
+            .len()
+    };
+    let improved = plan.moves.iter().filter(|it| !it.is_running && racks(&it.from) < racks(&it.to));
+    let affected = Vec::from_iter(improved.map(|it| it.partition.to_string()));
+    (!affected.is_empty()).then(|| Finding {
+        problem: "too_few_racks",
+        severity: Severity::Warning,
+        detail: format!("{} in fewer racks than possible", pluralize(affected.len(), "partition")),
+        advice: "Run `ottla cluster balance`.".to_owned(),
+        affected,
+    })
 }
 
 fn warning(problem: &'static str, detail: String, advice: &str, nodes: Vec<NodeId>) -> Finding {
@@ -96,5 +124,47 @@ fn warning(problem: &'static str, detail: String, advice: &str, nodes: Vec<NodeI
         detail,
         advice: advice.to_owned(),
         affected: to_strings(nodes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_planner::Partition;
+    use ottla_types::{PartitionIndex, TopicName, TopicPartition};
+
+    use super::*;
+
+    /// The findings for brokers in these racks, with ids from 1, and partitions that all have these replicas.
+    fn findings(racks: &[&str], partitions: u32, replicas: &[u32]) -> Vec<Finding> {
+        let mut cluster = Cluster::default();
+        for (id, rack) in (1..).zip(racks) {
+            cluster.brokers.entry(NodeId(id)).or_default().rack = Some((*rack).to_owned());
+        }
+        for index in 0..partitions {
+            let name = TopicPartition::new(TopicName::parse("t").unwrap(), PartitionIndex(index));
+            cluster
+                .partitions
+                .insert(name, Partition::new(replicas.iter().copied().map(NodeId).collect()));
+        }
+        check_brokers(&cluster, true)
+    }
+
+    #[test]
+    fn balancing_is_advised_for_an_empty_broker_only_if_it_helps() {
+        for (partitions, helps) in [(1, false), (2, true)] {
+            let found = &findings(&["a", "a"], partitions, &[1])[0];
+            assert_eq!(found.problem, "empty_brokers");
+            assert_eq!(found.advice.contains("ottla cluster balance"), helps);
+        }
+    }
+
+    #[test]
+    fn replicas_that_needlessly_share_a_rack_are_reported() {
+        for (racks, expected) in
+            [(["a", "a", "b"], true), (["a", "b", "b"], false), (["a", "a", "a"], false)]
+        {
+            let found = findings(&racks, 1, &[1, 2]);
+            assert_eq!(found.iter().any(|it| it.problem == "too_few_racks"), expected, "{racks:?}");
+        }
     }
 }
