@@ -27,8 +27,11 @@ pub enum BootstrapError {
     #[error("Use --release-version instead of --feature metadata.version=X to avoid ambiguity.")]
     VersionTwice,
     /// The metadata.version level is unknown.
-    // Level 31 is not stable, but Kafka 4.3 includes it in this message.
-    #[error("No MetadataVersion with feature level {0}. Valid feature levels are from 7 to 31.")]
+    #[error(
+        "No MetadataVersion with feature level {0}. Valid feature levels are from {min} to {max}.",
+        min = MetadataVersion::MINIMUM.level(),
+        max = MetadataVersion::MAXIMUM.level()
+    )]
     NoSuchVersion(i16),
     /// The level exists, but this server does not support it yet.
     #[error("metadata.version {0} is not yet stable.")]

@@ -24,7 +24,7 @@ impl Render for Version {
 }
 
 pub(crate) fn run(terminal: Terminal) -> Result<Exit, Failure> {
-    let latest = ottla_metadata::features::MetadataVersion::LATEST;
+    let latest = ottla_metadata::features::MetadataVersion::MAXIMUM;
     terminal.print(&Version {
         version: env!("CARGO_PKG_VERSION"),
         kafka: latest.release(),

@@ -41,7 +41,8 @@ const CASES: &[(&str, &str)] = &[
 ];
 
 /// Text that our tools have from Kafka 4.4, and what Kafka 4.3's tools print in its place.
-const ADDED_IN_4_4: [(&str, &str); 6] = [
+const ADDED_IN_4_4: [(&str, &str); 7] = [
+    ("levels are from 7 to 33", "levels are from 7 to 31"),
     (", 4.4-IV0", ""),
     (", 4.4-IV1, 4.4-IV2", ""),
     ("SupportedMaxVersion: 4.4-IV2   ", "SupportedMaxVersion: UNKNOWN 33"),

@@ -24,7 +24,7 @@ pub(crate) enum UpgradeCommand {
     Status,
     /// Upgrade all features except kraft.version to the levels of a release; every node must support those levels
     Finalize {
-        /// Kafka release whose feature levels to use, such as 4.1; defaults to the latest
+        /// Kafka release whose feature levels to use, such as 4.4; defaults to 4.3
         #[arg(long, value_name = "VERSION", value_parser = parse_release)]
         to: Option<MetadataVersion>,
         #[command(flatten)]
@@ -52,7 +52,7 @@ pub(crate) struct ConfirmArgs {
 }
 
 fn parse_release(text: &str) -> Result<MetadataVersion, String> {
-    let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+    let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::MAXIMUM);
     let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
     found.ok_or_else(|| {
         format!("supported releases are {} to {}", oldest.release(), newest.release())
@@ -268,11 +268,19 @@ fn plan_level_changes(
             Feature::Transaction => "protection against hanging transactions (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",
             Feature::EligibleLeaderReplicas => "eligible leader replicas (KIP-966)",
-            // No release enables level 2 (dead letter queues) by default, so keep it if an operator has enabled it.
+            // An operator can enable level 2 (dead-letter queues) on its own; keep it unless the release is lowered.
             Feature::Share
-                if levels.get(feature.name()) == Some(&2) && release == MetadataVersion::LATEST =>
+                if levels.get(feature.name()) == Some(&2)
+                    && release == MetadataVersion::LATEST
+                    && current <= release =>
             {
                 continue;
+            }
+            Feature::Share
+                if levels.get(feature.name()).is_some_and(|level| 0 < *level)
+                    && 0 < feature.default_level(release) =>
+            {
+                "dead-letter queues (KIP-1191)"
             }
             Feature::Share => "share groups",
             Feature::Streams => "streams groups",
@@ -293,6 +301,8 @@ fn differing_capabilities(one: MetadataVersion, other: MetadataVersion) -> Strin
         differs(MetadataVersion::supports_directory_assignment, "multiple log directories"),
         differs(MetadataVersion::supports_elr, "eligible leader replicas"),
         differs(MetadataVersion::supports_cordoned_directories, "cordoned directories"),
+        differs(MetadataVersion::supports_cidr_acls, "ACLs for subnets"),
+        differs(MetadataVersion::supports_controller_unregistration, "controller unregistration"),
     ];
     let names: Vec<_> = names.into_iter().flatten().collect();
     if names.is_empty() { "newer inter-node request versions".to_owned() } else { names.join(", ") }
@@ -363,5 +373,24 @@ mod tests {
             "metadata.version 4.3-IV0 is not supported by node 2"
         );
         assert!(first("3.9").check().unwrap_err().message.contains("format changed in 4.0-IV1"));
+    }
+
+    #[test]
+    fn levels_of_4_4_are_planned_in_both_directions() {
+        let plan = |metadata, share, to| {
+            let mut levels = Levels::from_iter(Feature::ALL.iter().map(|feature| {
+                (feature.name().to_owned(), feature.default_level(MetadataVersion::LATEST))
+            }));
+            levels.insert(METADATA_VERSION.to_owned(), metadata);
+            levels.insert(Feature::Share.name().to_owned(), share);
+            let changes = plan_level_changes(&levels, &[], parse_release(to).unwrap());
+            Vec::from_iter(changes.iter().map(|it| format!("{}: {}", it.to, it.effect)))
+        };
+        assert_eq!(
+            plan(30, 1, "4.4"),
+            ["33: ACLs for subnets, controller unregistration", "2: dead-letter queues (KIP-1191)"]
+        );
+        assert_eq!(plan(31, 2, "4.3")[1], "1: dead-letter queues (KIP-1191)");
+        assert!(plan(30, 2, "4.3").is_empty());
     }
 }
