@@ -83,11 +83,10 @@ impl GroupShard {
                 (heartbeat.client_id.clone(), heartbeat.client_host.clone());
             edit.fx.history.record(now, id, GroupChange::Joined { member, client_id, client_host });
         }
-        let response = StreamsResponse::Heartbeat(Box::new(edit.handle_heartbeat(
-            heartbeat,
-            identity.instance.as_ref(),
-            layout,
-        )));
+        let mut assignment =
+            edit.handle_heartbeat(heartbeat, identity.instance.as_ref(), layout.clone());
+        layout.hide_unauthorized_matches(&mut assignment, &identity.view);
+        let response = StreamsResponse::Heartbeat(Box::new(assignment));
         let has_changed = !edit.records.is_empty();
         edit.finish(Some((token, Response::Streams(Ok(response)))));
         if has_changed {

@@ -55,7 +55,10 @@ pub(crate) fn check_heartbeat(
         return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
     }
     let previous = group.resolved_topology.as_ref().filter(|_| new.is_none());
-    let cached = previous.filter(|it| it.version == topics.image.version());
+    let cached = previous.filter(|it| {
+        it.version == topics.image.version()
+            && it.expanded.as_ref().is_none_or(|it| !it.has_expired(now.mono))
+    });
     let resolved = match (cached, new.or(group.topology.as_ref())) {
         (Some(resolved), _) => resolved.clone(),
         (None, Some(topology)) => {

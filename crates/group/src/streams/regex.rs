@@ -3,13 +3,14 @@
 //! Kafka has no record for the matches, so a new coordinator repeats the expansion on the group's first heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_types::MonoTime;
 
 use super::Topology;
-use super::topology::internal_topics;
-use crate::api::TopicView;
+use super::topology::{ResolvedTopology, internal_topics};
+use crate::api::{StreamsAssignment, StreamsStatus, TopicView};
 use crate::consumer::regex::compile;
 use crate::topics::TopicMetadata;
 
@@ -79,8 +80,41 @@ impl ExpandedTopology {
 
     /// Whether the expansion has not expired, no topic has been created since, and every match still exists.
     pub(super) fn is_current(&self, now: MonoTime, topics: &TopicMetadata) -> bool {
-        now < self.expires
+        !self.has_expired(now)
             && self.last_creation_version == topics.last_creation_version
             && self.matches.iter().all(|name| topics.image.find(name).is_some())
+    }
+
+    pub(super) fn has_expired(&self, now: MonoTime) -> bool {
+        self.expires <= now
+    }
+}
+
+impl ResolvedTopology {
+    /// Removes from a response the names of matched topics that its recipient may not describe. The expressions may
+    /// have been expanded with another member's permissions.
+    pub(crate) fn hide_unauthorized_matches(
+        &self,
+        response: &mut StreamsAssignment,
+        view: &TopicView,
+    ) {
+        let mismatch = response
+            .status
+            .iter_mut()
+            .find(|it| it.0 == StreamsStatus::IncorrectlyPartitionedTopics);
+        let has_names = mismatch.is_some() || response.endpoints.is_some();
+        let Some(expanded) = self.expanded.as_ref().filter(|_| has_names) else { return };
+        let hidden =
+            BTreeSet::from_iter(expanded.matches.iter().filter(|it| !view.is_authorized(it)));
+        if hidden.is_empty() {
+            return;
+        }
+        if let Some((_, detail)) = mismatch {
+            "The partition counts of the topology's topics are inconsistent.".clone_into(detail);
+        }
+        for endpoint in response.endpoints.iter_mut().flat_map(Arc::make_mut) {
+            endpoint.active.retain(|it| !hidden.contains(&it.0));
+            endpoint.standby.retain(|it| !hidden.contains(&it.0));
+        }
     }
 }

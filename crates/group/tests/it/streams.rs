@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::Str;
 use ottla_group::generated::StreamsGroupTopologyValue as Topology;
+use ottla_group::generated::streams_group_member_metadata_value::Endpoint;
 use ottla_group::generated::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicInfo,
 };
 use ottla_group::{
     DescribedStreamsGroup, Epoch, GroupConfig, GroupError, Request, Response, StreamsHeartbeat,
     StreamsIdentity, StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
+    TopicView,
 };
 use ottla_testkit::{Random, ReplayHint, case_count, seed};
 
@@ -448,6 +450,56 @@ fn regular_expression_follows_created_and_deleted_topics() {
         settle(&mut world, &subtopology),
         Err(ottla_group::StreamsStatus::IncorrectlyPartitionedTopics)
     );
+}
+
+/// Joins with the expression `in-.*` as a member that may not describe `denied`; returns the formatted response.
+fn join_with_expression(world: &mut Simulation, member: &str, denied: &'static str) -> String {
+    let subtopology = Subtopology {
+        source_topic_regex: vec!["in-.*".into()],
+        copartition_groups: vec![CopartitionGroup {
+            source_topic_regex: vec![0],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let heartbeat = StreamsHeartbeat {
+        member: member.into(),
+        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        owned: Some(Tasks::new()),
+        process: Some(member.into()),
+        endpoint: Some(Endpoint { host: "host".into(), port: 1 }),
+        ..Default::default()
+    };
+    let mut identity = StreamsIdentity::default();
+    identity.view = TopicView::new(move |topic| topic != denied);
+    world.harness.advance_time(10_000);
+    let request = StreamsRequest::IdentifiedHeartbeat(Box::new(heartbeat), identity);
+    format!("{:?}", world.request(request).expect("the join should succeed"))
+}
+
+#[test]
+fn member_does_not_see_topics_matched_for_another_member() {
+    // With equal counts the names are in the endpoints, and otherwise in the status.
+    for partitions in [1, 2] {
+        let mut world = Simulation::new(1, 0);
+        world.harness.set_topic("in-public", 1);
+        world.harness.set_topic("in-secret", partitions);
+        join_with_expression(&mut world, "a", "");
+        assert!(join_with_expression(&mut world, "a", "").contains("in-secret"));
+        let response = join_with_expression(&mut world, "b", "in-secret");
+        assert!(!response.contains("in-secret"), "{response}");
+        assert_eq!(response.contains("in-public"), partitions == 1, "{response}");
+    }
+}
+
+#[test]
+fn changed_permissions_apply_without_a_metadata_change() {
+    let mut world = Simulation::new(1, 0);
+    world.harness.set_topic("in-a", 1);
+    assert!(join_with_expression(&mut world, "a", "in-a").contains("MissingSourceTopics"));
+    // Ten seconds pass before each join, and the refresh interval is ten minutes.
+    let responses = [(); 61].map(|()| join_with_expression(&mut world, "a", ""));
+    assert!(!responses[60].contains("MissingSourceTopics"), "{}", responses[60]);
 }
 
 #[test]
