@@ -1,5 +1,6 @@
 //! StreamsGroupDescribe (89): the topology, members and tasks of streams groups.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
@@ -30,8 +31,9 @@ pub(crate) fn handle(
 ) -> Reply<StreamsGroupDescribeResponse> {
     let (parts, ctx) = (parts.clone(), ctx.clone());
     Reply::later(async move {
-        let mut groups = Vec::new();
-        for group_id in request.group_ids {
+        // A description can take megabytes, so a short request must not be able to repeat it.
+        let (mut groups, mut seen) = (Vec::new(), HashSet::new());
+        for group_id in request.group_ids.into_iter().filter(|id| seen.insert(id.clone())) {
             let found =
                 describe(&parts, &ctx, &group_id, request.include_topology_description).await;
             let mut group = found.unwrap_or_else(|it| error_response!(DescribedGroup, it));

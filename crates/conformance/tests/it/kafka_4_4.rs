@@ -161,7 +161,7 @@ fn cidr_acls_and_controller_unregistration_need_the_4_4_metadata_version() -> Re
         run_script(&node, r#"UnregisterController 0 {"controllerId": 9}"#)?["errorCode"],
         35
     );
-    run_ottla(&node, "cluster features --upgrade metadata.version=33", "")?;
+    run_ottla(&node, "cluster upgrade finalize --to 4.4 --yes", "")?;
     assert_eq!(create_acl(allow, "127.0.0.0/33")?, 42);
     for (permission, host, is_allowed) in [
         (allow, "127.0.1.0/24", false),
@@ -179,7 +179,8 @@ fn cidr_acls_and_controller_unregistration_need_the_4_4_metadata_version() -> Re
         "standbyTasks": [], "warmupTasks": [], "topology": {"subtopologies": [{"sourceTopicRegex": [".*"]}]}});
     run_script(&node, "FindCoordinator 3 {\"key\": \"g\"}\n  until errorCode = 0")?;
     run_script(&node, &format!("StreamsGroupHeartbeat 1 {join}\n  until errorCode = 0"))?;
-    let described = run_script(&node, r#"StreamsGroupDescribe 1 {"groupIds": ["g"]}"#)?;
+    let described = run_script(&node, r#"StreamsGroupDescribe 1 {"groupIds": ["g", "g"]}"#)?;
+    assert_eq!(described["groups"].as_array().map(Vec::len), Some(1));
     assert_eq!(
         described["groups"][0]["topology"]["subtopologies"][0]["sourceTopics"],
         json!(["t2"])
