@@ -8,7 +8,7 @@ use super::{Fill, Layout, ROUNDS_MAX};
 const TOLERANCE_DIVISOR: u64 = 10;
 const GAP_BYTES_MIN: u64 = 1 << 20;
 /// A swap may copy at most this many bytes for each byte by which it brings both bins closer to their mean.
-const COPY_RATIO_MAX: u64 = 10;
+pub(super) const COPY_RATIO_MAX: u64 = 10;
 /// The number of lighter bins that are tried for each bin.
 const PARTNERS_MAX: usize = 4;
 

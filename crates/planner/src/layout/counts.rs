@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::bytes::COPY_RATIO_MAX;
 use super::{Fill, Layout, Location, Movable, scattered};
 
 /// The number of candidates compared for each move is this budget divided by the number of replicas, within
@@ -69,7 +70,9 @@ impl Layout {
                 disk.is_some_and(|it| it.replicas * source.disks.len() < source.replicas);
             let drawbacks = [!replica.is_copied, surplus == 1, is_ahead, is_on_emptier_disk];
             let rank = drawbacks.into_iter().fold(0, |rank, it| 2 * rank + u8::from(it));
-            (0 < surplus).then(|| (rank, replica.bytes.abs_diff(ideal_bytes), replica.slot))
+            // Copying has a cost too, so a huge replica does not move if a small one evens out the bytes as well.
+            let bytes_cost = replica.bytes.abs_diff(ideal_bytes) + replica.bytes / COPY_RATIO_MAX;
+            (0 < surplus).then_some((rank, bytes_cost, replica.slot))
         };
         let may_leave = |at: usize| self.may_change_rack(&source.movable[at], from, to);
         if !scattered(source.movable.len(), turn).any(may_leave) {

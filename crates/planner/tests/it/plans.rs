@@ -248,6 +248,23 @@ fn large_replicas_are_swapped_for_small_ones_only_if_that_helps() {
 }
 
 #[test]
+fn huge_replica_stays_if_moving_small_ones_is_as_good() {
+    for (count, huge) in [(2, 0), (2, 1), (4, 0), (4, 3), (20, 0)] {
+        let mut cluster = brokers(2, 1, 1);
+        for index in 0..count {
+            add(
+                &mut cluster,
+                name(0, index),
+                ids(&[1]),
+                if index == huge { 1000 * GIB } else { GIB },
+            );
+        }
+        let copied: u64 = balance(&mut cluster).moves.iter().map(Move::copied_bytes).sum();
+        assert_eq!(copied / GIB, count as u64 / 2, "{count} partitions");
+    }
+}
+
+#[test]
 fn filling_a_new_broker_leaves_the_old_disks_even() {
     for count in (4..60).step_by(4) {
         let mut cluster = brokers(2, 1, 2);
