@@ -344,6 +344,25 @@ areas! {
         ELIGIBLE_ELECTIONS = meter("kafka.controller", "ControllerStats", "ElectionFromEligibleLeaderReplicasPerSec"),
             "Number of elections whose new leader was an eligible leader replica (ELR) outside the ISR.";
     }
+    "Automatic balancing" {
+        BALANCER_PLANS = Definition::new("ottla_balancer_plans_total", MetricType::Counter),
+            "Number of plans that the balancer has started. Like all balancer metrics, it is 0 unless this node is the \
+             active controller and balancing is enabled.";
+        BALANCER_COMPLETED_MOVES = Definition::new("ottla_balancer_completed_moves_total", MetricType::Counter),
+            "Number of partition moves that the balancer has completed.";
+        BALANCER_FAILED_MOVES = Definition::new("ottla_balancer_failed_moves_total", MetricType::Counter),
+            "Number of the balancer's moves that were rejected, cancelled or outdated, or that missed their log \
+             directory.";
+        BALANCER_PENDING_MOVES = Definition::new("ottla_balancer_pending_moves", MetricType::Gauge),
+            "Number of moves in the current plan that have not started.";
+        BALANCER_RUNNING_MOVES = Definition::new("ottla_balancer_running_moves", MetricType::Gauge),
+            "Number of moves in the current plan that are in progress.";
+        BALANCER_REMAINING_BYTES = Definition::new("ottla_balancer_remaining_bytes", MetricType::Gauge),
+            "Total bytes that the pending and running moves copy.";
+        BALANCER_BLOCKED = Definition::new("ottla_balancer_blocked_events", MetricType::Gauge),
+            "Number of kinds of event (dead broker, full disk, drain, new broker) that the balancer cannot fully act \
+             on. The controller logs why.";
+    }
     "Metadata quorum" {
         RAFT_STATE = gauge("kafka.server", "raft-metrics", "current-state").attribute().shape(MetricType::State),
             "Role of this node in the metadata quorum.";

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use ottla_types::{MonoTime, NodeId};
+use ottla_types::{MonoTime, NodeId, TopicPartition};
 
 use crate::{Actions, Cluster, Goal, Liveness, Partition, Progress, Scheduler, plan};
 
@@ -52,11 +52,14 @@ impl fmt::Display for Trigger {
     }
 }
 
-/// Something to log. Exhaustive, because a caller has to log every one.
+/// Something to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum BalancerEvent {
     /// A plan has started.
     Started(Trigger, Progress),
+    /// The plan that has started leaves these partitions in fewer racks.
+    FewerRacks(Trigger, Vec<TopicPartition>),
     /// All moves of a plan have ended.
     Finished(Trigger, Progress),
     /// A plan was dropped because the brokers have changed. Its running moves continue.
@@ -268,8 +271,7 @@ impl Balancer {
                 goal == Goal::Balance && cluster.partitions.len() < 10 * plan.skipped;
             let reason = match plan.blocked.first() {
                 _ if is_premature => Some(
-                    "over a tenth of the partitions have an out-of-sync or cordoned replica"
-                        .to_owned(),
+                    "over a tenth of the partitions have a replica that is out of sync".to_owned(),
                 ),
                 Some((partition, obstacle)) => {
                     Some(format!("cannot reassign {partition}: {obstacle}"))
@@ -284,6 +286,9 @@ impl Balancer {
             if !is_premature && (!plan.moves.is_empty() || goal == Goal::Balance) {
                 let scheduler = Scheduler::new(plan.moves, Some(rules.moves_per_broker));
                 events.push(BalancerEvent::Started(trigger.clone(), scheduler.progress()));
+                if !plan.fewer_racks.is_empty() {
+                    events.push(BalancerEvent::FewerRacks(trigger.clone(), plan.fewer_racks));
+                }
                 self.stats.plans += 1;
                 self.execution = Some(Execution { trigger, scheduler });
                 break;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_metrics::{Registry, table as names};
 use ottla_node_context::NodeContext;
-pub use ottla_planner::BalancerStats;
+use ottla_planner::BalancerStats;
 use ottla_types::{BrokerEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -26,6 +27,8 @@ use super::{ControllerHandle, QuorumHandle};
 
 /// The pause between two steps.
 const TICK: Duration = Duration::from_millis(500);
+
+type Statistic = fn(&BalancerStats) -> f64;
 
 /// Handle to the balancer. Cheap to clone; its lock is only held to move values in and out.
 #[derive(Clone, Default)]
@@ -46,6 +49,7 @@ impl BalancerHandle {
         quorum: QuorumHandle,
         controller: ControllerHandle,
     ) -> JoinHandle<()> {
+        self.register_metrics(&node.metrics);
         let handle = self.clone();
         tokio::spawn(async move {
             loop {
@@ -73,9 +77,21 @@ impl BalancerHandle {
         None
     }
 
-    /// Statistics since balancing became active on this controller; all zero while it is not.
-    pub fn stats(&self) -> BalancerStats {
-        self.0.lock().stats
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
+    fn register_metrics(&self, registry: &Registry) {
+        let metrics: [(_, Statistic); 7] = [
+            (&names::BALANCER_PLANS, |it| it.plans as f64),
+            (&names::BALANCER_COMPLETED_MOVES, |it| it.completed_moves as f64),
+            (&names::BALANCER_FAILED_MOVES, |it| it.failed_moves as f64),
+            (&names::BALANCER_PENDING_MOVES, |it| it.current.pending as f64),
+            (&names::BALANCER_RUNNING_MOVES, |it| it.current.running as f64),
+            (&names::BALANCER_REMAINING_BYTES, |it| it.current.remaining_bytes as f64),
+            (&names::BALANCER_BLOCKED, |it| it.blocked_triggers as f64),
+        ];
+        for (definition, read) in metrics {
+            let handle = self.clone();
+            registry.register_computed(definition, &[], move || read(&handle.0.lock().stats));
+        }
     }
 }
 

@@ -61,6 +61,9 @@ impl World {
             log.extend(output.events.iter().filter_map(|event| match event {
                 BalancerEvent::Started(trigger, _) => Some(trigger.to_string()),
                 BalancerEvent::Blocked(trigger, _) => Some(format!("blocked: {trigger}")),
+                BalancerEvent::FewerRacks(_, names) => {
+                    Some(format!("{} in fewer racks", names.len()))
+                }
                 _ => None,
             }));
         }
@@ -101,6 +104,14 @@ fn only_a_long_unplanned_downtime_evacuates_a_broker() {
     set_up(&mut world.cluster, 6, true);
     assert_eq!(world.run(200), "new broker 6");
     assert_eq!(world.replicas(), [10; 6]);
+}
+
+#[test]
+fn evacuation_reports_the_partitions_that_lose_a_rack() {
+    let mut world = World::new(6);
+    broker(&mut world.cluster, 6).rack = Some("other".to_owned());
+    set_up(&mut world.cluster, 6, false);
+    assert_eq!(world.run(200), "dead broker 6; 10 in fewer racks");
 }
 
 #[test]

@@ -125,7 +125,8 @@ impl Driver {
                     match result {
                         Ok(()) => scheduler.confirm(&partition),
                         Err(error) => {
-                            tracing::warn!(%partition, %error, "the controller rejected a reassignment of the balancer");
+                            tracing::warn!(%partition, %error, "the controller rejected a reassignment of the \
+                                balancer");
                             scheduler.reject(&partition);
                         }
                     }
@@ -395,5 +396,13 @@ fn log_event(event: &BalancerEvent) {
         BalancerEvent::Blocked(trigger, reason) => {
             tracing::warn!("the balancer is blocked: {trigger}: {reason}")
         }
+        BalancerEvent::FewerRacks(trigger, partitions) => {
+            tracing::warn!(
+                partitions = partitions.len(),
+                "the balancer's plan leaves partitions in fewer racks, because no broker in another rack can take \
+                 their replicas: {trigger}"
+            );
+        }
+        other => tracing::info!(event = ?other, "balancer event"),
     }
 }

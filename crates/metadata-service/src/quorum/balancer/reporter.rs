@@ -71,7 +71,8 @@ fn place_replicas(replicas: &ReplicaManager, request: UsageRequest) {
             }
         });
         if let Err(error) = placed {
-            tracing::warn!(%partition, dir = path.as_str(), ?error, "cannot move a replica to the log directory that the balancer chose");
+            tracing::warn!(%partition, dir = path.as_str(), ?error, "cannot move a replica to the log directory that \
+                the balancer chose");
         }
     }
 }

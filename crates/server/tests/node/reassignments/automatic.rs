@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::TIMEOUT;
 use super::operator::Operator;
-use crate::support::{binary, running_node};
+use crate::support::{binary, metric, running_node};
 
 const ENABLE: &str = "config alter broker --set ottla.balancer.enable=true --set ottla.balancer.interval.ms=200 \
                       --set ottla.balancer.delay.ms=1000 --set ottla.balancer.max.moves.per.broker=1";
@@ -32,6 +32,10 @@ fn new_broker_is_filled_across_a_failover_and_evacuated_when_dead() -> Result<()
     cluster.stop_node(2)?;
     operator.expect("broker list", "replicas", json!([6, 0, 6]))?;
     ensure!(operator.count_records()? == 30);
+    let active = cluster.quorum_leader(1).context("no active controller")?;
+    wait_until("the moves to be counted", TIMEOUT, || {
+        metric(&cluster, active, "ottla_balancer_completed_moves_total").is_some_and(|it| 4.0 <= it)
+    })?;
     cluster.stop()
 }
 
