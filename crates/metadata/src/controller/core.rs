@@ -2,16 +2,18 @@
 //!
 //! The sibling modules handle the individual requests.
 
+mod crashes;
+mod timers;
 mod unregister;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
 use super::ControllerConfig;
+use super::crash_detector::CrashDetector;
 use super::dispatch::{SplitPolicy, split_policy};
 use super::op::{ControllerOperation, RECORDS_MAX};
 use super::quotas::Allowance;
@@ -22,15 +24,13 @@ use super::session::BrokerSessions;
 use crate::bootstrap::Bootstrap;
 use crate::features::{Feature, MetadataVersion};
 use crate::generated::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, NoOpRecord,
+    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
 };
 use crate::image::{ClusterImage, ConfigKind};
 use crate::record::Record;
 
 /// Maximum total size of the record values in one batch: Kafka's `MAX_BATCH_SIZE_BYTES` minus some headroom.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024 - 64 * 1024;
-/// Delay between two rounds of a periodic task that is too large for one operation.
-const MORE_WORK_DELAY: Duration = Duration::from_millis(10);
 
 /// The state with which a controller becomes active, once its node is the quorum leader and the first batch of its
 /// epoch is committed.
@@ -133,6 +133,7 @@ pub struct Controller {
     wall_time: WallTime,
     idle_records_paused: bool,
     active: Option<ActiveState>,
+    crashes: Option<CrashDetector>,
     outputs: VecDeque<Output>,
     last_token: u64,
     expired_sessions: u64,
@@ -150,6 +151,7 @@ impl Controller {
             idle_records_paused: false,
             wall_time: WallTime::default(),
             active: None,
+            crashes: None,
             outputs: VecDeque::new(),
             last_token: 0,
             expired_sessions: 0,
@@ -237,6 +239,7 @@ impl Controller {
             next_unclean_election: now.after(self.config.unclean_interval),
             next_token_check: self.config.token_check_interval().map(|wait| now.after(wait)),
         });
+        self.activate_crash_detection(now);
         let version = bootstrap.metadata_version();
         let done = self.run_operation(now, version, SplitPolicy::Never, |op| {
             op.write_activation_records(&bootstrap);
@@ -249,6 +252,7 @@ impl Controller {
     /// dropped. Does nothing if not active.
     pub fn resign(&mut self) {
         let Some(active) = self.active.take() else { return };
+        self.crashes.iter_mut().for_each(CrashDetector::on_resignation);
         for waiting in active.waiting {
             let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token: waiting.token, response });
@@ -275,8 +279,10 @@ impl Controller {
             self.outputs.push_back(Output::Respond { token, response });
             return token;
         };
-        if let Request::Heartbeat(heartbeat) = &request {
-            active.sessions.renew(heartbeat.node, heartbeat.epoch, now);
+        match &request {
+            Request::Heartbeat(it) => active.sessions.renew(it.node, it.epoch, now),
+            Request::RegisterBroker(registration) => self.fence_if_restarted(now, registration),
+            _ => {}
         }
         let split = split_policy(&request);
         let response = self.run_operation(now, MetadataVersion::LATEST, split, |op| {
@@ -332,65 +338,6 @@ impl Controller {
     #[deprecated(since = "0.1.2", note = "renamed to `mark_committed`")]
     pub fn committed(&mut self, end: Offset) {
         self.mark_committed(end)
-    }
-
-    /// When [`Self::handle_timeout`] must be called next, if ever.
-    pub fn poll_timeout(&self) -> Option<MonoTime> {
-        let active = self.active.as_ref()?;
-        let others = [
-            active.next_idle_record,
-            active.next_balance,
-            active.next_token_check,
-            active.sessions.next_expiry(),
-        ];
-        others.into_iter().flatten().chain([active.next_unclean_election]).min()
-    }
-
-    /// Runs expired timers: fences brokers whose session expired, elects preferred leaders, removes expired tokens and
-    /// writes no-op records.
-    pub fn handle_timeout(&mut self, now: MonoTime) {
-        while let Some(active) = &mut self.active {
-            let Some((node, epoch)) = active.sessions.take_expired(now) else { break };
-            let registered = active.image.broker(node);
-            if registered.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
-                self.expired_sessions += 1;
-                self.run_internal_operation(now, |op| op.fence(node));
-            }
-        }
-        let Some(active) = &mut self.active else { return };
-        if active.next_unclean_election <= now {
-            active.recoveries.prune(&active.image);
-            let more = self.run_internal_operation(now, |op| op.elect_unclean_leaders());
-            let wait = if more { MORE_WORK_DELAY } else { self.config.unclean_interval };
-            if let Some(active) = &mut self.active {
-                active.next_unclean_election = now.after(wait);
-            }
-        }
-        let Some(active) = &mut self.active else { return };
-        if active.next_balance.is_some_and(|at| at <= now) {
-            let more = self.run_internal_operation(now, |op| op.balance_leaders());
-            let wait = if more { Some(MORE_WORK_DELAY) } else { self.config.balance_interval };
-            if let Some(active) = &mut self.active {
-                active.next_balance = wait.map(|wait| now.after(wait));
-            }
-        }
-        let Some(active) = &mut self.active else { return };
-        if active.next_token_check.is_some_and(|at| at <= now) {
-            let more = self.run_internal_operation(now, |op| op.remove_expired_tokens());
-            let wait =
-                if more { Some(MORE_WORK_DELAY) } else { self.config.token_check_interval() };
-            if let Some(active) = &mut self.active {
-                active.next_token_check = wait.map(|wait| now.after(wait));
-            }
-        }
-        let Some(active) = &mut self.active else { return };
-        match active.next_idle_record.is_some_and(|at| at <= now) {
-            true if self.idle_records_paused => {
-                active.next_idle_record = self.config.idle_interval.map(|wait| now.after(wait));
-            }
-            true => self.run_internal_operation(now, |op| op.push_v0(NoOpRecord {})),
-            false => {}
-        }
     }
 
     /// Pauses or resumes the no-op records that an idle controller writes.

@@ -10,6 +10,7 @@ mod broker_modes;
 mod brokers;
 mod configs;
 mod core;
+mod crash_detector;
 mod dispatch;
 mod features;
 mod op;
@@ -34,6 +35,7 @@ use ottla_types::NodeId;
 
 pub use self::core::{Activation, Controller, Output, Proposal, Stats};
 pub use broker_modes::{BrokerMode, format_broker_ids, parse_broker_ids};
+pub use crash_detector::{BrokerProbe, CrashEvent, HEARTBEAT_LEASE, ProbeOutcome};
 pub use placement::propose_replicas;
 pub use quotas::Allowance;
 pub use recovery::{LogCondition, ReplicaLog};

@@ -44,6 +44,8 @@ struct HeartbeatState {
     metadata_offset: Option<Offset>,
     /// Set during controlled shutdown: the offset that all active brokers must apply before this broker may stop.
     shutdown_offset: Option<Offset>,
+    /// The offset that the broker must apply, in addition to its registration, before it is unfenced.
+    unfence_offset: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,8 +83,8 @@ impl BrokerSessions {
         self.contacts.insert((id, epoch), LastContact { last: now, live: true });
     }
 
-    /// Ends the session of a process that was allowed to shut down, so that the next incarnation need not wait for the
-    /// session to expire.
+    /// Ends the session of a process that has crashed or was allowed to shut down, so that the next incarnation need
+    /// not wait for the session to expire.
     pub(super) fn end(&mut self, id: NodeId, epoch: BrokerEpoch) {
         self.contacts.remove(&(id, epoch));
     }
@@ -116,6 +118,7 @@ impl BrokerSessions {
             fenced,
             metadata_offset: None,
             shutdown_offset: None,
+            unfence_offset: None,
         });
         broker.fenced = fenced;
         if fenced {
@@ -139,6 +142,13 @@ impl BrokerSessions {
         self.register(id, fenced);
         if let Some(broker) = self.brokers.get_mut(&id) {
             broker.metadata_offset = offset;
+        }
+    }
+
+    /// Keeps a fenced broker fenced until it has applied `offset`.
+    pub(super) fn stay_fenced_until(&mut self, id: NodeId, offset: Offset) {
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            broker.unfence_offset = Some(offset);
         }
     }
 
@@ -174,7 +184,8 @@ impl BrokerSessions {
         match state {
             BrokerState::Fenced if heartbeat.want_shut_down => BrokerState::ShutdownNow,
             BrokerState::Fenced if !heartbeat.want_fence => {
-                let caught_up = heartbeat.metadata_offset >= Some(registered_at);
+                let required = self.brokers.get(&heartbeat.node).and_then(|it| it.unfence_offset);
+                let caught_up = heartbeat.metadata_offset >= required.max(Some(registered_at));
                 if caught_up { BrokerState::Unfenced } else { BrokerState::Fenced }
             }
             BrokerState::Unfenced if heartbeat.want_fence && heartbeat.want_shut_down => {
