@@ -55,6 +55,7 @@ pub fn cluster_plan(seed: u64) -> RunPlan {
             has_reassignments: seed % 4 == 1,
             syncs_lazily,
             has_transactions: false,
+            detects_crashes: false,
             groups: None,
         }),
         arguments: " --cluster",
@@ -67,6 +68,14 @@ pub fn transaction_plan(seed: u64) -> RunPlan {
     let brokers =
         plan.brokers.map(|settings| ClusterSettings { has_transactions: true, ..settings });
     RunPlan { brokers, arguments: " --transactions", ..plan }
+}
+
+/// Like [`transaction_plan`], with crash detection.
+pub fn failover_plan(seed: u64) -> RunPlan {
+    let (plan, machine) = (transaction_plan(seed), ControllerMachine::create_with_crash_detection);
+    let brokers =
+        plan.brokers.map(|settings| ClusterSettings { detects_crashes: true, ..settings });
+    RunPlan { brokers, machine, arguments: " --failover", ..plan }
 }
 
 /// Like [`cluster_plan`], with share groups and a streams group.
@@ -146,7 +155,7 @@ impl World {
     pub fn stop_faults(&mut self) -> Result<(), Violation> {
         self.chaos = None;
         self.slow_disk = None;
-        self.network.heal();
+        self.heal_network();
         self.network.set_conditions(NetworkConditions::RELIABLE);
         if let Some(cluster) = &mut self.cluster {
             cluster.stop_faults();
@@ -178,7 +187,7 @@ impl World {
     pub(crate) fn run_fault_step(&mut self) -> Result<(), Violation> {
         let Some(mut chaos) = self.chaos.take() else { return Ok(()) };
         if chaos.heal_at_step <= self.steps() {
-            self.network.heal();
+            self.heal_network();
             self.slow_disk = None;
         }
         let result = self.inject_random_fault(&mut chaos);
@@ -211,6 +220,8 @@ impl World {
             7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(node_index),
             7 => self.slow_disk = Some(node_index),
             8 | 9 => self.take_snapshot(node_index)?,
+            10 if self.detects_crashes() => self.reject_connections(node_index),
+            11 if self.detects_crashes() => self.close_connections(node_index),
             10 => self.change_random_voter(chaos)?,
             11 => self.maybe_wipe_disk(chaos, node_index),
             _ => {}

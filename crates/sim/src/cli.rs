@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use clap::Parser;
 
 use crate::chaos::{
-    adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan, run_seed,
+    adoption_plan, cluster_plan, controller_plan, failover_plan, group_plan, quorum_plan, run_seed,
     transaction_plan,
 };
 use crate::trace::TraceDetail;
@@ -50,6 +50,9 @@ struct Arguments {
     /// Like --cluster, with share groups and a streams group.
     #[arg(long, conflicts_with_all = ["controller", "adoption", "cluster", "transactions"])]
     groups: bool,
+    /// Like --transactions, with crash detection and firewalls that mislead it.
+    #[arg(long)]
+    failover: bool,
     /// Print the log of every run.
     #[arg(long)]
     log: bool,
@@ -121,6 +124,7 @@ fn default_chaos_ms(plan: &RunPlan) -> u64 {
 fn run_one(arguments: &Arguments, seed: u64, totals: &mut RunTotals) {
     let plan = match (arguments.controller, arguments.adoption) {
         _ if arguments.transactions => transaction_plan(seed),
+        _ if arguments.failover => failover_plan(seed),
         _ if arguments.groups => group_plan(seed),
         _ if arguments.cluster || arguments.hours.is_some() => cluster_plan(seed),
         (true, _) => controller_plan(seed),

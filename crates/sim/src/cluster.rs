@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_group::{GroupId, ShareStatePartitions};
-use ottla_log::storage::CrashMode;
-use ottla_metadata::controller::{Response, Token};
+use ottla_metadata::controller::{BrokerProbe, Response, Token};
 use ottla_metadata::{BrokerRegistration, ClusterImage, ImageDelta};
 use ottla_quorum::Now;
 use ottla_replica::{Durability, IsrRules};
@@ -18,18 +17,18 @@ use ottla_types::{IncarnationId, NodeId, Offset, WallTime};
 
 use crate::event::{Event, Partition};
 use crate::group_event::StreamsEvent;
-use crate::node::Effects;
-use crate::world::{ScheduledAction, Violation, World};
 
 mod broker;
 mod clients;
 mod connection;
 mod coordinator;
 mod copier;
+mod crash_detection;
 mod follower;
 mod group_clients;
 mod group_settings;
 mod groups;
+mod heartbeats;
 mod leader;
 mod member;
 mod message;
@@ -40,10 +39,12 @@ mod share;
 mod streams;
 mod transactions;
 mod txn_write;
+mod world_steps;
 
 use broker::Broker;
 use clients::Clients;
 use copier::CopierResponse;
+use crash_detection::CrashEvidence;
 use group_clients::{FIRST_ADDRESS, GroupClients};
 pub use group_settings::GroupSettings;
 use message::{CallPurpose, ControllerCall, Message};
@@ -61,6 +62,8 @@ pub struct ClusterSettings {
     pub syncs_lazily: bool,
     /// Whether the run has transactional clients.
     pub has_transactions: bool,
+    /// Whether controllers fence crashed brokers before their sessions expire.
+    pub detects_crashes: bool,
     /// The settings of share groups and the streams group, if the run has them.
     pub groups: Option<GroupSettings>,
 }
@@ -118,6 +121,16 @@ pub(crate) enum Step {
     RetryTxnRequests {
         node_index: usize,
         generation: u64,
+    },
+    ConnectionClosed {
+        node_index: usize,
+        from: usize,
+        connection: u64,
+    },
+    ProbeCompleted {
+        node_index: usize,
+        incarnation: u64,
+        probe: BrokerProbe,
     },
     Client {
         client: usize,
@@ -186,6 +199,7 @@ pub(crate) struct Cluster {
     recovery_start_offsets: BTreeMap<Partition, Offset>,
     /// The copiers' committed position in each input at the start of the recovery phase.
     recovery_start_copy_positions: Vec<u64>,
+    evidence: CrashEvidence,
 }
 
 impl Cluster {
@@ -206,6 +220,7 @@ impl Cluster {
             last_power_loss: None,
             recovery_start_offsets: BTreeMap::new(),
             recovery_start_copy_positions: Vec::new(),
+            evidence: CrashEvidence::default(),
         }
     }
 
@@ -228,7 +243,10 @@ impl Cluster {
     ) -> Option<()> {
         match step {
             Step::Deliver { to, message } => self.deliver(to, *message, now, random, out)?,
-            Step::PublishImage { .. } => {}
+            // Already handled by `World::run_cluster_step`.
+            Step::PublishImage { .. }
+            | Step::ConnectionClosed { .. }
+            | Step::ProbeCompleted { .. } => {}
             Step::Heartbeat { node_index, generation } => {
                 self.broker(node_index, generation)?.send_heartbeat(now.mono, out)
             }
@@ -293,7 +311,8 @@ impl Cluster {
                 let broker = self.broker(to, generation)?;
                 match purpose {
                     CallPurpose::Lifecycle(sent_at) => {
-                        broker.handle_heartbeat_response(&response, sent_at, out)
+                        broker.handle_heartbeat_response(&response, sent_at, out);
+                        broker.serve_offset_fetches(now, out);
                     }
                     CallPurpose::AlterPartition { request_id, partition, isr_request } => {
                         let outcome = Some((isr_request, response));
@@ -318,12 +337,13 @@ impl Cluster {
                 let is_client_waiting =
                     now.mono.since(sent).as_millis() < member::REQUEST_TIMEOUT_MS.into();
                 if is_client_waiting && self.group_clients.admit_request(client, request_id) {
-                    self.brokers.get_mut(to)?.handle_group_request(
-                        (client, request_id),
-                        *request,
-                        now,
-                        out,
-                    );
+                    let (broker, caller) = (self.brokers.get_mut(to)?, (client, request_id));
+                    let is_fetch = matches!(*request, ottla_group::Request::OffsetFetch(_));
+                    if is_fetch && self.settings.detects_crashes {
+                        broker.await_lease(caller, *request, now, out);
+                    } else {
+                        broker.handle_group_request(caller, *request, now, out);
+                    }
                 }
             }
             Message::GroupResponse { request_id, response } if FIRST_ADDRESS <= to => {
@@ -429,203 +449,4 @@ impl Cluster {
 
 fn broker_index(node: NodeId) -> usize {
     usize::try_from(node.0).expect("node ids are small") - 1
-}
-
-impl World {
-    pub(crate) fn run_cluster_step(&mut self, step: Step) -> Result<(), Violation> {
-        let step = match step {
-            Step::Deliver { to, message } if matches!(*message, Message::ControllerRequest(_)) => {
-                let Message::ControllerRequest(call) = *message else { return Ok(()) };
-                return self.deliver_to_controller(to, call);
-            }
-            step => step,
-        };
-        let now = self.now();
-        let mut out = StepOutput::default();
-        let Some(cluster) = &mut self.cluster else { return Ok(()) };
-        if let Step::PublishImage { node_index } = step {
-            cluster.is_publish_scheduled[node_index] = false;
-            let running = self.nodes[node_index].running.as_ref();
-            if let Some(image) = running.and_then(|running| running.machine.image()) {
-                let (now, settings) = (cluster.now(node_index, now), cluster.settings);
-                cluster.brokers[node_index].publish_metadata(
-                    image.stable().clone(),
-                    now,
-                    settings,
-                    &mut out,
-                );
-            }
-        } else {
-            cluster.run_step(step, now, &mut self.random, &mut out);
-        }
-        self.execute_output(out)
-    }
-
-    fn execute_output(&mut self, out: StepOutput) -> Result<(), Violation> {
-        for (node_index, line) in out.log_lines {
-            self.log(node_index, &line);
-        }
-        for call in out.controller_calls {
-            let is_active_controller = |node_index: &usize| {
-                self.nodes[*node_index]
-                    .running
-                    .as_ref()
-                    .is_some_and(|running| running.leader_epoch.is_some())
-            };
-            // Several controllers may be active: a deposed one stays active until it learns of its successor.
-            let controllers: Vec<usize> =
-                (0..self.nodes.len()).filter(is_active_controller).collect();
-            if !controllers.is_empty() {
-                let to = *self.random.choose(&controllers);
-                self.send(call.from, to, Message::ControllerRequest(call));
-            }
-        }
-        for (from, to, message) in out.messages {
-            self.send(from, to, message);
-        }
-        for (delay, step) in out.steps {
-            self.schedule(
-                u64::try_from(delay.as_nanos()).expect("delay fits in u64"),
-                ScheduledAction::Cluster(step),
-            );
-        }
-        let syncs_lazily =
-            self.cluster.as_ref().is_some_and(|cluster| cluster.settings.syncs_lazily);
-        for (node_index, step) in out.syncs {
-            let max_micros = if self.slow_disk == Some(node_index) { 2_000_000 } else { 8_000 };
-            let micros =
-                100 + self.random.below(if syncs_lazily { 20_000_000 } else { max_micros });
-            self.schedule(micros * 1_000, ScheduledAction::Cluster(step));
-        }
-        out.events.iter().try_for_each(|event| self.observe(event))
-    }
-
-    fn send(&mut self, from: usize, to: usize, message: Message) {
-        for delay in self.network.delivery_delays(&mut self.random, from, to) {
-            let message = Box::new(message.clone());
-            self.schedule(delay, ScheduledAction::Cluster(Step::Deliver { to, message }));
-        }
-    }
-
-    fn deliver_to_controller(
-        &mut self,
-        node_index: usize,
-        call: ControllerCall,
-    ) -> Result<(), Violation> {
-        let now = self.now();
-        let incarnation = self.nodes[node_index].incarnation;
-        let Some(running) = &mut self.nodes[node_index].running else { return Ok(()) };
-        let ControllerCall { from, generation, purpose, request } = call;
-        if let Some(token) = running.machine.handle_request(now, request)
-            && let Some(cluster) = &mut self.cluster
-        {
-            cluster
-                .pending_calls
-                .insert((node_index, incarnation, token), (from, generation, purpose));
-        }
-        self.propose_all(node_index)
-    }
-
-    /// Proposes all pending batches of a node's controller.
-    pub(crate) fn propose_all(&mut self, node_index: usize) -> Result<(), Violation> {
-        let now = self.now();
-        let mut effects = Effects::default();
-        while self.nodes[node_index].propose(now, &mut self.random, &mut effects) {}
-        self.process_effects(node_index, effects)
-    }
-
-    /// After each quorum step, sends the controller's responses and schedules new metadata for the node's broker.
-    pub(crate) fn handle_metadata_progress(&mut self, node_index: usize) -> Result<(), Violation> {
-        let incarnation = self.nodes[node_index].incarnation;
-        let (Some(cluster), Some(running)) =
-            (&mut self.cluster, &mut self.nodes[node_index].running)
-        else {
-            return Ok(());
-        };
-        let mut out = StepOutput::default();
-        for (token, response) in running.machine.take_responses() {
-            let pending = cluster.pending_calls.remove(&(node_index, incarnation, token));
-            if let Some((from, generation, purpose)) = pending {
-                out.send(
-                    node_index,
-                    from,
-                    Message::ControllerResponse { generation, purpose, response },
-                );
-            }
-        }
-        if let Some(image) = running.machine.image() {
-            cluster.record_committed_image(image.stable(), &mut out);
-            let published_end =
-                cluster.brokers[node_index].process.as_ref().map(|process| process.image.end());
-            let has_new_metadata = published_end.is_some_and(|end| end < image.stable().end());
-            if has_new_metadata
-                && !std::mem::replace(&mut cluster.is_publish_scheduled[node_index], true)
-            {
-                // Occasionally the metadata publisher stalls.
-                let max_micros = if self.random.once_in(50) { 3_000_000 } else { 10_000 };
-                let wait = Duration::from_micros(self.random.below(max_micros));
-                out.schedule(wait, Step::PublishImage { node_index });
-            }
-        }
-        self.execute_output(out)
-    }
-
-    /// Starts the broker on a node that has just started.
-    pub(crate) fn start_broker(&mut self, node_index: usize) -> Result<(), Violation> {
-        let mut out = StepOutput::default();
-        let Some(cluster) = &mut self.cluster else { return Ok(()) };
-        cluster.brokers[node_index].start(&mut self.random, &mut out);
-        self.execute_output(out)
-    }
-
-    pub(crate) fn crash_broker(&mut self, node_index: usize) {
-        let Some(cluster) = &mut self.cluster else { return };
-        let (seed, killed) = (self.random.next_u64(), self.random.once_in(3));
-        let power_loss_mode = match seed % 4 {
-            0 => CrashMode::Nothing,
-            1 => CrashMode::Prefix(seed),
-            2 => CrashMode::Subset(seed),
-            _ => CrashMode::Blocks { seed, size: 512 },
-        };
-        // With `ottla.durability=os`, unsynced records survive a power loss only on other brokers. So unless all
-        // replicas are in sync, only the process is killed.
-        let is_os_durability = cluster.settings.durability == Durability::Os;
-        let keeps_power = is_os_durability && !cluster.is_healthy();
-        let mode = if killed || keeps_power { CrashMode::Everything } else { power_loss_mode };
-        let broker = &mut cluster.brokers[node_index];
-        if let Some(process) =
-            broker.process.as_ref().filter(|_| is_os_durability && !killed && !keeps_power)
-        {
-            cluster.last_power_loss = Some((broker.node, process.incarnation));
-        }
-        broker.crash(mode);
-        cluster.pending_calls.retain(|(controller, ..), _| *controller != node_index);
-    }
-
-    pub(crate) fn stop_broker(&mut self, node_index: usize) {
-        let Some(cluster) = &mut self.cluster else { return };
-        cluster.brokers[node_index].stop();
-        cluster.pending_calls.retain(|(controller, ..), _| *controller != node_index);
-    }
-
-    /// Skews the wall clock of a node by a random amount of up to a day in either direction.
-    pub(crate) fn jump_clock(&mut self, node_index: usize) {
-        const DAY_MS: u64 = 24 * 3600 * 1000;
-        let skew = i64::try_from(self.random.below(2 * DAY_MS))
-            .expect("two days in milliseconds fit in i64");
-        if let Some(cluster) = &mut self.cluster {
-            cluster.clock_skews_ms[node_index] =
-                skew - i64::try_from(DAY_MS).expect("a day in milliseconds fits in i64");
-        }
-        self.log(node_index, "has a wall clock jump");
-    }
-
-    pub(crate) fn start_clients(&mut self) {
-        let Some(cluster) = &self.cluster else { return };
-        for client in 0..cluster.clients.len() {
-            let wait = self.random.below(2_000_000_000);
-            self.schedule(wait, ScheduledAction::Cluster(Step::Client { client }));
-        }
-        self.start_group_clients();
-    }
 }

@@ -53,11 +53,22 @@ impl ControllerMachine {
 
     /// A [`crate::StateMachineFactory`] for a controller that receives requests from simulated brokers.
     pub fn create_for_brokers(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
+        Box::new(Self::for_brokers(node, seed, None))
+    }
+
+    /// Like [`Self::create_for_brokers`], with crash detection and the no-op records that it relies on.
+    pub fn create_with_crash_detection(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
+        let mut machine = Self::for_brokers(node, seed, Some(Duration::from_millis(500)));
+        machine.controller.enable_crash_detection("PLAINTEXT");
+        Box::new(machine)
+    }
+
+    fn for_brokers(node: NodeId, seed: u64, idle_interval: Option<Duration>) -> Self {
         let mut config = config(node, seed);
         config.session_timeout = SESSION_TIMEOUT;
-        config.idle_interval = None;
+        config.idle_interval = idle_interval;
         config.balance_interval = Some(Duration::from_secs(20));
-        Box::new(Self::new(config, true))
+        Self::new(config, true)
     }
 
     fn new(config: ControllerConfig, has_brokers: bool) -> Self {
@@ -207,6 +218,10 @@ impl StateMachine for ControllerMachine {
 
     fn take_responses(&mut self) -> Vec<(Token, Response)> {
         std::mem::take(&mut self.responses)
+    }
+
+    fn controller(&mut self) -> Option<&mut Controller> {
+        Some(&mut self.controller)
     }
 
     fn image(&self) -> Option<&ClusterImage> {

@@ -26,7 +26,7 @@ mod trace;
 mod world;
 
 pub use chaos::{
-    adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan, run_seed,
+    adoption_plan, cluster_plan, controller_plan, failover_plan, group_plan, quorum_plan, run_seed,
     transaction_plan,
 };
 pub use cli::run_with_arguments;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use ottla_metadata::ClusterImage;
-use ottla_metadata::controller::{Request, Response, Token};
+use ottla_metadata::controller::{Controller, Request, Response, Token};
 use ottla_quorum::{CommittedBatch, Now, Snapshot, SnapshotId};
 use ottla_record::{BatchBuilder, Compression, DecompressLimits};
 use ottla_testkit::Random;
@@ -40,6 +40,11 @@ pub trait StateMachine {
     /// Returns the responses to brokers since the last call.
     fn take_responses(&mut self) -> Vec<(Token, Response)> {
         Vec::new()
+    }
+
+    /// The controller, if this state machine has one.
+    fn controller(&mut self) -> Option<&mut Controller> {
+        None
     }
 
     /// The committed metadata image, if this state machine has one.

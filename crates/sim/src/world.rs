@@ -461,7 +461,14 @@ impl World {
     pub fn crash(&mut self, node_index: usize) {
         self.log(node_index, "crashes");
         self.nodes[node_index].crash(&mut self.random);
-        self.crash_broker(node_index);
+        self.crash_broker(node_index, false);
+    }
+
+    /// Kills a node's process; its machine stays up.
+    pub fn kill(&mut self, node_index: usize) {
+        self.log(node_index, "is killed");
+        self.nodes[node_index].crash(&mut self.random);
+        self.crash_broker(node_index, true);
     }
 
     /// Notifies the other nodes that a node's process has exited. Real nodes learn this when its connections close.
@@ -614,7 +621,8 @@ impl World {
     fn poll_clients(&mut self) -> Result<(), Violation> {
         if self.cluster.is_some() {
             // Brokers send requests on their own timers; this tick drives the controller's timers.
-            self.schedule(250_000_000, ScheduledAction::PollClients);
+            let pause_ms = if self.detects_crashes() { 100 } else { 250 };
+            self.schedule(pause_ms * 1_000_000, ScheduledAction::PollClients);
             return (0..self.nodes.len()).try_for_each(|node_index| self.propose_all(node_index));
         }
         let now = self.now();

@@ -12,7 +12,7 @@ use ottla_log::{
     Checkpoint, CleanShutdown, LogConfig, LogDirectory, Offsets, OpenInfo, PartitionDirKind,
     PartitionLog, Storage, UnrecoveredLog,
 };
-use ottla_metadata::controller::{Heartbeat, RegisterBroker, Request, Response};
+use ottla_metadata::controller::{RegisterBroker, Request};
 use ottla_metadata::features::supported_features;
 use ottla_metadata::{
     ClusterImage, Endpoint, ImageDelta, LeaderRecovery, PartitionState, SecurityProtocol,
@@ -22,25 +22,24 @@ use ottla_replica::{Assignment, Durability, Replication, Settings};
 use ottla_testkit::Random;
 use ottla_txn::TxnShard;
 use ottla_types::{
-    BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, MonoTime, NodeId, Offset, ProducerId,
-    TopicPartition, Uuid, WallTime,
+    BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset, ProducerId, TopicPartition,
+    Uuid, WallTime,
 };
 
 use super::coordinator::Coordinator;
 use super::follower::LeaderFetcher;
 use super::groups::ImageTopics;
+use super::heartbeats::Lease;
 use super::replica::Replica;
 use super::share::{SHARE_STATE_TOPIC, ShareBroker};
 use super::transactions::TxnRequests;
 use super::txn_write::UnverifiedWrite;
-use super::{CallPurpose, ClusterSettings, ControllerCall, Message, Step, StepOutput};
+use super::{ClusterSettings, Message, Step, StepOutput};
 use crate::controller_machine::CLUSTER_ID;
 use crate::controller_machine::SESSION_TIMEOUT;
 use crate::event::{BrokerEvent, Event, Partition};
 
 const DATA_DIR: &str = "data";
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_500);
-const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(2_000);
 /// A controller request is retried if it gets no response within this time.
 pub(super) const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -65,7 +64,8 @@ pub(crate) struct Process {
     pub(super) epoch: Option<BrokerEpoch>,
     pub(super) fenced: bool,
     /// When the last acknowledged heartbeat was sent.
-    last_heartbeat: MonoTime,
+    pub(super) last_heartbeat: MonoTime,
+    pub(super) lease: Lease,
     /// The last metadata image that was published to this broker.
     pub(super) image: ClusterImage,
     directory: LogDirectory<SimStorage>,
@@ -127,6 +127,7 @@ impl Broker {
             epoch: None,
             fenced: true,
             last_heartbeat: MonoTime::ZERO,
+            lease: Lease::default(),
             image: ClusterImage::new(),
             directory,
             startup,
@@ -201,63 +202,6 @@ impl Broker {
             "broker {node} (metadata offset {metadata_offset}, epoch {epoch:?}, fenced {fenced}, AlterPartition in flight \
              {isr_request_in_flight:?}, pending ISR changes {pending_isr_changes:?}): {logs}"
         )
-    }
-
-    /// Sends a registration request or a heartbeat to the controller.
-    pub(super) fn send_heartbeat(&mut self, now: MonoTime, out: &mut StepOutput) {
-        let Some(process) = &self.process else { return };
-        let request = match process.epoch {
-            None => process.registration_request(self.node),
-            Some(epoch) => Request::Heartbeat(Heartbeat {
-                node: self.node,
-                epoch,
-                metadata_offset: Some(process.image.end()),
-                want_fence: false,
-                want_shut_down: false,
-                offline_dirs: Vec::new(),
-                cordoned_dirs: None,
-            }),
-        };
-        out.call_controller(ControllerCall {
-            from: self.node_index,
-            generation: self.generation,
-            purpose: CallPurpose::Lifecycle(now),
-            request,
-        });
-        let pause = if process.fenced { RETRY_INTERVAL } else { HEARTBEAT_INTERVAL };
-        out.schedule(
-            pause,
-            Step::Heartbeat { node_index: self.node_index, generation: self.generation },
-        );
-    }
-
-    /// Handles the controller's response to [`Self::send_heartbeat`].
-    pub(super) fn handle_heartbeat_response(
-        &mut self,
-        response: &Response,
-        sent_at: MonoTime,
-        out: &mut StepOutput,
-    ) {
-        let Some(process) = &mut self.process else { return };
-        match response {
-            Response::BrokerRegistered(epoch) if process.epoch.is_none() => {
-                process.epoch = Some(*epoch);
-                out.log(self.node_index, format!("is registered with broker epoch {epoch}"));
-            }
-            Response::Heartbeat(reply) => {
-                process.fenced = reply.fenced;
-                process.last_heartbeat = process.last_heartbeat.max(sent_at);
-            }
-            Response::Refused(error)
-                if matches!(
-                    error.code,
-                    ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered
-                ) =>
-            {
-                process.epoch = None;
-            }
-            _ => {}
-        }
     }
 
     /// Applies a new metadata image, like the real metadata publisher.
@@ -444,7 +388,7 @@ impl Broker {
 }
 
 impl Process {
-    fn registration_request(&self, node: NodeId) -> Request {
+    pub(super) fn registration_request(&self, node: NodeId) -> Request {
         let port = 9092 + u16::try_from(node.0).expect("node ids are small");
         let endpoint = Endpoint {
             name: "PLAINTEXT".to_owned(),

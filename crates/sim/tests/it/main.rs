@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod cluster;
+mod failover;
 mod groups;
 mod raft_kafka_differences;
 mod seeds;
