@@ -112,6 +112,10 @@ impl Service for Dispatcher {
     fn closed(&self, session: ClientSession, connection: &Arc<ConnectionContext>) {
         self.parts.coordinators.shares.partitions.on_disconnect(connection.id);
         self.parts.telemetry.clients.remove(&session.client);
+        if let (ListenerKind::Controller, Some(controller)) = (session.kind, &self.parts.controller)
+        {
+            controller.report_closed_connection(connection.id);
+        }
     }
 
     fn call(

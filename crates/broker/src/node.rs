@@ -28,9 +28,11 @@ mod format;
 mod listeners;
 mod metadata;
 mod reconfigure;
+mod runtimes;
 mod security;
 
 use dynamic_listeners::StaticListeners;
+use runtimes::ControlPlane;
 use security::NodeSecurity;
 
 pub(crate) use certificates::Certificates;
@@ -172,6 +174,7 @@ pub struct Node {
     tasks: Vec<JoinHandle<()>>,
     /// Holds the lock on a dedicated metadata log directory.
     _metadata_directory: Option<OpenedDirectory>,
+    _control_plane: ControlPlane,
 }
 
 impl std::fmt::Debug for Node {
@@ -192,8 +195,9 @@ impl Node {
         let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
         let NodeSecurity { outgoing, authentication, authorization, certificates } =
             NodeSecurity::load(&config, &settings.texts())?;
+        let control_plane = ControlPlane::start()?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
-        let listeners = listeners::bind(&config, &certificates)?;
+        let listeners = listeners::bind(&config, &certificates, &control_plane)?;
         // Kafka config files set no HTTP port, so two brokers on one machine would collide on the default port.
         let optional = options.http_optional || !settings.contains(certificates::HTTP_LISTENER);
         let http =
@@ -224,6 +228,7 @@ impl Node {
         let publisher = Publisher::default();
         let (parts, quorum) = assemble::assemble(assemble::AssemblyInputs {
             node,
+            control_plane: &control_plane,
             listeners: &listeners,
             directories: data,
             metadata,
@@ -239,7 +244,11 @@ impl Node {
         let publisher_parts = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply_image(&publisher_parts, last, image);
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
-        let (server, lifecycle, mut tasks) = Self::serve(&parts, listeners, static_listeners);
+        let (server, lifecycle, mut tasks) =
+            Self::serve(&parts, &control_plane, listeners, static_listeners);
+        if parts.node.is_broker() {
+            tasks.push(control_plane.spawn_hang_monitor(parts.replicas.clone()));
+        }
         tasks.push(metadata::spawn_partition_retries(&parts, publisher));
         let directories = parts.replicas.directories.clone();
         tasks.push(tokio::spawn(async move { directories.send_leader_checks().await }));
@@ -263,19 +272,23 @@ impl Node {
             http,
             tasks,
             _metadata_directory: metadata_directory,
+            _control_plane: control_plane,
         })
     }
 
     /// Registers with the controller and serves the static listeners in `bound`.
     fn serve(
         parts: &Arc<NodeParts>,
+        control_plane: &ControlPlane,
         bound: Vec<BoundListener>,
         StaticListeners { advertised, open }: StaticListeners,
     ) -> (Server, Option<Lifecycle>, Vec<JoinHandle<()>>) {
         let advertised = listeners::with_bound_ports(&advertised, &listeners::addresses(&bound));
         let advertised = watch::Sender::new(advertised);
-        let (lifecycle, mut tasks) =
-            assemble::start_controller_tasks(parts, &bound, advertised.subscribe());
+        let (lifecycle, mut tasks) = {
+            let _entered = control_plane.enter();
+            assemble::start_controller_tasks(parts, &bound, advertised.subscribe())
+        };
         tasks.extend(catch_up::spawn_acl_loading_task(parts));
         let server = listeners::serve(parts, bound);
         tasks.push(dynamic_listeners::start_reconciler(

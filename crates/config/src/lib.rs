@@ -25,6 +25,7 @@ mod encoding;
 mod env;
 mod error;
 mod explain;
+mod failure_detection;
 mod jaas_file;
 mod java_options;
 mod key;
@@ -61,6 +62,7 @@ pub use dynamic_listeners::is_listener_config;
 pub use env::key_of as key_of_variable;
 pub use error::ConfigError;
 pub use explain::{explain, page};
+pub use failure_detection::FailureDetectionConfig;
 pub use java_options::java_trust_store;
 pub use key::{Check, Importance, Key, KeyDefault, Kind, Scope, Status, Synonym, UnitConversion};
 pub use load::{

@@ -15,8 +15,8 @@ use ottla_sys::ConnectionOwner;
 use ottla_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 /// Maximum size of a forwarded chunk, and maximum number of chunks in flight per direction.
@@ -28,6 +28,7 @@ const LOOKUP_ATTEMPTS: u32 = 100;
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(5);
 
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
+const BACKLOG: u32 = 1024;
 
 /// The state of the network from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,11 +62,24 @@ pub(crate) struct Network {
 impl Network {
     /// Opens a proxy for a node's port, and returns the proxy's port. Must be called inside a tokio runtime.
     pub(crate) fn open_proxy(&self, node: NodeId, target: u16) -> io::Result<u16> {
-        let proxy = std::net::TcpListener::bind(("127.0.0.1", 0))?;
-        proxy.set_nonblocking(true)?;
-        let proxy = TcpListener::from_std(proxy)?;
-        let port = proxy.local_addr()?.port();
-        tokio::spawn(self.clone().accept_all(proxy, node, target));
+        // This socket never listens. It keeps other processes from getting the port while the proxy is closed.
+        let reserved = bind(0)?;
+        let port = reserved.local_addr()?.port();
+        let (network, mut listener) = (self.clone(), bind(port)?.listen(BACKLOG));
+        tokio::spawn(async move {
+            let _reserved = reserved;
+            loop {
+                if let Ok(listener) = listener {
+                    network.accept_until_node_is_down(listener, node, target).await;
+                }
+                // Refuse connections for as long as the node does, because that is how its peers detect a crash.
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                while TcpStream::connect(("127.0.0.1", target)).await.is_err() {
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+                listener = bind(port).and_then(|socket| socket.listen(BACKLOG));
+            }
+        });
         Ok(port)
     }
 
@@ -98,11 +112,25 @@ impl Network {
         self.routes.borrow().clone()
     }
 
-    async fn accept_all(self, proxy: TcpListener, to: NodeId, target: u16) {
+    async fn accept_until_node_is_down(&self, proxy: TcpListener, to: NodeId, target: u16) {
+        let refused = Arc::new(Notify::new());
         loop {
-            match proxy.accept().await {
+            let accepted = tokio::select! {
+                accepted = proxy.accept() => accepted,
+                // The node may have started since it refused that connection.
+                () = refused.notified() => match TcpStream::connect(("127.0.0.1", target)).await {
+                    Ok(_) => continue,
+                    Err(_) => return,
+                },
+            };
+            match accepted {
                 Ok((inbound, peer)) => {
-                    tokio::spawn(self.clone().forward(inbound, peer, to, target));
+                    tokio::spawn(self.clone().forward(
+                        inbound,
+                        peer,
+                        (to, target),
+                        refused.clone(),
+                    ));
                 }
                 // The client disconnected, or file descriptors are temporarily exhausted.
                 Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
@@ -110,8 +138,14 @@ impl Network {
         }
     }
 
-    /// Forwards one connection until it closes, fails or is reset.
-    async fn forward(self, inbound: TcpStream, peer: SocketAddr, to: NodeId, target: u16) {
+    /// Forwards one connection until it closes, fails or is reset. Notifies `refused` if the node is not listening.
+    async fn forward(
+        self,
+        inbound: TcpStream,
+        peer: SocketAddr,
+        (to, target): (NodeId, u16),
+        refused: Arc<Notify>,
+    ) {
         let processes = self.processes.clone();
         let proxy = inbound.local_addr();
         let origin =
@@ -125,7 +159,8 @@ impl Network {
         let mut watched = request_link.clone();
         let forwarding = async {
             request_link.clone().wait_for_delivery(Instant::now()).await?;
-            let outbound = TcpStream::connect(("127.0.0.1", target)).await?;
+            let outbound = TcpStream::connect(("127.0.0.1", target)).await;
+            let outbound = outbound.inspect_err(|_| refused.notify_one())?;
             inbound.set_nodelay(true)?;
             outbound.set_nodelay(true)?;
             let (inbound_read, inbound_write) = inbound.into_split();
@@ -141,6 +176,13 @@ impl Network {
             () = watched.wait_until_broken() => {}
         }
     }
+}
+
+fn bind(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], port).into())?;
+    Ok(socket)
 }
 
 /// Finds the node that opened a connection; `None` if it was a client.

@@ -4,7 +4,6 @@
 //! own registration, and requests controlled shutdown. The startup sequence follows Kafka's
 //! (kafka.server.BrokerLifecycleManager).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,20 +12,20 @@ use ottla_codec::Str;
 use ottla_config::SecurityProtocol;
 use ottla_metadata::features::MetadataVersion;
 use ottla_node_context::{BrokerPhase, ForwardError, Forwarder, NodeContext};
-use ottla_partitions::{Assignment, ReplicaManager};
-use ottla_protocol::assign_replicas_to_dirs_request::{
-    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
-};
+use ottla_partitions::ReplicaManager;
 use ottla_protocol::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
-use ottla_protocol::{
-    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-};
-use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, MonoTime, Offset, PartitionIndex, TopicId};
+use ottla_protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, MonoTime, Offset};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::HeartbeatWithLogReports;
 use crate::quorum::balancer::{HeartbeatResponse, UsageReporter};
+
+mod assignments;
+mod stalled_metadata;
+
+use stalled_metadata::MetadataStall;
 
 fn phase_message(phase: BrokerPhase) -> &'static str {
     match phase {
@@ -86,6 +85,7 @@ impl Lifecycle {
             listeners,
             was_running: false,
             usage: UsageReporter::default(),
+            stall: MetadataStall::default(),
         };
         Self { node, stop, task: tokio::spawn(driver.run()) }
     }
@@ -124,6 +124,7 @@ struct LifecycleTask {
     /// Whether the broker has reached the `Running` phase, and so has opened its listeners.
     was_running: bool,
     usage: UsageReporter,
+    stall: MetadataStall,
 }
 
 enum Event {
@@ -154,24 +155,29 @@ impl DirectoryFailures {
 
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Short enough to reach a newly elected controller before it suspects this broker of having crashed.
+const HEARTBEAT_BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 impl LifecycleTask {
     async fn run(mut self) {
         let Some(mut epoch) = self.register_with_timeout().await else { return };
         let mut failures = DirectoryFailures::default();
-        let mut unregistered = false;
+        let (mut unregistered, mut backoff) = (false, BACKOFF);
         loop {
             let stopping = *self.stopping.borrow();
             let sent = self.node.clock.now();
+            // Count them first: a directory that fails during the request is not part of it.
+            let offline = self.args.replicas.directories.offline_directory_count();
             match self.send_heartbeat(epoch, stopping).await {
                 Ok(response) => {
-                    unregistered = false;
+                    (unregistered, backoff) = (false, BACKOFF);
                     // Record the send time, because the controller cannot have renewed the session earlier than that.
                     self.node.registration.record_heartbeat(sent);
+                    if !response.is_fenced {
+                        self.node.registration.renew_lease(sent);
+                    }
                     if self.supports_directories() {
-                        failures.mark_reported(
-                            self.args.replicas.directories.offline_directory_count(),
-                        );
+                        failures.mark_reported(offline);
                     }
                     self.stop_if_failure_unreported(&mut failures);
                     self.update_phase(&response, stopping);
@@ -201,7 +207,8 @@ impl LifecycleTask {
                 Err(error) => {
                     tracing::debug!(%error, "broker heartbeat failed");
                     self.stop_if_failure_unreported(&mut failures);
-                    tokio::time::sleep(BACKOFF_MAX).await;
+                    tokio::time::sleep(backoff).await;
+                    backoff = (backoff * 2).min(HEARTBEAT_BACKOFF_MAX);
                 }
             }
         }
@@ -280,8 +287,15 @@ impl LifecycleTask {
         let catching_up = *self.node.registration.phase.borrow() < BrokerPhase::Running;
         // Assignments stay queued until the metadata version supports log directories.
         let can_assign = self.supports_directories();
+        // Reconnect at once, because the controller suspects a broker without a connection of having crashed.
+        let disconnected = async {
+            self.args.forwarder.wait_until_disconnected().await;
+            tokio::time::sleep(BACKOFF).await;
+        };
         tokio::select! {
             () = tokio::time::sleep(interval) => Event::Heartbeat,
+            () = disconnected => Event::Heartbeat,
+            () = self.node.registration.lease_wanted.notified() => Event::Heartbeat,
             changed = self.stopping.changed(), if !*self.stopping.borrow() => {
                 if changed.is_err() { std::future::pending::<()>().await; }
                 Event::Stop
@@ -341,9 +355,11 @@ impl LifecycleTask {
             match self.try_to_register().await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
-                    // Log only when the error code changes: after a process is killed, registration is rejected for
-                    // seconds, until that process's session expires.
-                    if last_logged.replace(code) != Some(code) {
+                    // Log only when the error code changes. After a crash, the first attempts are expected to fail,
+                    // until the controller has noticed it.
+                    let is_expected =
+                        code == ErrorCode::DuplicateBrokerRegistration && backoff < BACKOFF_MAX;
+                    if !is_expected && last_logged.replace(code) != Some(code) {
                         tracing::warn!(%code, "the controller rejected the broker registration: {}", rejection_reason(code));
                     }
                     self.args.forwarder.disconnect().await;
@@ -424,13 +440,15 @@ impl LifecycleTask {
         self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
         let is_unreachable =
             !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
+        let is_stalled = self.stall.check(replicas, self.args.forwarder.committed_offset());
+        let is_starting = !image.is_active(self.node.id());
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
             current_metadata_offset: published - 1,
             want_fence: !stopping
-                && !image.is_active(self.node.id())
-                && (is_unreachable || replicas.must_stay_fenced(&image)),
+                && (is_stalled
+                    || is_starting && (is_unreachable || replicas.must_stay_fenced(&image))),
             want_shut_down: stopping,
             offline_log_dirs: ids(replicas.directories.offline_directories()),
             cordoned_log_dirs: supports_cordoning
@@ -451,54 +469,14 @@ impl LifecycleTask {
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
         }
     }
-
-    /// Reports replica-to-directory assignments to the controller.
-    async fn send_assignments(&self, epoch: i64) {
-        let node = &self.node;
-        let assignments = self.args.replicas.directories.take_assignments();
-        if assignments.is_empty() {
-            return;
-        }
-        let request = AssignReplicasToDirsRequest {
-            broker_id: node.id().to_wire(),
-            broker_epoch: epoch,
-            directories: group_by_directory(&assignments),
-        };
-        let rejected = match self.args.forwarder.send(&request).await {
-            Ok(response) if response.error_code == 0 => {
-                let codes = assignment_error_codes(&response);
-                let code =
-                    |assignment: &Assignment| codes.get(assignment).copied().unwrap_or_default();
-                let (accepted, rejected): (Vec<_>, Vec<_>) =
-                    assignments.into_iter().partition(|assignment| code(assignment) == 0);
-                self.args.replicas.directories.on_assignments_accepted(&accepted);
-                // Do not retry for a replica that the controller does not know: it is deleted or about to be.
-                rejected.into_iter().filter(|assignment| is_retriable(code(assignment))).collect()
-            }
-            Ok(response) => {
-                let code = ErrorCode::from_code(response.error_code);
-                let code = code.unwrap_or(ErrorCode::UnknownServerError);
-                tracing::warn!(%code, "failed to assign replicas to directories; retrying");
-                assignments
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to assign replicas to directories; retrying");
-                assignments
-            }
-        };
-        if !rejected.is_empty() {
-            tokio::time::sleep(BACKOFF_MAX).await;
-            self.args.replicas.directories.requeue_assignments(rejected);
-        }
-    }
 }
 
 /// Explains a rejected registration, for the log.
 fn rejection_reason(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::DuplicateBrokerRegistration => {
-            "another process is still registered with this broker id; if it was killed, its session expires \
-             after broker.session.timeout.ms; if it is running, two brokers have the same node.id"
+            "another process is still registered with this broker id; if it has crashed, its session expires \
+             within broker.session.timeout.ms; if it is running, two brokers have the same node.id"
         }
         ErrorCode::UnsupportedVersion => {
             "this release does not support a feature level that the cluster has finalized; run the same release \
@@ -510,58 +488,6 @@ fn rejection_reason(code: ErrorCode) -> &'static str {
         }
         other => other.message(),
     }
-}
-
-/// Error codes by replica and directory.
-fn assignment_error_codes(response: &AssignReplicasToDirsResponse) -> BTreeMap<Assignment, i16> {
-    let mut codes = BTreeMap::new();
-    for directory in &response.directories {
-        for topic in &directory.topics {
-            for partition in &topic.partitions {
-                let Some(index) = PartitionIndex::from_wire(partition.partition_index) else {
-                    continue;
-                };
-                let assignment = Assignment {
-                    directory: DirectoryId(directory.id),
-                    topic: TopicId(topic.topic_id),
-                    partition: index,
-                };
-                codes.insert(assignment, partition.error_code);
-            }
-        }
-    }
-    codes
-}
-
-fn is_retriable(code: i16) -> bool {
-    let permanent = [
-        ErrorCode::UnknownTopicId,
-        ErrorCode::UnknownTopicOrPartition,
-        ErrorCode::NotLeaderOrFollower,
-    ];
-    !permanent.iter().any(|permanent| permanent.code() == code)
-}
-
-fn group_by_directory(assignments: &[Assignment]) -> Vec<DirectoryData> {
-    let mut directories: Vec<DirectoryData> = Vec::new();
-    for assignment in assignments {
-        let id = assignment.directory.0;
-        let index = directories.iter().position(|directory| directory.id == id);
-        let index = index.unwrap_or_else(|| {
-            directories.push(DirectoryData { id, topics: Vec::new() });
-            directories.len() - 1
-        });
-        let Some(directory) = directories.get_mut(index) else { continue };
-        let partition = PartitionData { partition_index: assignment.partition.to_wire() };
-        let topic_id = assignment.topic.0;
-        match directory.topics.iter_mut().find(|topic| topic.topic_id == topic_id) {
-            Some(topic) => topic.partitions.push(partition),
-            None => {
-                directory.topics.push(TopicData { topic_id, partitions: vec![partition] });
-            }
-        }
-    }
-    directories
 }
 
 #[cfg(test)]

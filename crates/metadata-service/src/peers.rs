@@ -132,6 +132,10 @@ impl PeerContext {
                         Err(error) => {
                             tracing::debug!(%to, %error, "failed to connect to peer controller");
                             self.controllers.forget_address(to);
+                            // A late message of a leader that has exited makes this node follow it again.
+                            if is_refused(&error) && backoff < BACKOFF_MAX {
+                                let _ = self.commands.send(Command::PeerExited(to));
+                            }
                             tokio::time::sleep(backoff).await;
                             backoff = (backoff * 2).min(BACKOFF_MAX);
                             // Messages queued during the backoff are stale.
@@ -189,6 +193,11 @@ impl PeerContext {
         let _ = self.commands.send(Command::PeerExited(peer));
         None
     }
+}
+
+fn is_refused(error: &ClientError) -> bool {
+    matches!(error, ClientError::Connect(ConnectError::Refused { source, .. })
+        if source.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 pub(crate) async fn connect(

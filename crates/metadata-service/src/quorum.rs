@@ -21,13 +21,15 @@ use ottla_quorum::{
     CommittedBatch, ControlState, Input, Now, Output, Quorum, ReplicaKey, SnapshotId,
 };
 use ottla_record::{BatchBuilder, Compression};
-use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
+use ottla_types::{ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::peers::Peers;
 use crate::publisher::Publisher;
 
 pub mod balancer;
+mod commands;
+mod crashes;
 mod disk;
 mod fetch_snapshot;
 mod follow_recovery;
@@ -46,7 +48,6 @@ pub use disk::{
     install_recovered_metadata, is_observer_log, read_snapshot_part, set_metadata_aside,
 };
 pub(crate) use handle::Command;
-use handle::ControllerRequest;
 pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
 pub use membership::{MembershipArgs, spawn_membership_task};
 pub use observer::{ObserverArgs, start_observer};
@@ -166,6 +167,7 @@ enum Event {
 impl QuorumDriver {
     fn run(mut self, inbox: &Receiver<Command>) -> bool {
         self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
+        self.watch_brokers();
         self.drain_outputs();
         while !self.stopping {
             let event = self.next_event(inbox);
@@ -176,9 +178,8 @@ impl QuorumDriver {
                 Event::Command(command) => {
                     self.handle_command(command);
                     // Commands that arrived in the meantime share one batch, write and fsync.
-                    for command in inbox.try_iter().take(MAX_COMMANDS_PER_BATCH) {
-                        self.handle_command(command);
-                    }
+                    let queued = inbox.try_iter().take(MAX_COMMANDS_PER_BATCH);
+                    queued.for_each(|command| self.handle_command(command));
                 }
             }
             self.drain_outputs();
@@ -226,87 +227,6 @@ impl QuorumDriver {
         }
     }
 
-    fn handle_request(&mut self, queued: ControllerRequest, Now { mono: now, wall }: Now) {
-        let ControllerRequest { request, responder, enqueued_at: at, mutation_quota: mutations } =
-            queued;
-        let Some(controller) = &mut self.controller else {
-            let _ = responder.send(Response::Refused(ErrorCode::NotController.into()));
-            return;
-        };
-        controller.set_wall_time(wall);
-        let mut allowance = mutations.as_ref().map(|it| it.allowance(now)).unwrap_or_default();
-        let token = controller.handle_with_quota(now, request, &mut allowance);
-        if let Some(quota) = mutations {
-            quota.charge(&allowance, now);
-        }
-        self.pending_responses.insert(token, responder);
-        self.recorder.record_request(at, now, self.clock.now());
-    }
-
-    /// Applies a command to the quorum and controller state machines.
-    fn handle_command(&mut self, command: Command) {
-        let now = self.now();
-        match command {
-            Command::Request(queued) => self.handle_request(*queued, now),
-            Command::ReportLogs(broker, logs) => {
-                if let Some(controller) = &mut self.controller {
-                    controller.report_logs(now.mono, broker, logs);
-                }
-            }
-            Command::Describe(responder) => {
-                let _ = responder.send(self.quorum.describe(now));
-            }
-            Command::UnregisterController(node, responder) => {
-                if let Some(controller) = &mut self.controller {
-                    let token = controller.unregister_controller(now.mono, node);
-                    self.pending_responses.insert(token, responder);
-                }
-            }
-            Command::SetConfigRules(rules) => {
-                if let Some(controller) = &mut self.controller {
-                    controller.set_rules(rules);
-                }
-            }
-            Command::ObserverFetched(key, end) => self.quorum.record_observer_fetch(now, key, end),
-            Command::PeerMessage(message) => {
-                if self.voter_changes.is_in_progress() {
-                    // This message may show that a new voter has caught up, and the quorum then appends control records
-                    // at the next offset. Propose the controller's pending batches first: their offsets are fixed.
-                    self.propose_decisions();
-                }
-                match self.quorum.handle(now, Input::Message(message)) {
-                    Ok(()) => {}
-                    Err(error) => match error.blame() {
-                        ErrorOrigin::Client => tracing::debug!(%error, "rejected a quorum message"),
-                        ErrorOrigin::Operator | ErrorOrigin::Disk | ErrorOrigin::Bug => {
-                            tracing::warn!(%error, "rejected a quorum message from a controller");
-                        }
-                    },
-                }
-                self.skip_control_records();
-            }
-            Command::PeerExited(node) => {
-                tracing::info!(%node, "peer controller is down");
-                self.quorum.on_peer_exited(now, node);
-            }
-            Command::SnapshotFetched(id, Some(control)) => {
-                self.notify_quorum(Input::SnapshotFetched { id, control });
-            }
-            Command::SnapshotFetched(id, None) => self.notify_quorum(Input::SnapshotFailed(id)),
-            Command::ChangeVoters(request, responder) => {
-                self.propose_decisions();
-                self.handle_voter_request(request, responder);
-                self.skip_control_records();
-            }
-            Command::Hello(hello) => self.handle_hello(hello),
-            Command::Fetched(_) => unreachable!("only observers fetch"),
-            Command::HandOver(waiter) => {
-                self.handover_waiter = Some(waiter).filter(|_| self.quorum.resign(now));
-            }
-            Command::Stop => self.stopping = true,
-        }
-    }
-
     /// Executes the outputs of both state machines until none remain.
     fn drain_outputs(&mut self) {
         loop {
@@ -319,6 +239,7 @@ impl QuorumDriver {
                 break;
             }
         }
+        self.execute_crash_events();
         let changing = self.voter_changes.is_in_progress();
         let status = build_status(&self.quorum, self.controller.as_ref(), &self.disk, changing);
         let leader = status.leader;
@@ -524,6 +445,7 @@ impl QuorumDriver {
             let next = controller.next_offset().unwrap_or(committed.end);
             controller.mark_committed(committed.end.min(next));
         }
+        self.watch_brokers();
         self.maybe_reactivate();
         if self.disk.is_snapshot_due(self.clock.now()) {
             self.take_snapshot();

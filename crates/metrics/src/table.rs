@@ -309,6 +309,8 @@ areas! {
              the active controller.";
         EXPIRED_SESSIONS = gauge("kafka.controller", "KafkaController", "TimedOutBrokerHeartbeatCount").shape(MetricType::Counter),
             "Number of times this controller fenced a broker because its heartbeats timed out.";
+        CRASHED_BROKERS = Definition::new("ottla_controller_crashed_brokers_total", MetricType::Counter),
+            "Number of times this controller fenced a crashed broker before its heartbeats timed out.";
         GLOBAL_TOPICS = gauge("kafka.controller", "KafkaController", "GlobalTopicCount"),
             "Number of topics in the cluster.";
         GLOBAL_PARTITIONS = gauge("kafka.controller", "KafkaController", "GlobalPartitionCount"),
@@ -611,6 +613,8 @@ areas! {
         DIRECTORY_OUT_OF_DESCRIPTORS = Definition::new("ottla_log_directory_out_of_descriptors", MetricType::Gauge).tags(label::Directory::NAMES),
             "1 while files in the log directory cannot be opened because file descriptors are exhausted, \
              otherwise 0.";
+        DIRECTORY_HUNG = Definition::new("ottla_log_directory_hung", MetricType::Gauge).tags(label::Directory::NAMES),
+            "1 while a write or fsync in the log directory has blocked for ottla.log.dir.hang.timeout.ms, otherwise 0.";
         DIRECTORY_RESERVED = Definition::new("ottla_log_directory_reserved_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Bytes left of the space reserved for writing metadata and checkpoints when the disk is full.";
         DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", MetricType::Counter).tags(label::Directory::NAMES),

@@ -1,4 +1,6 @@
-//! Blocking calls inside synchronous callbacks, which cannot await `spawn_blocking`.
+//! Blocking calls inside synchronous callbacks, which cannot await `spawn_blocking`, and yielding next to such calls.
+
+use std::task::Poll;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -9,4 +11,18 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
+}
+
+/// Lets other tasks run. `yield_now` would park this task in a list that only its current worker reads, so it would
+/// stall if that worker then blocked on a hung disk. Other workers can steal it from the run queue.
+pub(crate) async fn yield_to_run_queue() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

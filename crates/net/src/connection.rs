@@ -35,6 +35,14 @@ pub(crate) struct SharedServerState<S> {
     pub(crate) limits: Limits,
 }
 
+impl<S> SharedServerState<S> {
+    pub(crate) fn with_budget(&self, budget: MemoryBudget) -> Self {
+        let Self { service, pool, stats, limits, .. } = self;
+        let (service, pool, stats) = (service.clone(), pool.clone(), stats.clone());
+        Self { service, budget, pool, stats, limits: *limits }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) frame_size_max: usize,

@@ -11,6 +11,7 @@ use ottla_tls::ServerTls;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::budget::MemoryBudget;
 use crate::handshake_pool::HandshakePool;
 
 /// Where and how to listen.
@@ -42,6 +43,8 @@ pub struct ListenerOptions {
     pub tls: Option<Arc<ServerTls>>,
     /// The TLS handshake timeout.
     pub handshake_max: Duration,
+    /// A request memory budget for this listener, instead of the server's.
+    pub budget: Option<MemoryBudget>,
 }
 
 impl ListenerOptions {
@@ -59,6 +62,7 @@ impl ListenerOptions {
             one_family: false,
             tls: None,
             handshake_max: Duration::from_secs(30),
+            budget: None,
         }
     }
 }
@@ -102,6 +106,7 @@ pub struct BoundListener {
     pub(crate) options: ListenerOptions,
     /// Present only for a TLS listener.
     pub(crate) handshakes: Option<Arc<HandshakePool>>,
+    pub(crate) runtime: tokio::runtime::Handle,
 }
 
 /// The maximum number of file descriptors that are reserved for uses other than accepted connections.
@@ -116,7 +121,7 @@ pub fn is_near_open_files_max() -> bool {
 
 impl BoundListener {
     /// Binds the address. Clients can connect from then on, and are served once the listener is passed to
-    /// [`crate::Server::start`]. Must be called inside a tokio runtime.
+    /// [`crate::Server::start`]. Must be called inside a tokio runtime, on which its connections will run.
     ///
     /// # Errors
     /// Fails if the host does not resolve or the address cannot be bound.
@@ -138,7 +143,8 @@ impl BoundListener {
             Ok((socket, address, handshakes)) => {
                 let secondary = bind_ipv6_localhost(&options, address)?;
                 let name = Arc::from(options.name.as_str());
-                Ok(Self { name, socket, secondary, address, options, handshakes })
+                let runtime = tokio::runtime::Handle::current();
+                Ok(Self { name, socket, secondary, address, options, handshakes, runtime })
             }
             Err(source) => Err(BindError::Refused { listener: options.name, address, source }),
         }

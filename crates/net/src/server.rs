@@ -14,6 +14,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use crate::acceptors::ListenersHandle;
+use crate::blocking::yield_to_run_queue;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::connection::{Connection, DrainSignal, LastActivity, Limits, SharedServerState};
@@ -119,7 +120,12 @@ impl Server {
         });
         let ids = Arc::new(AtomicU64::new(0));
         let table = Arc::clone(&open);
-        let start = move |listener, index| {
+        let start = move |listener: BoundListener, index| {
+            let runtime = listener.runtime.clone();
+            let shared = match &listener.options.budget {
+                Some(budget) => Arc::new(shared.with_budget(budget.clone())),
+                None => Arc::clone(&shared),
+            };
             let acceptor = Acceptor {
                 listener,
                 index,
@@ -129,7 +135,7 @@ impl Server {
                 drained: drained.clone(),
             };
             let ready = Arc::clone(&shared.service).ready(&acceptor.listener.name);
-            tokio::spawn(async move {
+            runtime.spawn(async move {
                 ready.await;
                 acceptor.run().await;
             })
@@ -410,7 +416,7 @@ impl<S: Service> Acceptor<S> {
                     }
                     self.serve(stream, peer).await;
                     // Yield, so that a long backlog does not delay the requests of connected clients.
-                    tokio::task::yield_now().await;
+                    yield_to_run_queue().await;
                 }
                 Err(error) if is_per_connection_error(&error) => {}
                 Err(error) => {

@@ -12,12 +12,13 @@ use bytes::Bytes;
 use ottla_client::{ClientError, Connection};
 use ottla_protocol::api_versions_response::ApiVersion;
 use ottla_protocol::{AllocateProducerIdsRequest, EnvelopeRequest};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{ErrorCode, NodeId, Offset};
 
 use crate::{ControllerView, Downgrade, Link, LinkTimeouts, NodeContext, send_downgraded};
 
-/// Timeout for forwarding a client request, including retries.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for forwarding a client request, including retries. It is below the clients' default `request.timeout.ms` of
+/// 30 s, so that they receive the error.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long one attempt waits for the quorum to elect a leader.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a response may wait for this broker to apply the metadata change that its request caused.
@@ -36,6 +37,9 @@ pub enum ForwardError {
     /// The controller rejected the request.
     #[error("the controller rejected the request: {0}")]
     Rejected(ErrorCode),
+    /// The controller did not respond in time. Holds the last error, if an attempt failed.
+    #[error("timed out waiting for the active controller{}", .0.as_ref().map(|it| format!(": {it}")).unwrap_or_default())]
+    TimedOut(Option<Box<Self>>),
     /// A message could not be encoded or decoded, or its content is invalid.
     #[error("failed to forward a message: {0}")]
     Codec(String),
@@ -46,6 +50,8 @@ struct Inner {
     node: Arc<NodeContext>,
     controllers: Arc<ControllerView>,
     link: tokio::sync::Mutex<Link>,
+    /// The controller that the link was last connected to.
+    leader: parking_lot::Mutex<Option<NodeId>>,
     /// API versions supported by the most recently connected controller.
     api_versions: Arc<ArcSwapOption<Vec<ApiVersion>>>,
 }
@@ -58,7 +64,8 @@ impl Forwarder {
     /// Creates a forwarder that is not connected yet.
     pub fn new(node: Arc<NodeContext>, controllers: Arc<ControllerView>) -> Self {
         let link = Link::new(format!("broker-{}-to-controller", node.id())).into();
-        Self(Arc::new(Inner { node, controllers, link, api_versions: Arc::default() }))
+        let (leader, api_versions) = Default::default();
+        Self(Arc::new(Inner { node, controllers, link, leader, api_versions }))
     }
 
     /// Creates a forwarder with a separate connection, whose client id ends in `purpose`.
@@ -69,6 +76,7 @@ impl Forwarder {
             node: node.clone(),
             controllers: controllers.clone(),
             link: Link::new(format!("broker-{}-to-controller-{purpose}", node.id())).into(),
+            leader: Default::default(),
             api_versions: api_versions.clone(),
         }))
     }
@@ -101,9 +109,26 @@ impl Forwarder {
         self.0.link.lock().await.close();
     }
 
+    /// Completes when the connection has closed, or when another controller is the leader.
+    pub async fn wait_until_disconnected(&self) {
+        let Inner { controllers, link, leader, .. } = &*self.0;
+        let connection = link.lock().await.connection().map(|it| it.outbound().clone());
+        let leader = *leader.lock();
+        let Some((connection, leader)) = connection.zip(leader) else { return };
+        tokio::select! {
+            () = connection.closed() => {}
+            () = controllers.wait_for_other_leader(leader) => {}
+        }
+    }
+
+    /// The offset after the last committed record in this node's metadata log.
+    pub fn committed_offset(&self) -> Offset {
+        *self.0.controllers.watch_committed_offset().borrow()
+    }
+
     /// Returns the quorum leader and a connection to it.
     async fn connect_to_leader(&self) -> Result<(NodeId, Connection), ForwardError> {
-        let Inner { node, controllers, link, api_versions } = &*self.0;
+        let Inner { node, controllers, link, api_versions, .. } = &*self.0;
         let leader = tokio::time::timeout(LEADER_WAIT_TIMEOUT, controllers.wait_for_leader()).await;
         let leader = leader.map_err(|_| ForwardError::NoController)?;
         let address = controllers.address(node, leader).ok_or(ForwardError::NoController)?;
@@ -121,44 +146,71 @@ impl Forwarder {
         if !is_open {
             api_versions.store(Some(Arc::new(connection.api_versions().api_keys.clone())));
         }
+        *self.0.leader.lock() = Some(leader);
         Ok((leader, connection))
     }
 
     /// Waits briefly for this broker to apply the committed metadata, so that a client's next request to it sees the
     /// change.
     pub async fn wait_for_committed_metadata(&self) {
-        let committed = *self.0.controllers.watch_committed_offset().borrow();
+        let committed = self.committed_offset();
         let mut published = self.0.node.published.subscribe();
         // A timeout is ignored: a broker that lags behind still sends the response.
         let caught_up = published.wait_for(|end| *end >= committed);
         let _ = tokio::time::timeout(PUBLISH_TIMEOUT, caught_up).await;
     }
 
-    /// Forwards a client request, retrying across controller changes until the timeout.
+    /// Forwards a client request, retrying across controller changes.
     ///
     /// # Errors
-    /// Fails if the last attempt fails or the controller rejects the envelope.
+    /// Fails if the controller rejects the envelope, or with [`ForwardError::TimedOut`].
     pub async fn forward(&self, envelope: &EnvelopeRequest) -> Result<Bytes, ForwardError> {
-        let deadline = tokio::time::Instant::now() + FORWARD_TIMEOUT;
-        loop {
-            let outcome = match self.send(envelope).await {
-                Ok(response) => match ErrorCode::from_code(response.error_code) {
-                    Some(ErrorCode::None) => return Ok(response.response_data.unwrap_or_default()),
-                    Some(ErrorCode::NotController) => {
-                        Err(ForwardError::Rejected(ErrorCode::NotController))
-                    }
-                    other => {
-                        let code = other.unwrap_or(ErrorCode::UnknownServerError);
-                        return Err(ForwardError::Rejected(code));
-                    }
-                },
-                Err(error) => Err(error),
-            };
-            if tokio::time::Instant::now() + BACKOFF >= deadline {
-                return outcome;
+        self.forward_with_timeout(envelope, FORWARD_TIMEOUT).await
+    }
+
+    /// Like [`Self::forward`], for a request that the controller may hold for a long time. It gets its own connection,
+    /// so that it does not delay other clients' requests.
+    ///
+    /// # Errors
+    /// Fails like [`Self::forward`].
+    pub async fn forward_slow(&self, envelope: &EnvelopeRequest) -> Result<Bytes, ForwardError> {
+        let timeout = self.0.node.config.load().network.controller_timeout.max(FORWARD_TIMEOUT);
+        self.with_own_connection("slow").forward_with_timeout(envelope, timeout).await
+    }
+
+    async fn forward_with_timeout(
+        &self,
+        envelope: &EnvelopeRequest,
+        timeout: Duration,
+    ) -> Result<Bytes, ForwardError> {
+        let mut last_error = None;
+        let attempts = async {
+            loop {
+                let error = match self.send(envelope).await {
+                    Ok(response) => match ErrorCode::from_code(response.error_code) {
+                        Some(ErrorCode::None) => {
+                            return Ok(response.response_data.unwrap_or_default());
+                        }
+                        Some(code @ ErrorCode::NotController) => ForwardError::Rejected(code),
+                        other => {
+                            let code = other.unwrap_or(ErrorCode::UnknownServerError);
+                            return Err(ForwardError::Rejected(code));
+                        }
+                    },
+                    Err(error) => error,
+                };
+                last_error = Some(Box::new(error));
+                tokio::time::sleep(BACKOFF).await;
             }
-            tokio::time::sleep(BACKOFF).await;
+        };
+        if let Ok(result) = tokio::time::timeout(timeout, attempts).await {
+            return result;
         }
+        // The connection may be dead. If the link is locked, it is being reopened anyway.
+        if let Ok(mut link) = self.0.link.try_lock() {
+            link.close();
+        }
+        Err(ForwardError::TimedOut(last_error))
     }
 
     /// Allocates a block of producer ids; returns the first id and the count.

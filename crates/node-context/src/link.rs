@@ -36,6 +36,11 @@ impl Link {
         self.connection.as_ref().is_some_and(|open| open.address() == address && !open.is_closed())
     }
 
+    /// The connection, if the link has been opened.
+    pub fn connection(&self) -> Option<&Connection> {
+        self.connection.as_ref()
+    }
+
     /// Closes the connection; the next request reconnects.
     pub fn close(&mut self) {
         self.connection = None;

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Layers};
 use ottla_metadata::ClusterImage;
+use ottla_metadata::controller::HEARTBEAT_LEASE;
 use ottla_metrics::Registry;
 use ottla_types::{BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::{Clock, OutgoingSecurity, QuorumConflict};
 
@@ -145,7 +147,15 @@ pub struct Registration {
     epoch: AtomicI64,
     /// Send time of the last acknowledged heartbeat, in nanoseconds on this process's monotonic clock.
     last_heartbeat_nanos: AtomicU64,
+    /// The time until which the broker is known to be unfenced.
+    lease_end: watch::Sender<MonoTime>,
+    /// Notified when a request is waiting for the lease to be renewed.
+    pub lease_wanted: Notify,
 }
+
+/// How long a request waits for the lease: enough for a controller election, and far below a group's session timeout,
+/// because the client's heartbeats wait behind that request.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Default for Registration {
     fn default() -> Self {
@@ -155,6 +165,8 @@ impl Default for Registration {
             has_closed_listener: AtomicBool::new(false),
             epoch: AtomicI64::new(-1),
             last_heartbeat_nanos: AtomicU64::new(0),
+            lease_end: watch::Sender::new(MonoTime::ZERO),
+            lease_wanted: Notify::new(),
         }
     }
 }
@@ -178,6 +190,24 @@ impl Registration {
     /// Records that the controller acknowledged a heartbeat sent at `sent`.
     pub fn record_heartbeat(&self, sent: MonoTime) {
         self.last_heartbeat_nanos.store(sent.as_nanos(), Ordering::Relaxed);
+    }
+
+    /// Records that the broker was unfenced in the response to a heartbeat sent at `sent`.
+    pub fn renew_lease(&self, sent: MonoTime) {
+        self.lease_end.send_replace(sent.after(HEARTBEAT_LEASE));
+    }
+
+    /// Whether the broker is known not to have been fenced at `time`.
+    pub fn has_lease(&self, time: MonoTime) -> bool {
+        time < *self.lease_end.borrow()
+    }
+
+    /// Asks for a heartbeat and waits until [`Self::has_lease`] holds; returns false after a timeout.
+    pub async fn wait_for_lease(&self, time: MonoTime) -> bool {
+        let mut lease_end = self.lease_end.subscribe();
+        self.lease_wanted.notify_one();
+        let renewed = async { lease_end.wait_for(|end| time < *end).await.is_ok() };
+        tokio::time::timeout(LEASE_TIMEOUT, renewed).await.unwrap_or(false)
     }
 
     fn last_heartbeat(&self) -> MonoTime {

@@ -39,6 +39,8 @@ pub struct IsrChangeQueue<S: Storage = FsStorage> {
     partitions: Arc<Partitions<S>>,
     stats: Arc<BrokerTopicStats>,
     pending: Mutex<BTreeSet<Key>>,
+    /// Partitions whose lock was stuck.
+    deferred: Mutex<BTreeSet<Key>>,
     ready: Notify,
 }
 
@@ -48,7 +50,8 @@ impl<S: Storage> IsrChangeQueue<S> {
         partitions: Arc<Partitions<S>>,
         stats: Arc<BrokerTopicStats>,
     ) -> Self {
-        Self { node, partitions, stats, pending: Mutex::default(), ready: Notify::new() }
+        let (pending, deferred) = Default::default();
+        Self { node, partitions, stats, pending, deferred, ready: Notify::new() }
     }
 
     /// Spawns the task that sends AlterPartition requests. Abort the handle to stop it.
@@ -95,8 +98,25 @@ impl<S: Storage> IsrChangeQueue<S> {
         self.pending.lock().extend(keys);
     }
 
+    /// Returns whether the partition's lock is stuck, in which case its request is sent, or sent again, later.
+    fn defer_if_stuck(&self, partition: &Partition<S>) -> bool {
+        let is_stuck = partition.is_stuck();
+        if is_stuck {
+            self.deferred.lock().insert(partition.id());
+        }
+        is_stuck
+    }
+
+    pub(crate) fn retry_deferred(&self) {
+        let deferred = std::mem::take(&mut *self.deferred.lock());
+        if !deferred.is_empty() {
+            self.requeue(deferred);
+            self.ready.notify_one();
+        }
+    }
+
     fn proposed_change(&self, key: Key) -> Option<IsrChange<S>> {
-        let partition = self.partitions.by_id(key)?;
+        let partition = self.partitions.by_id(key).filter(|it| !self.defer_if_stuck(it))?;
         let request = partition.isr_request()?;
         Some((key, partition, request))
     }
@@ -124,7 +144,8 @@ impl<S: Storage> IsrChangeQueue<S> {
                         tracing::info!(%partition, ?isr, "ISR updated");
                         self.stats.record_isr_change(request.before, isr.len());
                     }
-                    if partition.on_isr_response(request, result) {
+                    if !self.defer_if_stuck(partition) && partition.on_isr_response(request, result)
+                    {
                         self.enqueue(partition);
                     }
                 }

@@ -26,6 +26,7 @@ mod data_dir;
 mod delete;
 mod failures;
 mod find_logs;
+mod hangs;
 mod housekeeping;
 mod incomplete_replicas;
 mod leader_checks;
@@ -82,7 +83,7 @@ impl HostInfo {
 pub struct DirectoryView {
     /// The configured path.
     pub path: String,
-    /// Whether the directory has failed.
+    /// Whether the directory has failed or is hung.
     pub offline: bool,
     /// Whether the directory is closed to new partitions.
     pub cordoned: bool,
@@ -134,8 +135,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     retry_due: Notify,
     deletions: Mutex<Vec<PendingDeletion>>,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
-    /// Held from collecting a checkpoint's entries until the file is written.
-    checkpointing: Mutex<()>,
+    /// For each directory: held from collecting a checkpoint's entries until the file is written.
+    checkpointing: Vec<Mutex<()>>,
     checkpoints_due: AtomicBool,
     /// Whether the first metadata image has been applied.
     has_metadata: AtomicBool,
@@ -198,6 +199,7 @@ impl<S: Storage> LogDirectories<S> {
                 log.journal(host.journal_bytes.min(cap.unwrap_or(usize::MAX))),
             );
         }
+        let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
         Ok(Self {
             node,
@@ -213,7 +215,7 @@ impl<S: Storage> LogDirectories<S> {
             retry_due: Notify::new(),
             deletions: Mutex::default(),
             trash: Mutex::default(),
-            checkpointing: Mutex::default(),
+            checkpointing,
             checkpoints_due: AtomicBool::new(false),
             has_metadata: AtomicBool::new(false),
             strays_renamed: AtomicBool::new(false),
@@ -296,7 +298,7 @@ impl<S: Storage> LogDirectories<S> {
     pub fn directory_views(&self) -> Vec<DirectoryView> {
         let view = |dir: &DataDir<S>| {
             let path = dir.path.clone();
-            let Some(log) = dir.if_online() else {
+            let Some(log) = dir.if_online().filter(|_| !dir.handle.is_hung()) else {
                 return DirectoryView {
                     path,
                     offline: true,

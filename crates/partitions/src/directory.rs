@@ -14,11 +14,13 @@ use crate::flusher::{Flusher, SyncTarget};
 
 mod full_symlink_targets;
 mod open_files;
+mod running_syncs;
 mod shortages;
 
 use full_symlink_targets::FullSymlinkTargets;
 pub(crate) use open_files::FileOwner;
 use open_files::OpenFiles;
+use running_syncs::RunningSyncs;
 use shortages::Shortages;
 
 /// Handle to one log directory.
@@ -30,6 +32,8 @@ pub struct DirectoryHandle<S: Storage = FsStorage> {
     open_files: OpenFiles,
     shortages: Shortages<S>,
     full_symlink_targets: FullSymlinkTargets,
+    running_syncs: RunningSyncs,
+    is_hung: AtomicBool,
     failed: AtomicBool,
     /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
@@ -56,6 +60,8 @@ impl<S: Storage> DirectoryHandle<S> {
             open_files,
             shortages,
             full_symlink_targets,
+            running_syncs: RunningSyncs::default(),
+            is_hung: AtomicBool::new(false),
             failed,
             alarm,
         })
@@ -104,6 +110,19 @@ impl<S: Storage> DirectoryHandle<S> {
     /// Syncs the queued partitions, then stops the flusher.
     pub(crate) fn close(&self) {
         self.flusher.close();
+    }
+
+    pub(crate) fn running_syncs(&self) -> &RunningSyncs {
+        &self.running_syncs
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the directory was hung before.
+    pub(crate) fn set_hung(&self, is_hung: bool) -> bool {
+        self.is_hung.swap(is_hung, Ordering::AcqRel)
     }
 
     pub(crate) fn is_failed(&self) -> bool {

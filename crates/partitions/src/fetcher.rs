@@ -1,12 +1,12 @@
-//! Replicates partitions from their leaders, with `num.replica.fetchers` tasks per source broker regardless of how many
-//! partitions it leads.
+//! Replicates partitions from their leaders, with `num.replica.fetchers` tasks per source broker and local log
+//! directory. A slow or hung disk therefore delays only its own partitions.
 //!
 //! The `replica` crate plans the next Fetch; the task sends it and appends the response to the logs. A fetch offset
 //! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync. [`truncation`]
 //! repairs logs that diverge from the leader's.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_client::{ClientError, Connection};
@@ -96,11 +96,27 @@ impl<S: Storage> ReplicaFetcherManager<S> {
 
     /// Starts fetching a partition from `leader`. `None` stops fetching, because this broker is the leader or there is
     /// no leader.
-    pub(crate) fn follow(&self, partition: &Arc<Partition<S>>, leader: Option<NodeId>) {
-        let key = (partition.topic_id(), partition.topic_partition().partition);
-        let count = self.node.config.load().replication.fetchers.max(1);
-        let source = leader.map(|leader| (leader, key.1.0 % count));
+    pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition<S>>, leader: Option<NodeId>) {
+        self.assign(&mut self.state.lock(), partition, leader);
+    }
+
+    /// Passes a partition that has moved to another log directory on to that directory's fetcher. Only its current
+    /// fetcher may call this, between two requests, so that no two fetchers append to it in the same leader epoch.
+    fn hand_over(self: &Arc<Self>, partition: &Arc<Partition<S>>, from: FetcherId) {
         let mut state = self.state.lock();
+        if state.sources.get(&partition.id()) == Some(&from) {
+            self.assign(&mut state, partition, Some(from.0));
+        }
+    }
+
+    fn assign(
+        self: &Arc<Self>,
+        state: &mut ManagerState<S>,
+        partition: &Arc<Partition<S>>,
+        leader: Option<NodeId>,
+    ) {
+        let key = partition.id();
+        let source = leader.map(|leader| (leader, fetcher_number(&self.node, partition)));
         let before = match source {
             Some(source) => state.sources.insert(key, source),
             None => state.sources.remove(&key),
@@ -142,6 +158,12 @@ impl<S: Storage> ReplicaFetcherManager<S> {
     }
 }
 
+fn fetcher_number<S: Storage>(node: &NodeContext, partition: &Partition<S>) -> u32 {
+    let count = node.config.load().replication.fetchers.max(1);
+    let dir_index = u32::try_from(partition.dir_index()).unwrap_or(u32::MAX);
+    dir_index.saturating_mul(count).saturating_add(partition.topic_partition().partition.0 % count)
+}
+
 impl<S: Storage> ManagerState<S> {
     fn remove_from_fetcher(&self, source: FetcherId, key: Key) {
         if let Some(running) = self.tasks.get(&source) {
@@ -152,6 +174,7 @@ impl<S: Storage> ManagerState<S> {
 
 /// A task that fetches from one source broker.
 struct FetcherTask<S: Storage> {
+    manager: Weak<ReplicaFetcherManager<S>>,
     node: Arc<NodeContext>,
     directories: Arc<LogDirectories<S>>,
     throttles: Arc<ReplicationQuotas>,
@@ -174,12 +197,13 @@ const MAX_FAILURE_COUNT: u32 = 16;
 
 impl<S: Storage> FetcherTask<S> {
     fn new(
-        fetchers: &ReplicaFetcherManager<S>,
+        fetchers: &Arc<ReplicaFetcherManager<S>>,
         (leader, number): FetcherId,
         inbox: Arc<Inbox<S>>,
         metrics: Arc<FetcherMetrics>,
     ) -> Self {
         Self {
+            manager: Arc::downgrade(fetchers),
             node: fetchers.node.clone(),
             directories: fetchers.directories.clone(),
             throttles: fetchers.throttles.clone(),
@@ -216,6 +240,11 @@ impl<S: Storage> FetcherTask<S> {
             };
             let request = self.build_request(&plan);
             match self.send_fetch(&request).await {
+                Ok(response) if response.error_code != 0 => {
+                    let code = ErrorCode::from_code(response.error_code);
+                    tracing::debug!(leader = %self.leader, ?code, "fetch response has an error; resetting the fetch session");
+                    self.restart_after_backoff().await;
+                }
                 Ok(response) => {
                     self.failures = 0;
                     self.process_response(response).await;
@@ -232,16 +261,19 @@ impl<S: Storage> FetcherTask<S> {
                         }
                     }
                     self.link.close();
-                    self.core.restart();
-                    let max_backoff = self.node.config.load().replication.fetch_backoff;
-                    let backoff =
-                        INITIAL_BACKOFF.saturating_mul(1 << self.failures).min(max_backoff);
-                    self.failures = (self.failures + 1).min(MAX_FAILURE_COUNT);
-                    // A new inbox message, for example after a leader change, ends the backoff early.
-                    let _ = tokio::time::timeout(backoff, self.inbox.ready.notified()).await;
+                    self.restart_after_backoff().await;
                 }
             }
         }
+    }
+
+    async fn restart_after_backoff(&mut self) {
+        self.core.restart();
+        let max_backoff = self.node.config.load().replication.fetch_backoff;
+        let backoff = INITIAL_BACKOFF.saturating_mul(1 << self.failures).min(max_backoff);
+        self.failures = (self.failures + 1).min(MAX_FAILURE_COUNT);
+        // A new inbox message, for example after a leader change, ends the backoff early.
+        let _ = tokio::time::timeout(backoff, self.inbox.ready.notified()).await;
     }
 
     /// Applies the changes from the inbox; returns the partitions that are newly followed.
@@ -359,13 +391,7 @@ impl<S: Storage> FetcherTask<S> {
 
     /// Appends a fetch response to the logs and waits until the records are durable.
     async fn process_response(&mut self, response: FetchResponse) {
-        match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => self.core.advance_session(response.session_id),
-            other => {
-                tracing::debug!(leader = %self.leader, ?other, "fetch response has an error; resetting the fetch session");
-                return self.core.restart();
-            }
-        }
+        self.core.advance_session(response.session_id);
         let mut to_sync = Vec::new();
         let mut diverged = Vec::new();
         let mut out_of_range = Vec::new();
@@ -404,6 +430,11 @@ impl<S: Storage> FetcherTask<S> {
             to_sync.extend(self.restart_logs(to_restart).await);
         }
         wait_until_durable(&to_sync).await;
+        for partition in to_sync.iter().filter(|it| fetcher_number(&self.node, it) != self.number) {
+            if let Some(manager) = self.manager.upgrade() {
+                manager.hand_over(partition, (self.leader, self.number));
+            }
+        }
     }
 
     fn process_partition(

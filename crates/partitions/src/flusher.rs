@@ -269,7 +269,11 @@ impl<S: Storage> FlushWorker<S> {
             return entries.iter().for_each(|(partition, _)| _ = partition.flush());
         }
         let start_time = threads::now();
-        let committed = journal.commit(entries.iter().map(|(_, append)| append));
+        let commit = || journal.commit(entries.iter().map(|(_, append)| append));
+        let committed = match self.inner.owner.get().and_then(Weak::upgrade) {
+            Some(directory) => directory.running_syncs().track(commit),
+            None => commit(),
+        };
         let elapsed = threads::now() - start_time;
         match committed {
             Ok(Commit::Done { file, first }) => {

@@ -26,6 +26,8 @@ use crate::scrub::LogScrubber;
 use crate::stats::BrokerTopicStats;
 use crate::throttles::ReplicationQuotas;
 
+mod deferred;
+
 /// A broker's log directories, the partitions in them, and the components that operate on them.
 ///
 /// Wires these components together and passes metadata changes on to them.
@@ -53,6 +55,7 @@ pub struct ReplicaManager<S: Storage = FsStorage> {
     pub stats: Arc<BrokerTopicStats>,
     /// Whether the node has refused to start and is about to exit.
     startup_aborted: AtomicBool,
+    deferred: parking_lot::Mutex<deferred::DeferredChanges>,
 }
 
 impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
@@ -129,6 +132,7 @@ impl<S: Storage> ReplicaManager<S> {
             new_followers: LastLeadershipGain::default(),
             stats,
             startup_aborted: AtomicBool::new(false),
+            deferred: Default::default(),
         })
     }
 
@@ -274,7 +278,7 @@ impl<S: Storage> ReplicaManager<S> {
         if inactive.is_empty() {
             return;
         }
-        for partition in self.partitions.all() {
+        for partition in self.partitions.all().iter().filter(|it| !self.defer_if_stuck(it)) {
             inactive.iter().for_each(|node| partition.on_broker_inactive(*node));
         }
     }
@@ -289,7 +293,9 @@ impl<S: Storage> ReplicaManager<S> {
     ) {
         let mut configs = PartitionConfigCache::default();
         let mut set = |partition: Arc<Partition<S>>| {
-            partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
+            if !self.defer_if_stuck(&partition) {
+                partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
+            }
         };
         if broker_config_changed {
             return self.partitions.all().into_iter().for_each(set);

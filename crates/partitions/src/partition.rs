@@ -34,6 +34,7 @@ mod offsets;
 mod range_read;
 mod read;
 mod replication;
+mod state_lock;
 mod sync;
 
 pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
@@ -44,6 +45,7 @@ pub use offsets::{OffsetSpec, TimestampAndOffset};
 pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
 pub use range_read::RangeRead;
 pub use read::{FetchIsolation, ReadOutcome, ReadSpec, ReaderKind};
+use state_lock::StateLock;
 
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
@@ -97,7 +99,7 @@ pub struct Partition<S: Storage = FsStorage> {
     compaction: compaction::CompactionState,
     /// Copy of the replica's high watermark, for lock-free reads.
     high_watermark: AtomicU64,
-    state: Mutex<PartitionInner<S>>,
+    state: StateLock<PartitionInner<S>>,
 }
 
 #[derive(Debug)]
@@ -172,7 +174,7 @@ impl<S: Storage> Partition<S> {
             config: ArcSwap::new(config),
             compaction: compaction::CompactionState::default(),
             high_watermark: AtomicU64::new(replica.high_watermark().0),
-            state: Mutex::new(PartitionInner {
+            state: StateLock::new(PartitionInner {
                 replica: Some(replica),
                 waiting: Purgatory::default(),
                 truncating_to: None,
@@ -222,6 +224,41 @@ impl<S: Storage> Partition<S> {
         self.state.lock().replica.as_ref().map(with_replica)
     }
 
+    /// Like [`Self::with_replica`], but also returns `None` if the lock is stuck.
+    fn with_replica_unless_stuck<T>(&self, read: impl FnOnce(&Replica<S>) -> T) -> Option<T> {
+        self.state.lock_unless_stuck()?.replica.as_ref().map(read)
+    }
+
+    /// Locks the partition for a read. Fails soon if the lock is stuck, because one fetch covers many partitions and
+    /// is cheap to retry.
+    fn lock_for_read(&self) -> Result<MutexGuard<'_, PartitionInner<S>>, ErrorCode> {
+        self.state.lock_unless_stuck().ok_or(ErrorCode::KafkaStorageError)
+    }
+
+    /// Locks the partition. Outlasts a slow write, and fails only once the directory counts as hung.
+    fn lock_unless_hung(&self) -> Result<MutexGuard<'_, PartitionInner<S>>, ErrorCode> {
+        self.state.lock_unless(|| self.is_hung()).ok_or(ErrorCode::KafkaStorageError)
+    }
+
+    /// Whether the partition's log directory is hung.
+    pub fn is_hung(&self) -> bool {
+        self.directory.load().is_hung()
+    }
+
+    /// Whether a thread has held the lock for too long. Waits for up to a second to find out.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.lock_holder().is_some() && self.state.lock_unless_stuck().is_none()
+    }
+
+    /// Identifies the current hold of the lock, if there is one.
+    pub(crate) fn lock_holder(&self) -> Option<u32> {
+        self.state.holder()
+    }
+
+    pub(crate) fn mark_stuck(&self, holder: u32) {
+        self.state.mark_stuck(holder);
+    }
+
     /// Updates the lock-free copy of the high watermark, and wakes the requests that are waiting for these changes.
     fn notify_waiters(&self, waiting: &mut Purgatory, changes: &Changes) {
         if let Some(to) = changes.committed {
@@ -263,7 +300,7 @@ impl<S: Storage> Partition<S> {
 
     /// Wakes `wait` when the high watermark reaches `offset`, or can no longer reach it.
     pub fn wake_at_high_watermark(&self, offset: Offset, wait: &Arc<RequestWaiter>) {
-        let mut state = self.state.lock();
+        let Ok(mut state) = self.lock_unless_hung() else { return wait.count_down() };
         let is_pending =
             |replica: &Replica<S>| replica.high_watermark() < offset && replica.may_commit();
         if !state.replica.as_ref().is_some_and(is_pending) {
@@ -276,13 +313,19 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Subscribes a follower's fetch session to this partition's changes.
-    pub fn subscribe(&self, changed: &Arc<ChangedPartitions>, key: &PartitionKey) {
-        self.state.lock().waiting.replicas.add(changed, key);
+    pub fn subscribe(
+        &self,
+        changed: &Arc<ChangedPartitions>,
+        key: &PartitionKey,
+    ) -> Result<(), ErrorCode> {
+        self.lock_for_read()?.waiting.replicas.add(changed, key);
+        Ok(())
     }
 
     /// Wakes `wait` at the next change that is visible to readers.
     pub fn wake_on_next_change(&self, wait: &Arc<RequestWaiter>) {
-        let mut state = self.state.lock();
+        // If the lock is stuck, the request waits for its timeout, and its next read reports the error.
+        let Ok(mut state) = self.lock_for_read() else { return };
         state.waiting.wake_on_change(wait);
         let has_uncommitted_records =
             state.replica.as_ref().is_some_and(has_records_above_high_watermark);
@@ -295,13 +338,13 @@ impl<S: Storage> Partition<S> {
     /// The log end offset, if only a local sync is needed to commit all records. A request that reads the high
     /// watermark waits for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
     pub fn end_awaiting_local_sync(&self) -> Option<Offset> {
-        self.with_replica(Replica::unsynced_end)?
+        self.with_replica_unless_stuck(Replica::unsynced_end)?
     }
 
     /// Returns the log end offset if all in-sync followers have caught up, so that leadership can move without data
     /// loss. Also returns it for a failed log, which followers cannot fetch from.
     pub(crate) fn end_if_fully_replicated(&self) -> Option<Offset> {
-        self.with_replica(|replica| {
+        self.with_replica_unless_stuck(|replica| {
             let end = replica.log().end_offset();
             // Below min.insync.replicas the high watermark stalls, so check the followers' positions instead.
             let is_fetched = replica
@@ -314,7 +357,7 @@ impl<S: Storage> Partition<S> {
 
     /// Whether any records acknowledged with `acks=1` are not committed yet.
     pub fn has_uncommitted_acknowledgements(&self) -> bool {
-        self.high_watermark() < self.state.lock().early_ack_end
+        self.lock_for_read().is_ok_and(|state| self.high_watermark() < state.early_ack_end)
     }
 
     /// Checks whether an append is committed, without waiting. If not, returns the error for the producer.
@@ -333,7 +376,7 @@ impl<S: Storage> Partition<S> {
         offset: Offset,
         truncations: Option<u64>,
     ) -> Result<(), ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let was_truncated = truncations.is_some_and(|recorded| recorded != state.truncations);
         let replica = usable_replica(&mut state.replica)?;
         match replica.role() {

@@ -51,9 +51,14 @@ fn main() -> ExitCode {
     })
 }
 
+/// Until a hung disk is detected, each connection that writes to it blocks one thread. They are started on demand.
+const BLOCKING_THREADS_MAX: usize = 4096;
+
 /// Runs a command to completion and returns its exit code.
 fn block_on(command: impl Future<Output = u8>) -> ExitCode {
-    let Ok(runtime) = tokio::runtime::Builder::new_multi_thread().enable_all().build() else {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let Ok(runtime) = builder.max_blocking_threads(BLOCKING_THREADS_MAX).enable_all().build()
+    else {
         eprintln!("error: failed to start the async runtime's threads");
         return ExitCode::FAILURE;
     };

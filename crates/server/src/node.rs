@@ -138,10 +138,13 @@ pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
 
 fn fatal_failure(reason: &str) -> Failure {
     tracing::error!("{reason}; exiting");
-    Failure::new(Exit::Failed, reason).with_hint(
-        "Acknowledged records are on disk. Fix the cause, then restart the node. A failing disk can be removed \
-         from log.dirs.",
-    )
+    let disk_hint = match reason.contains("log director") {
+        true => " A failing disk can be removed from log.dirs.",
+        false => "",
+    };
+    Failure::new(Exit::Failed, reason).with_hint(format!(
+        "Acknowledged records are on disk. Fix the cause, then restart the node.{disk_hint}"
+    ))
 }
 
 /// Starts a node. After a signal during startup, the node finishes starting and then shuts down cleanly. A second

@@ -4,10 +4,12 @@
 //! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs`,
 //! `host_name.rs` and `gss/`, with a justification at each call.
 //!
-//! This crate contains no policy. Its only state is the addresses of mapped files and, in a simulation, the scheduler.
+//! This crate contains no policy. Its only state is the addresses of mapped files, the hook for blocking calls and, in
+//! a simulation, the scheduler.
 
 #![doc = include_str!("../README.md")]
 
+pub mod blocking;
 pub mod threads;
 
 mod child;

@@ -82,6 +82,7 @@ fn register_request_metrics(telemetry: &Arc<Telemetry>) {
     for elections in [&names::UNCLEAN_ELECTIONS, &names::ELIGIBLE_ELECTIONS] {
         let _ = registry.meter(elections, &[]);
     }
+    let _ = registry.counter(&names::CRASHED_BROKERS, &[]);
     let queued = registry.histogram(&names::CONTROLLER_QUEUE_TIME, &[]);
     let processing = registry.histogram(&names::CONTROLLER_PROCESSING_TIME, &[]);
     // `set` fails only on a second call, and this function runs once per node.

@@ -148,7 +148,8 @@ fn signed_to_f64(value: i64) -> f64 {
 /// The age of the record at an offset, based on its timestamp.
 fn record_age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
     // If the record has been deleted, use the oldest remaining one.
-    let at = partition.with_log(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
+    let at = partition
+        .with_log_unless_hung(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
     let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
     let now = telemetry.node.clock.wall().as_millis();
     let millis = timestamp.map_or(0, |timestamp| now.saturating_sub(timestamp).max(0));

@@ -23,6 +23,10 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             bool_to_f64(s.replicas.directories.is_path_cordoned(&owned_path))
         });
         let owned_path = path.to_owned();
+        register_gauge(telemetry, &names::DIRECTORY_HUNG, &labels, move |s| {
+            bool_to_f64(s.replicas.directories.hung_paths().any(|hung| hung == owned_path))
+        });
+        let owned_path = path.to_owned();
         register_gauge(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
             u64_to_f64(s.replicas.directories.rejected_appends(&owned_path))
         });
@@ -87,11 +91,12 @@ pub(crate) fn describe_resource_shortages(telemetry: &Telemetry) -> Vec<String> 
     reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
-/// The lines of [`describe_resource_shortages`], plus the counts of offline log directories and replicas.
+/// The lines of [`describe_resource_shortages`], plus the counts of offline or hung log directories and replicas.
 pub(crate) fn describe_storage_problems(telemetry: &Telemetry) -> Vec<String> {
     let directories = &telemetry.replicas.directories;
     let offline = [
         ("offline log directories", directories.offline_directory_count()),
+        ("hung log directories", directories.hung_paths().count()),
         ("offline replicas", offline_replica_count(telemetry)),
     ];
     let offline = offline.into_iter().filter(|(_, count)| 0 < *count);

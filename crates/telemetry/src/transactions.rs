@@ -49,7 +49,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 /// transaction. Partitions without an open transaction are omitted.
 fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
-        let last = partition.with_log(|log| {
+        let last = partition.with_log_unless_hung(|log| {
             let open = log.describe_producers().into_iter();
             let open = open.filter(|producer| producer.transaction_start.is_some());
             Some(open.min_by_key(|producer| producer.transaction_start)?.last_timestamp)

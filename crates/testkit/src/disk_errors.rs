@@ -150,7 +150,12 @@ fn trace_and_fail(
 }
 
 /// The path in a stopped thread's current system call, if the call is of kind `call` and the path is under `dir`.
-fn matching_path(pid: u32, thread: Pid, call: DiskCall, dir: &Path) -> Result<Option<PathBuf>> {
+pub(crate) fn matching_path(
+    pid: u32,
+    thread: Pid,
+    call: DiskCall,
+    dir: &Path,
+) -> Result<Option<PathBuf>> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
     let mut fields = line.split_whitespace();
     let number: Option<i64> = fields.next().and_then(|field| field.parse().ok());

@@ -107,7 +107,7 @@ pub(crate) fn create(
         return reject_unknown_type();
     }
     match ctx.kind {
-        ListenerKind::Broker => forward(&parts.forwarder, ctx, &request),
+        ListenerKind::Broker => forward(&parts.forwarder, ctx, request),
         ListenerKind::Controller => controller::acls::create(parts, ctx, &request),
     }
 }
@@ -129,7 +129,7 @@ pub(crate) fn delete(
         return reject_unknown_type();
     }
     match ctx.kind {
-        ListenerKind::Broker => forward(&parts.forwarder, ctx, &request),
+        ListenerKind::Broker => forward(&parts.forwarder, ctx, request),
         ListenerKind::Controller => controller::acls::delete(parts, ctx, &request),
     }
 }

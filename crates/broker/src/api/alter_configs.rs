@@ -22,6 +22,7 @@ use ottla_types::ErrorCode;
 
 use super::broker_loggers;
 use super::forward::forward;
+use super::forward_errors::ForwardedRequest;
 use crate::node::{affects_listeners, apply_security, changed_keys, validate_security};
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
@@ -57,7 +58,7 @@ pub(crate) type ResourceResult = (i16, Option<Str>);
 type LocalResult = Option<ResourceResult>;
 
 /// Common interface of AlterConfigs and IncrementalAlterConfigs requests.
-pub(crate) trait AlterRequest: Message + Clone {
+pub(crate) trait AlterRequest: Message + Clone + Send + 'static {
     type Response: Message + Send + 'static;
     /// Whether the changes are applied on top of the stored configs or replace them.
     const MODE: AlterMode;
@@ -68,6 +69,15 @@ pub(crate) trait AlterRequest: Message + Clone {
     fn retain(&mut self, keep: impl FnMut() -> bool);
     fn into_results(response: Self::Response) -> Vec<(ResourceKey, ResourceResult)>;
     fn response(results: impl Iterator<Item = (ResourceKey, ResourceResult)>) -> Self::Response;
+}
+
+impl<Q: AlterRequest> ForwardedRequest for Q {
+    type Response = <Q as AlterRequest>::Response;
+
+    fn into_error_response(self, code: i16, message: Option<Str>) -> Self::Response {
+        let resources = self.resources().into_iter();
+        Q::response(resources.map(|it| ((it.kind, Str::from(it.name)), (code, message.clone()))))
+    }
 }
 
 /// Implements the response conversions. The two responses have the same fields but distinct types.
@@ -188,7 +198,7 @@ pub(crate) fn handle<Q: AlterRequest>(
     if all_local {
         Reply::Now(assemble(None))
     } else {
-        forward_and_merge(&parts.forwarder, ctx, &to_forward, assemble)
+        forward_and_merge(&parts.forwarder, ctx, to_forward, assemble)
     }
 }
 
@@ -212,14 +222,14 @@ const MISSING_RESULT: ResourceResult = (-1, None);
 fn forward_and_merge<Q, R>(
     forwarder: &Forwarder,
     ctx: &RequestContext,
-    request: &Q,
+    request: Q,
     assemble: impl FnOnce(Option<R>) -> R + Send + 'static,
 ) -> Reply<R>
 where
-    Q: Message,
+    Q: ForwardedRequest<Response = R>,
     R: Message + Send + 'static,
 {
-    match forward::<Q, R>(forwarder, ctx, request) {
+    match forward(forwarder, ctx, request) {
         Reply::Later(wait) => Reply::Later(Box::pin(async move {
             match wait.await {
                 Reply::Now(response) => Reply::Now(assemble(Some(response))),

@@ -67,7 +67,7 @@ pub(crate) fn create(
         false => Err(ErrorCode::DelegationTokenAuthorizationFailed),
     });
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
-        return forward(&parts.forwarder, ctx, &request);
+        return forward(&parts.forwarder, ctx, request);
     }
     let renewers = request.renewers.iter();
     let controller_request = Request::CreateToken(CreateToken {
@@ -141,7 +141,7 @@ pub(crate) fn renew(
 ) -> Reply<RenewDelegationTokenResponse> {
     let checked = check_token_requests_allowed(parts, ctx);
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
-        return forward(&parts.forwarder, ctx, &request);
+        return forward(&parts.forwarder, ctx, request);
     }
     let change = token_change(ctx, request.hmac, request.renew_period_ms);
     let (authorized, controller_request) =
@@ -159,7 +159,7 @@ pub(crate) fn expire(
 ) -> Reply<ExpireDelegationTokenResponse> {
     let checked = check_token_requests_allowed(parts, ctx);
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
-        return forward(&parts.forwarder, ctx, &request);
+        return forward(&parts.forwarder, ctx, request);
     }
     let change = token_change(ctx, request.hmac, request.expiry_time_period_ms);
     let (authorized, controller_request) =

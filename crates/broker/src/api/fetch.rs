@@ -308,7 +308,7 @@ impl PendingFetch {
         let partition = self.find_partition(&target.key)?;
         if let Some(changed) = &self.changed {
             // Register before reading, so that no later change is missed.
-            partition.subscribe(changed, &target.key);
+            partition.subscribe(changed, &target.key)?;
         }
         let reader = match self.replica {
             None => ReaderKind::Consumer {

@@ -5,42 +5,63 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use ottla_codec::{Message, Part, Sink, Str, Writer, decode_exact, encode_to_bytes};
 use ottla_node_context::{ForwardError, Forwarder};
-use ottla_protocol::{DefaultPrincipalData, EnvelopeRequest, RequestHeader, ResponseHeader};
+use ottla_protocol::{
+    ApiKey, DefaultPrincipalData, EnvelopeRequest, RequestHeader, ResponseHeader,
+};
+use ottla_types::ErrorCode;
 
+use super::forward_errors::ForwardedRequest;
 use crate::authentication::ClientIdentity;
-use crate::request::{PendingReply, Reply, RequestContext};
+use crate::request::{Reply, RequestContext};
 
 /// Forwards a client's request in an Envelope and returns the controller's response.
 ///
-/// The request is retried across controller changes. If it times out, the client's connection is closed, which makes
-/// any client retry.
-pub(crate) fn forward<Q, R>(forwarder: &Forwarder, ctx: &RequestContext, request: &Q) -> Reply<R>
-where
-    Q: Message,
-    R: Message + Send + 'static,
-{
+/// The request is retried across controller changes. As in Kafka, a timeout returns REQUEST_TIMED_OUT, and a version
+/// that the controller does not support closes the connection, so that the client negotiates versions again.
+pub(crate) fn forward<Q: ForwardedRequest>(
+    forwarder: &Forwarder,
+    ctx: &RequestContext,
+    request: Q,
+) -> Reply<Q::Response> {
     let (forwarder, ctx) = (forwarder.clone(), ctx.clone());
-    let envelope = match build_envelope(&ctx, request) {
+    let envelope = match build_envelope(&ctx, &request) {
         Ok(envelope) => envelope,
         Err(error) => return Reply::Close(error.to_string().into()),
     };
-    let wait: PendingReply<R> = Box::pin(async move {
-        match forwarder.forward(&envelope).await {
-            Ok(data) => match decode_response::<R>(&ctx, data) {
-                Ok(response) => {
-                    forwarder.wait_for_committed_metadata().await;
-                    Reply::Now(response)
-                }
-                Err(error) => Reply::Close(error.to_string().into()),
-            },
-            Err(error) => {
-                let api = ctx.api.name();
-                Reply::Close(format!("failed to forward {api} to the controller: {error}").into())
+    Reply::Later(Box::pin(async move {
+        let forwarded = match ctx.api {
+            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
+                forwarder.forward_slow(&envelope).await
             }
-        }
-    });
-    Reply::Later(wait)
+            _ => forwarder.forward(&envelope).await,
+        };
+        let error = match forwarded.and_then(|data| decode_response(&ctx, data)) {
+            Ok(response) => {
+                forwarder.wait_for_committed_metadata().await;
+                return Reply::Now(response);
+            }
+            Err(error) => error,
+        };
+        let api = ctx.api.name();
+        // The client gets no details, because they may contain the controllers' addresses.
+        let (code, text) = match error {
+            ForwardError::Rejected(ErrorCode::UnsupportedVersion) => {
+                return Reply::Close(
+                    format!("the controller does not support this {api} request").into(),
+                );
+            }
+            ForwardError::TimedOut(_) => (ErrorCode::RequestTimedOut, TIMED_OUT),
+            _ => (ErrorCode::UnknownServerError, FAILED),
+        };
+        tracing::warn!(%error, "failed to forward {api} to the controller");
+        Reply::Now(request.into_error_response(code.code(), Some(Str::from_static(text))))
+    }))
 }
+
+const TIMED_OUT: &str = "The broker timed out waiting for the active controller; the request may still take effect. \
+                         Check that a majority of the controllers is running.";
+const FAILED: &str =
+    "The broker failed to forward the request to the controller; see the broker's log.";
 
 /// Sends a request on behalf of a client, so that the controller applies the client's ACLs and quotas. `ctx` must have
 /// the API and version of `request`.

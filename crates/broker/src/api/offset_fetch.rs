@@ -43,10 +43,11 @@ pub(crate) fn handle(
     let require_stable = request.require_stable;
     let pending = into_requested_groups(request, version).into_iter();
     let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
-    // A broker that has lost contact with the controller may no longer be the coordinator, so its offsets may be stale.
-    // An exactly-once application that read them would process records twice. Only reads need this check: offset
-    // commits already fail in this state, because they cannot be replicated. Kafka has no such check.
+    // A broker that has been fenced without knowing it is no longer the coordinator, so its offsets may be stale. An
+    // exactly-once application that read them would process records twice. Only reads need this check: offset commits
+    // fail in this state, because they cannot be replicated. Kafka has no such check.
     let may_be_stale = require_stable && node.may_be_fenced();
+    let needs_lease = require_stable && !may_be_stale && !node.registration.has_lease(ctx.received);
     let pending = plans.iter().map(|plan| {
         let group = plan.group.clone();
         let topics = plan.to_fetch.clone();
@@ -64,11 +65,25 @@ pub(crate) fn handle(
         }
         coordinators.groups.submit(&group, request)
     });
-    let ctx = ctx.clone();
-    reply_all(pending.collect(), move |responses| {
+    let (pending, ctx, received) = (Vec::from_iter(pending), ctx.clone(), ctx.received);
+    let respond = move |responses: Vec<Response>| {
         let groups = plans.into_iter().zip(responses);
         let groups = groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
         build_response(groups.collect(), version)
+    };
+    if !needs_lease {
+        return reply_all(pending, respond);
+    }
+    let node = node.clone();
+    Reply::later(async move {
+        let has_lease = node.registration.wait_for_lease(received).await;
+        let mut responses = Vec::with_capacity(pending.len());
+        for response in pending {
+            let response = if has_lease { response.wait().await } else { None };
+            responses
+                .push(response.unwrap_or(Response::OffsetFetch(Err(GroupError::NotCoordinator))));
+        }
+        respond(responses)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_codec::{Message, Reader};
+use ottla_codec::Reader;
 use ottla_net::{Handled, ServiceResponse};
 use ottla_node_context::Forwarder;
 use ottla_protocol::*;
@@ -12,9 +12,10 @@ use crate::api::controller::{
     cluster, configs, fetch, partitions, quorum, reassign, registration, scram, topics, voters,
 };
 use crate::api::forward::forward as forward_request;
+use crate::api::forward_errors::ForwardedRequest;
 use crate::dispatch::{serve, serve_with_sender};
 use crate::parts::NodeParts;
-use crate::request::{ListenerKind, Reply, RequestContext};
+use crate::request::{ListenerKind, RequestContext};
 
 /// Calls the handler for the request's API. The dispatcher handles ApiVersions itself.
 pub(crate) fn route(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
@@ -109,51 +110,26 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
             serve(parts, ctx, body, api::streams_topology_description::handle)
         }
         // These are forwarded unchanged to the active controller.
-        ApiKey::CreateTopics => {
-            forward::<CreateTopicsRequest, CreateTopicsResponse>(parts, ctx, body)
+        ApiKey::CreateTopics => forward::<CreateTopicsRequest>(parts, ctx, body),
+        ApiKey::DeleteTopics => forward::<DeleteTopicsRequest>(parts, ctx, body),
+        ApiKey::CreatePartitions => forward::<CreatePartitionsRequest>(parts, ctx, body),
+        ApiKey::ElectLeaders => forward::<ElectLeadersRequest>(parts, ctx, body),
+        ApiKey::AlterPartitionReassignments => {
+            forward::<AlterPartitionReassignmentsRequest>(parts, ctx, body)
         }
-        ApiKey::DeleteTopics => {
-            forward::<DeleteTopicsRequest, DeleteTopicsResponse>(parts, ctx, body)
+        ApiKey::ListPartitionReassignments => {
+            forward::<ListPartitionReassignmentsRequest>(parts, ctx, body)
         }
-        ApiKey::CreatePartitions => {
-            forward::<CreatePartitionsRequest, CreatePartitionsResponse>(parts, ctx, body)
+        ApiKey::AlterClientQuotas => forward::<AlterClientQuotasRequest>(parts, ctx, body),
+        ApiKey::AlterUserScramCredentials => {
+            forward::<AlterUserScramCredentialsRequest>(parts, ctx, body)
         }
-        ApiKey::ElectLeaders => {
-            forward::<ElectLeadersRequest, ElectLeadersResponse>(parts, ctx, body)
-        }
-        ApiKey::AlterPartitionReassignments => forward::<
-            AlterPartitionReassignmentsRequest,
-            AlterPartitionReassignmentsResponse,
-        >(parts, ctx, body),
-        ApiKey::ListPartitionReassignments => forward::<
-            ListPartitionReassignmentsRequest,
-            ListPartitionReassignmentsResponse,
-        >(parts, ctx, body),
-        ApiKey::AlterClientQuotas => {
-            forward::<AlterClientQuotasRequest, AlterClientQuotasResponse>(parts, ctx, body)
-        }
-        ApiKey::AlterUserScramCredentials => forward::<
-            AlterUserScramCredentialsRequest,
-            AlterUserScramCredentialsResponse,
-        >(parts, ctx, body),
-        ApiKey::UpdateFeatures => {
-            forward::<UpdateFeaturesRequest, UpdateFeaturesResponse>(parts, ctx, body)
-        }
-        ApiKey::UnregisterBroker => {
-            forward::<UnregisterBrokerRequest, UnregisterBrokerResponse>(parts, ctx, body)
-        }
-        ApiKey::UnregisterController => {
-            forward::<UnregisterControllerRequest, UnregisterControllerResponse>(parts, ctx, body)
-        }
-        ApiKey::DescribeQuorum => {
-            forward::<DescribeQuorumRequest, DescribeQuorumResponse>(parts, ctx, body)
-        }
-        ApiKey::AddRaftVoter => {
-            forward::<AddRaftVoterRequest, AddRaftVoterResponse>(parts, ctx, body)
-        }
-        ApiKey::RemoveRaftVoter => {
-            forward::<RemoveRaftVoterRequest, RemoveRaftVoterResponse>(parts, ctx, body)
-        }
+        ApiKey::UpdateFeatures => forward::<UpdateFeaturesRequest>(parts, ctx, body),
+        ApiKey::UnregisterBroker => forward::<UnregisterBrokerRequest>(parts, ctx, body),
+        ApiKey::UnregisterController => forward::<UnregisterControllerRequest>(parts, ctx, body),
+        ApiKey::DescribeQuorum => forward::<DescribeQuorumRequest>(parts, ctx, body),
+        ApiKey::AddRaftVoter => forward::<AddRaftVoterRequest>(parts, ctx, body),
+        ApiKey::RemoveRaftVoter => forward::<RemoveRaftVoterRequest>(parts, ctx, body),
         other => no_handler(other),
     }
 }
@@ -180,13 +156,13 @@ fn route_tokens(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
     }
 }
 
-fn forward<Q: Message, R: Message + Send + 'static>(
+fn forward<Q: ForwardedRequest>(
     parts: &Arc<NodeParts>,
     ctx: RequestContext,
     body: Reader,
 ) -> Handled {
-    serve(parts, ctx, body, |forwarder: &Forwarder, ctx, request: Q| -> Reply<R> {
-        forward_request(forwarder, ctx, &request)
+    serve(parts, ctx, body, |forwarder: &Forwarder, ctx, request: Q| {
+        forward_request(forwarder, ctx, request)
     })
 }
 

@@ -24,6 +24,7 @@ use super::listeners::{
     addresses, connection_limits, local_controller_address, request_memory, with_bound_ports,
 };
 use super::metadata::{OpenedMetadata, start_quorum};
+use super::runtimes::ControlPlane;
 use super::{Certificates, StartError};
 use crate::authentication::Authentication;
 use crate::authorization::Authorization;
@@ -46,6 +47,7 @@ const SESSION_EVICTION: Duration = Duration::from_secs(120);
 /// The inputs for assembling a node.
 pub(super) struct AssemblyInputs<'a> {
     pub(super) node: Arc<NodeContext>,
+    pub(super) control_plane: &'a ControlPlane,
     pub(super) listeners: &'a [BoundListener],
     pub(super) directories: Vec<ConfiguredDirectory>,
     pub(super) metadata: OpenedMetadata,
@@ -63,6 +65,7 @@ pub(super) fn assemble(
 ) -> Result<(Arc<NodeParts>, QuorumThread), StartError> {
     let AssemblyInputs {
         node,
+        control_plane,
         listeners,
         directories,
         metadata,
@@ -84,7 +87,10 @@ pub(super) fn assemble(
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
     let sessions = Arc::new(Mutex::new(FetchSessionCache::new(slots, SESSION_EVICTION)));
-    let (quorum, controller, thread) = start_quorum(&node, &controllers, metadata, publisher)?;
+    let (quorum, controller, thread) = {
+        let _entered = control_plane.enter();
+        start_quorum(&node, &controllers, metadata, publisher)?
+    };
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
     let (for_quotas, for_sessions) = (quotas.clone(), sessions.clone());
     let metrics_source =

@@ -14,6 +14,7 @@ use ottla_net::{
 use ottla_tls::ServerTls;
 
 use super::Certificates;
+use super::runtimes::ControlPlane;
 use crate::dispatch::Dispatcher;
 use crate::parts::NodeParts;
 use crate::quotas::Quotas;
@@ -29,10 +30,14 @@ const REQUEST_MEMORY_DIVISOR: u64 = 4;
 pub(super) fn bind(
     config: &BrokerConfig,
     certificates: &Certificates,
+    control_plane: &ControlPlane,
 ) -> Result<Vec<BoundListener>, BindError> {
-    let all = config.listeners.all.iter();
-    all.map(|listener| bind_one(config, listener, certificates.get(&listener.name).cloned()))
-        .collect()
+    let bind = |listener: &Listener| {
+        let _entered =
+            config.listeners.is_controller(&listener.name).then(|| control_plane.enter());
+        bind_one(config, listener, certificates.get(&listener.name).cloned())
+    };
+    config.listeners.all.iter().map(bind).collect()
 }
 
 pub(super) fn bind_one(
@@ -54,6 +59,8 @@ pub(super) fn bind_one(
     let same_port = |other: &&Listener| other.port == listener.port && other.port != 0;
     options.one_family = 1 < listeners.all.iter().filter(same_port).count();
     options.tls = tls;
+    // Clients that have used up the request memory must not delay Raft messages and ISR changes.
+    options.budget = listeners.is_controller(&listener.name).then(|| request_memory(config));
     BoundListener::bind(options)
 }
 
@@ -149,7 +156,7 @@ pub(crate) fn apply_connection_limits(parts: &NodeParts) {
     parts.connections.set(connection_limits(&parts.node.config.load(), &parts.quotas));
 }
 
-/// The memory budget for requests across all connections.
+/// A memory budget for requests. The broker listeners share one, and each controller listener has its own.
 pub(super) fn request_memory(config: &BrokerConfig) -> MemoryBudget {
     let default_size = || {
         let available = ottla_sys::memory_max().unwrap_or(u64::MAX);

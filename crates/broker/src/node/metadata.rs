@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, Layers};
+use ottla_config::{BrokerConfig, FailureDetectionConfig, Layers};
 use ottla_log::{LogConfig, Reserve};
 use ottla_metadata::controller::{Controller, ControllerConfig, SnapshotTrigger, TokenRules};
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigKind, ConfigResource, ImageDelta, TokenKey};
@@ -93,6 +93,9 @@ pub(super) fn open_metadata(
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
+    if FailureDetectionConfig::read(layers.texts()).detects_crashes {
+        controller.enable_crash_detection(&config.listeners.inter_broker);
+    }
     let bootstrap = match storage::read_bootstrap(root)? {
         Some(bootstrap) => Some(bootstrap),
         // The file may be missing because newer Kafka versions write the bootstrap records to the log instead.
@@ -200,6 +203,7 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
     parts.replicas.directories.add_retries(&mut delta, image);
+    parts.replicas.defer_stuck_partitions(&mut delta, image);
     let registered = image.is_registered(node.id(), node.identity.incarnation);
     let applies_to_partitions = !node.is_broker() || last.end() > Offset::ZERO || registered;
     if applies_to_partitions {

@@ -27,6 +27,12 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The number of partitions that the balancer lets a broker send or receive at a time."),
     long("ottla.balancer.bytes.per.second").default_to("100000000").at_least(1).cluster_wide()
         .doc("The throttle for balancing, in bytes per second per broker."),
+    boolean("ottla.crash.detection.enable").default_to("true")
+        .doc("Whether a controller fences a crashed broker, or accepts its restarted process, without waiting for \
+             broker.session.timeout.ms."),
+    long("ottla.log.dir.hang.timeout.ms").default_to("10000").at_least(2000)
+        .doc("How long a write or fsync may block before its log directory counts as hung, and other replicas take \
+             over its partitions."),
     string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
         .doc("The address for metrics and health checks; none disables HTTP. If unset and the port is in use, the \
              node starts without HTTP."),

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use ottla_coordinator::{Driver, Log, Output, Phase, Record, Writer, append_failure};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_partitions::{CoordinatorBatch, Partition};
+use ottla_sys::threads::Mutex;
 use ottla_types::{
     AppendFailure, ErrorCode, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId,
 };
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::kind::{CoordinatorKind, Request, Response};

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
+use ottla_sys::blocking::disk_call;
 use ottla_types::WallTime;
 use parking_lot::Mutex;
 
@@ -74,10 +75,10 @@ impl FsStorage {
 
     /// Runs a call that needs a file descriptor. If none is available, closes the files cached for reads and retries.
     fn retry_if_out_of_descriptors<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        match call() {
+        match disk_call(&call) {
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => {
                 drop(std::mem::take(&mut *self.read_files.lock()));
-                call()
+                disk_call(call)
             }
             other => other,
         }
@@ -128,7 +129,7 @@ impl Storage for FsStorage {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        disk_call(|| fs::create_dir_all(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -156,12 +157,12 @@ impl Storage for FsStorage {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.evict(from);
         self.evict(to);
-        fs::rename(from, to)
+        disk_call(|| fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.evict(path);
-        fs::remove_file(path)
+        disk_call(|| fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -171,7 +172,8 @@ impl Storage for FsStorage {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         apply_sync_delay();
-        self.retry_if_out_of_descriptors(|| File::open(path))?.sync_all()
+        let dir = self.retry_if_out_of_descriptors(|| File::open(path))?;
+        disk_call(|| dir.sync_all())
     }
 
     fn link_target(&self, path: &Path) -> io::Result<Option<PathBuf>> {
@@ -183,7 +185,8 @@ impl Storage for FsStorage {
 
     fn space(&self, path: &Path) -> io::Result<Option<DiskSpace>> {
         // Some network and user-space file systems report no size.
-        ottla_sys::writable_space(path).map(|space| (0 < space.total).then_some(space))
+        let space = disk_call(|| ottla_sys::writable_space(path))?;
+        Ok((0 < space.total).then_some(space))
     }
 
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {
@@ -227,7 +230,7 @@ impl Storage for FsStorage {
 impl StorageFile for File {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         loop {
-            match FileExt::read_at(self, buffer, position) {
+            match disk_call(|| FileExt::read_at(self, buffer, position)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 other => return other,
             }
@@ -235,15 +238,16 @@ impl StorageFile for File {
     }
 
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        ottla_sys::write_all_at(self, parts, position)
+        disk_call(|| ottla_sys::write_all_at(self, parts, position))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        Self::set_len(self, len)
+        disk_call(|| Self::set_len(self, len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if ottla_sys::allocate(self, len)? { Ok(()) } else { fill_with_random_bytes(self, len) }
+        let is_allocated = disk_call(|| ottla_sys::allocate(self, len))?;
+        if is_allocated { Ok(()) } else { fill_with_random_bytes(self, len) }
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -252,12 +256,12 @@ impl StorageFile for File {
 
     fn set_modified(&self, time: WallTime) -> io::Result<()> {
         let millis = u64::try_from(time.as_millis()).unwrap_or(0);
-        Self::set_modified(self, UNIX_EPOCH + Duration::from_millis(millis))
+        disk_call(|| Self::set_modified(self, UNIX_EPOCH + Duration::from_millis(millis)))
     }
 
     fn sync(&self) -> io::Result<()> {
         apply_sync_delay();
-        self.sync_data()
+        disk_call(|| self.sync_data())
     }
 
     fn lend(this: &Arc<Self>) -> Option<Arc<Self>> {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ottla_metadata::controller::{
-    Allowance, ApiError, ConfigRules, ReplicaLog, Request, Response, Stats,
+    Allowance, ApiError, BrokerProbe, ConfigRules, ProbeOutcome, ReplicaLog, Request, Response,
+    Stats,
 };
 use ottla_node_context::Clock;
 use ottla_partitions::FsLog;
@@ -60,6 +61,11 @@ pub(crate) enum Command {
     Request(Box<ControllerRequest>),
     /// A broker's reports on its logs of leaderless partitions, for unclean recovery.
     ReportLogs((NodeId, BrokerEpoch), Vec<ReplicaLog>),
+    /// A broker's heartbeat has arrived on the connection with this id.
+    HeartbeatConnection((NodeId, BrokerEpoch), u64),
+    /// A connection to a controller listener has closed.
+    ConnectionClosed(u64),
+    BrokerProbed(BrokerProbe, ProbeOutcome),
     /// Describe the quorum (leader only).
     Describe(oneshot::Sender<Option<QuorumView>>),
     UnregisterController(NodeId, oneshot::Sender<Response>),
@@ -149,6 +155,18 @@ impl ControllerHandle {
     pub fn report_logs(&self, broker: (NodeId, BrokerEpoch), logs: Vec<ReplicaLog>) {
         // Fails only if the quorum thread has exited.
         let _ = self.commands.send(Command::ReportLogs(broker, logs));
+    }
+
+    /// Reports the connection that carried a broker's heartbeat. Call this before submitting that heartbeat.
+    pub fn report_heartbeat_connection(&self, broker: (NodeId, BrokerEpoch), connection: u64) {
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::HeartbeatConnection(broker, connection));
+    }
+
+    /// Reports that a connection to a controller listener has closed.
+    pub fn report_closed_connection(&self, connection: u64) {
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::ConnectionClosed(connection));
     }
 
     /// Replaces the controller's config validation rules.

@@ -2,9 +2,9 @@
 //!
 //! Only the latest directory of each replica is kept. The requests are sent elsewhere.
 //!
-//! A replica is *write-blocked* if a full disk or a lack of file descriptors keeps it from writing. It is assigned to a
-//! directory id that its broker has not registered. Both Kafka's controller and Ottla's treat such a directory as
-//! offline: the replica leaves the ISR, stays eligible if it was before, and another replica becomes leader.
+//! A replica is *write-blocked* if a full or hung disk, or a lack of file descriptors, keeps it from writing. It is
+//! assigned to a directory id that its broker has not registered. Both Kafka's controller and Ottla's treat such a
+//! directory as offline: the replica leaves the ISR, stays eligible if it was before, and another one becomes leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,6 +156,9 @@ impl<S: Storage> LogDirectories<S> {
             Some(DirectoryId::LOST)
         } else if let Some(target) = self.reported_move_target(partition) {
             Some(target)
+        } else if dir.handle.is_hung() && has_writable_isr_peer(state, image, node) {
+            // The followers may be unable to fetch the last records, so a leader does not wait for that.
+            dir.id.map(write_blocked_directory_id)
         } else if dir.handle.is_write_blocked(partition.id())
             && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over_leadership(partition, state))

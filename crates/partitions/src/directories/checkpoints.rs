@@ -118,9 +118,9 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Writes one checkpoint of every directory. Errors are reported to the directories.
     pub(crate) fn write_checkpoint(&self, which: Checkpoint) {
-        let _writing = self.checkpointing.lock();
-        for (dir, offsets) in self.dirs.iter().zip(self.live_offsets(which)) {
-            drop(dir.write_checkpoint(which, offsets));
+        for (dir_index, (dir, writing)) in self.dirs.iter().zip(&self.checkpointing).enumerate() {
+            let _writing = writing.lock();
+            drop(dir.write_checkpoint(which, self.live_offsets(which, dir_index)));
         }
     }
 
@@ -180,33 +180,30 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<(), DirectoryError> {
         let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
         // Wait for any checkpoint write in progress: it may have collected the entry before the entry became stale.
-        let _writing = self.checkpointing.lock();
+        let _writing = self.checkpointing.get(dir_index).map(|writing| writing.lock());
         dir.checkpoints.lock().stop_preserving(partition);
         for which in ALL {
             if dir.checkpoints.lock().may_exceed_on_disk(which, partition, limit(which)) {
-                let offsets = self.live_offsets(which).into_iter().nth(dir_index);
-                dir.write_checkpoint(which, offsets.unwrap_or_default())?;
+                dir.write_checkpoint(which, self.live_offsets(which, dir_index))?;
             }
         }
         Ok(())
     }
 
-    /// The current checkpoint entries of all open logs, including future logs, indexed by log directory.
-    fn live_offsets(&self, which: Checkpoint) -> Vec<Offsets> {
-        let mut all: Vec<Offsets> = self.dirs.iter().map(|_| Offsets::new()).collect();
-        let mut add = |dir_index: usize, name: &TopicPartition, offset: Option<Offset>| {
-            if let (Some(offsets), Some(offset)) = (all.get_mut(dir_index), offset) {
-                offsets.insert(name.clone(), offset);
+    /// The current checkpoint entries of a directory's open logs, including future logs. Locks no partition of another
+    /// directory, which may be hung.
+    fn live_offsets(&self, which: Checkpoint, dir_index: usize) -> Offsets {
+        let mut offsets = Offsets::from_iter(self.future_log_entries(which, dir_index));
+        let is_in_dir = |partition: &Partition<S>| partition.dir_index() == dir_index;
+        for partition in self.partitions.all().iter().filter(|it| is_in_dir(it)) {
+            // A move may complete in the meantime, and the offset then describes the log in the other directory.
+            if let Some(offset) =
+                partition.checkpoint_offset(which).filter(|_| is_in_dir(partition))
+            {
+                offsets.insert(partition.topic_partition().clone(), offset);
             }
-        };
-        for (dir_index, name, offset) in self.future_log_entries(which) {
-            add(dir_index, &name, Some(offset));
         }
-        for partition in self.partitions.all() {
-            let offset = partition.checkpoint_offset(which);
-            add(partition.dir_index(), partition.topic_partition(), offset);
-        }
-        all
+        offsets
     }
 }
 

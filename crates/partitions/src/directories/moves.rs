@@ -542,7 +542,8 @@ impl<S: Storage> LogDirectories<S> {
     pub(super) fn future_log_entries(
         &self,
         which: Checkpoint,
-    ) -> Vec<(usize, TopicPartition, Offset)> {
+        dir_index: usize,
+    ) -> Vec<(TopicPartition, Offset)> {
         let checkpoint_entry = |entry: Arc<Move<S>>| {
             let offset = match which {
                 Checkpoint::RecoveryPoints => Offset(entry.recovery_point.load(Ordering::Acquire)),
@@ -551,9 +552,10 @@ impl<S: Storage> LogDirectories<S> {
                 }
                 _ => return None,
             };
-            Some((entry.target, entry.partition.topic_partition().clone(), offset))
+            Some((entry.partition.topic_partition().clone(), offset))
         };
-        self.active_moves().into_iter().filter_map(checkpoint_entry).collect()
+        let incoming = self.active_moves().into_iter().filter(|entry| entry.target == dir_index);
+        incoming.filter_map(checkpoint_entry).collect()
     }
 
     /// Index of the directory that a replica is moving to.

@@ -318,7 +318,7 @@ impl<S: Storage> LogDirectories<S> {
 
     fn create_log(&self, request: &OpenRequest<'_>) -> Result<PlacedLog<S>, OpenError> {
         let name = &request.name;
-        let usable = |dir_index: &usize| self.dirs.len() == 1 || self.has_space(*dir_index);
+        let usable = |dir_index: &usize| self.dirs.len() == 1 || self.can_take_records(*dir_index);
         let dir_index = self
             .take_preferred_dir(name)
             .or_else(|| self.assigned_dir_index(request).filter(usable));
@@ -362,8 +362,9 @@ impl<S: Storage> LogDirectories<S> {
         Ok((dir_index, Box::new(log.inspect_err(|error| dir.report_io_error(error))?)))
     }
 
-    fn has_space(&self, dir_index: usize) -> bool {
-        self.dirs.get(dir_index).is_some_and(|dir| dir.handle.shortage() != Some(Shortage::Space))
+    fn can_take_records(&self, dir_index: usize) -> bool {
+        let handle = self.dirs.get(dir_index).map(|dir| &dir.handle);
+        handle.is_some_and(|it| it.shortage() != Some(Shortage::Space) && !it.is_hung())
     }
 
     /// The uncordoned directory with the fewest partitions, preferring those with free space. If all were cordoned
@@ -380,8 +381,9 @@ impl<S: Storage> LogDirectories<S> {
         let uncordoned =
             |dir_index: &usize| self.dirs.get(*dir_index).is_some_and(|dir| !dir.is_cordoned());
         let mut dir_indexes = (0..self.dirs.len()).filter(online);
-        let load =
-            |dir_index: &usize| (!self.has_space(*dir_index), counts.get(*dir_index).copied());
+        let load = |dir_index: &usize| {
+            (!self.can_take_records(*dir_index), counts.get(*dir_index).copied())
+        };
         dir_indexes.clone().filter(uncordoned).min_by_key(load).or_else(|| dir_indexes.next())
     }
 }

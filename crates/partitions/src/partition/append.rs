@@ -126,7 +126,7 @@ impl<S: Storage> Partition<S> {
         bumps_epochs: bool,
         now: WallTime,
     ) -> Result<Option<TransactionGuard>, Rejection> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let is_leader = |replica: &&mut Replica<S>| replica.leader().is_some();
         let Some(replica) = state.replica.as_mut().filter(is_leader) else {
             return Err(ErrorCode::NotLeaderOrFollower.into());
@@ -162,8 +162,15 @@ impl<S: Storage> Partition<S> {
         space: SpacePolicy,
         now: WallTime,
     ) -> InlineVec<Result<AppendResult, Rejection>> {
+        // A write to a hung disk would block another thread.
+        if self.is_hung() {
+            return reject_all(batches, ErrorCode::KafkaStorageError);
+        }
         let full = !self.admits_records(space == SpacePolicy::Reserved);
-        let mut state = self.state.lock();
+        let mut state = match self.lock_unless_hung() {
+            Ok(state) => state,
+            Err(code) => return reject_all(batches, code),
+        };
         let Some(replica) = &mut state.replica else {
             return reject_all(batches, ErrorCode::UnknownTopicOrPartition);
         };

@@ -67,7 +67,7 @@ impl<S: Storage> Partition<S> {
     /// Fills in a report for the controller. Returns false if the log has failed, or may still grow because this
     /// replica has not reached the report's leader epoch yet.
     pub(crate) fn fill_log_report(&self, report: &mut ReplicaLog) -> bool {
-        let state = self.state.lock();
+        let Ok(state) = self.lock_for_read() else { return false };
         let Some(replica) = &state.replica else { return false };
         fill_end_offsets(replica.log(), report);
         !replica.log().is_failed() && replica.role().epoch() == report.leader_epoch

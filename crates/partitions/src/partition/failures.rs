@@ -28,7 +28,7 @@ impl<S: Storage> Partition<S> {
 
     /// Whether the log rejects all reads and writes.
     pub fn is_failed(&self) -> bool {
-        self.with_replica(|replica| replica.log().is_failed()).unwrap_or(false)
+        self.lock_unless_hung().map_or(true, |state| state.log().is_some_and(|log| log.is_failed()))
     }
 
     /// Handles an error from a modification made through [`Partition::with_log`].

@@ -167,7 +167,9 @@ impl<S: Storage> Partition<S> {
 
     /// Statistics for tools and metrics.
     pub fn stats(&self) -> PartitionStats {
-        let state = &mut *self.state.lock();
+        let Ok(mut state) = self.lock_unless_hung() else {
+            return PartitionStats { failed: true, ..PartitionStats::default() };
+        };
         let (waiting_produce, waiting_fetch) = state.waiting.waiter_counts();
         let Some(replica) = &mut state.replica else { return PartitionStats::default() };
         let (is_leader, high_watermark) = (replica.leader().is_some(), replica.high_watermark());
@@ -236,6 +238,11 @@ impl<S: Storage> Partition<S> {
     /// Calls `f` with the log. Returns `None` once the partition is deleted.
     pub fn with_log<T>(&self, f: impl FnOnce(&mut PartitionLog<S>) -> T) -> Option<T> {
         self.state.lock().log_mut().map(f)
+    }
+
+    /// Like [`Self::with_log`], but also returns `None` if the log directory is hung.
+    pub fn with_log_unless_hung<T>(&self, f: impl FnOnce(&mut PartitionLog<S>) -> T) -> Option<T> {
+        self.lock_unless_hung().ok().filter(|_| !self.is_hung())?.log_mut().map(f)
     }
 }
 

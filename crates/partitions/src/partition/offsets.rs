@@ -43,7 +43,7 @@ impl<S: Storage> Partition<S> {
         isolation: FetchIsolation,
         current_leader_epoch: i32,
     ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, current_leader_epoch)?;
         let epoch = replica.role().epoch();
         let high_watermark_unknown =
@@ -82,7 +82,7 @@ impl<S: Storage> Partition<S> {
         requested: i32,
         current_leader_epoch: i32,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_read()?;
         let replica = leader_replica(&mut state.replica, current_leader_epoch)?;
         let end =
             LeaderEpoch::from_wire(requested).and_then(|requested| replica.end_of_epoch(requested));
@@ -99,7 +99,7 @@ impl<S: Storage> Partition<S> {
 
     /// Deletes records below `offset` (-1: below the high watermark); returns the new log start offset.
     pub fn delete_records(&self, offset: i64) -> Result<Offset, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         let high_watermark = replica.high_watermark();
         let before = match offset {
@@ -122,7 +122,7 @@ impl<S: Storage> Partition<S> {
 
     /// The lowest log start offset among the live replicas. Fails if this broker is not the leader.
     pub fn low_watermark(&self, is_alive: impl Fn(NodeId) -> bool) -> Result<Offset, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         let leader = replica.leader().ok_or(ErrorCode::NotLeaderOrFollower)?;
         Ok(leader.low_watermark(replica.log().log_start_offset(), is_alive))
@@ -130,7 +130,9 @@ impl<S: Storage> Partition<S> {
 
     /// Wakes waiting fetches so that they read again, even if nothing has changed.
     pub fn wake_readers(&self) {
-        self.state.lock().waiting.wake_fetches();
+        if let Ok(mut state) = self.lock_for_read() {
+            state.waiting.wake_fetches();
+        }
     }
 
     /// The partition's active idempotent producers.

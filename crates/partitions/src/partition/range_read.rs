@@ -27,7 +27,7 @@ pub struct RangeRead {
 impl<S: Storage> Partition<S> {
     /// The file range that must be loaded before a read at this offset can be served from the page cache.
     pub fn uncached_range(&self, offset: Offset, max_bytes: usize) -> Option<FileRange> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_read().ok()?;
         let log = leader_replica(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
         // On an error, the read itself will hit the same error and report it.
         let range = log.range_to_prefetch(offset, max_bytes).ok()??;
@@ -36,7 +36,7 @@ impl<S: Storage> Partition<S> {
 
     /// Reads committed batches from this offset into memory, up to `max_bytes` but at least one batch.
     pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         let (upper, log) =
             (FetchIsolation::HighWatermark.visible_end_offset(replica), replica.log_mut());
@@ -55,7 +55,7 @@ impl<S: Storage> Partition<S> {
         isolation: FetchIsolation,
         buffers: &Arc<ReadBuffers>,
     ) -> Result<RangeRead, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_read()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         let (upper, log) = (isolation.visible_end_offset(replica), replica.log_mut());
         let mut result = RangeRead {

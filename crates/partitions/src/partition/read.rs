@@ -122,7 +122,7 @@ impl<S: Storage> Partition<S> {
         spec: &ReadSpec,
         buffers: &Arc<ReadBuffers>,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_read()?;
         let PartitionInner { replica, waiting, ineligible_followers, .. } = &mut *state;
         let replica = match spec.reader {
             ReaderKind::Consumer { may_read_follower: true } => {

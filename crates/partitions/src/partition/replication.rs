@@ -93,7 +93,8 @@ impl<S: Storage> Partition<S> {
 
     /// Whether a follower may be throttled. An in-sync follower never is, because it would drop out of the ISR.
     pub fn may_throttle(&self, follower: NodeId) -> bool {
-        self.with_replica(|replica| replica.role().may_throttle(follower)).unwrap_or_default()
+        self.with_replica_unless_stuck(|replica| replica.role().may_throttle(follower))
+            .unwrap_or_default()
     }
 
     /// The preferred read replica for a consumer: the in-sync follower with the most records among those that `is_near`
@@ -103,7 +104,7 @@ impl<S: Storage> Partition<S> {
         offset: Offset,
         is_near: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        self.with_replica(|replica| {
+        self.with_replica_unless_stuck(|replica| {
             let found =
                 replica.leader()?.readable_followers(offset).filter(|(node, _)| is_near(*node));
             found.max_by_key(|(_, end)| *end).map(|(node, _)| node)
@@ -112,7 +113,7 @@ impl<S: Storage> Partition<S> {
 
     /// How long the slowest follower has been lagging, if this broker is the leader.
     pub fn replica_lag(&self, now: MonoTime) -> Option<Duration> {
-        self.with_replica(|replica| {
+        self.with_replica_unless_stuck(|replica| {
             Some(replica.leader()?.lag_time(replica.log().end_offset(), now))
         })?
     }
@@ -145,7 +146,7 @@ impl<S: Storage> Partition<S> {
 
     /// The leader and leader epoch, unless this broker is the leader.
     pub(crate) fn remote_leader(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
-        self.with_replica(|replica| replica.role().remote_leader())?
+        self.with_replica_unless_stuck(|replica| replica.role().remote_leader())?
     }
 
     /// This replica's fetch position, or `None` if it is not following `leader`.

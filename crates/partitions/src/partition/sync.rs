@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use ottla_log::{Journal, JournalAppend, LogError, Storage, SyncPlan};
 use ottla_sys::threads;
 
-use super::{Partition, PartitionInner};
+use super::{Durability, Partition, PartitionInner};
 use crate::flusher::SyncTarget;
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
@@ -70,7 +70,11 @@ impl<S: Storage> Partition<S> {
         };
         drop(state);
         let start_time = threads::now();
-        let result = job.run();
+        // With `os` durability, one sync may cover a whole segment, so a long one is no sign of a hang.
+        let result = match self.config.load().durability {
+            Durability::Fsync => self.directory.load_full().running_syncs().track(|| job.run()),
+            Durability::Os => job.run(),
+        };
         self.directory.load().record_sync_time(threads::now() - start_time);
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {

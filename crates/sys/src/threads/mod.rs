@@ -16,6 +16,11 @@ pub(crate) use scheduler::current_scheduler;
 #[cfg(feature = "simulation")]
 pub use scheduler::{Scheduler, install};
 
+use crate::blocking::{self, BlockingCall};
+
+/// A wait for a lock is announced as [blocking](crate::blocking) only after this time.
+const BRIEF_WAIT: Duration = Duration::from_millis(5);
+
 /// A mutual exclusion lock without poisoning.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(parking_lot::Mutex<T>);
@@ -34,7 +39,35 @@ impl<T> Mutex<T> {
             scheduler.preempt();
             scheduler::wait_until(&*scheduler, || !self.0.is_locked());
         }
-        self.0.lock()
+        self.0.try_lock().unwrap_or_else(|| self.lock_contended())
+    }
+
+    #[cold]
+    fn lock_contended(&self) -> MutexGuard<'_, T> {
+        if !blocking::has_hook() {
+            return self.0.lock();
+        }
+        let brief = self.0.try_lock_for(BRIEF_WAIT);
+        brief.unwrap_or_else(|| blocking::run(BlockingCall::Lock, || self.0.lock()))
+    }
+
+    /// Like [`Mutex::lock`], but returns `None` after about `timeout`. In a simulation, it never times out.
+    #[inline]
+    pub fn try_lock_for(&self, timeout: Duration) -> Option<MutexGuard<'_, T>> {
+        #[cfg(feature = "simulation")]
+        if current_scheduler().is_some() {
+            return Some(self.lock());
+        }
+        let brief = self.0.try_lock_for(timeout.min(BRIEF_WAIT));
+        brief.or_else(|| {
+            let remaining = timeout.checked_sub(BRIEF_WAIT)?;
+            blocking::run(BlockingCall::Lock, || self.0.try_lock_for(remaining))
+        })
+    }
+
+    /// Whether a thread holds the lock at this moment.
+    pub fn is_locked(&self) -> bool {
+        self.0.is_locked()
     }
 
     /// Consumes the mutex and returns its value.

@@ -96,8 +96,11 @@ pub(crate) fn heartbeat(
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
         return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
-    if let Some(controller) = controller.filter(|_| !logs.is_empty()) {
-        controller.report_logs((broker, epoch), logs);
+    if let Some(controller) = controller {
+        controller.report_heartbeat_connection((broker, epoch), ctx.connection.id);
+        if !logs.is_empty() {
+            controller.report_logs((broker, epoch), logs);
+        }
     }
     let dirs = |ids: &[ottla_types::Uuid]| ids.iter().map(|id| DirectoryId(*id)).collect();
     let cordoned = request.cordoned_log_dirs.as_deref().filter(|_| ctx.version >= 2);

@@ -196,6 +196,15 @@ static DISKS: &[Alert] = &[
              broker.",
     },
     Alert {
+        name: "OttlaLogDirectoryHung",
+        severity: Severity::Critical,
+        pending_for: "0m",
+        expression: promql("% > 0", &[&DIRECTORY_HUNG]),
+        summary: "Log directory {{ $labels.logDirectory }} on {{ $labels.instance }} is hung",
+        description: "A write or fsync has not returned. The directory's partitions reject records until the disk \
+             responds.",
+    },
+    Alert {
         name: "OttlaDiskFull",
         severity: Severity::Critical,
         pending_for: "5m",

@@ -1,0 +1,159 @@
+//! The response that a client gets if its request cannot be forwarded to the controller.
+
+use ottla_codec::{Message, Str};
+use ottla_protocol::*;
+
+/// A request that brokers forward.
+pub(crate) trait ForwardedRequest: Message + Send + 'static {
+    type Response: Message + Send + 'static;
+
+    /// A response that has this error for the request, and for each of its items.
+    fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response;
+}
+
+/// For responses with a top-level error that all clients check.
+macro_rules! top_level_error {
+    ($($request:ident => $response:ident $(, $message:ident)?;)*) => {$(
+        impl ForwardedRequest for $request {
+            type Response = $response;
+
+            #[allow(unused_variables, reason = "some responses have no message field")]
+            fn into_error_response(self, error_code: i16, message: Option<Str>) -> $response {
+                $response { error_code, $($message: message,)? ..Default::default() }
+            }
+        }
+    )*};
+}
+
+top_level_error! {
+    AddRaftVoterRequest => AddRaftVoterResponse, error_message;
+    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, error_message;
+    CreateDelegationTokenRequest => CreateDelegationTokenResponse;
+    DescribeQuorumRequest => DescribeQuorumResponse, error_message;
+    ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
+    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse, error_message;
+    RemoveRaftVoterRequest => RemoveRaftVoterResponse, error_message;
+    RenewDelegationTokenRequest => RenewDelegationTokenResponse;
+    UnregisterBrokerRequest => UnregisterBrokerResponse, error_message;
+    UnregisterControllerRequest => UnregisterControllerResponse, error_message;
+    UpdateFeaturesRequest => UpdateFeaturesResponse, error_message;
+}
+
+impl ForwardedRequest for CreateTopicsRequest {
+    type Response = CreateTopicsResponse;
+
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        let topics =
+            self.topics.into_iter().map(|topic| create_topics_response::CreatableTopicResult {
+                name: topic.name,
+                error_code,
+                error_message: message.clone(),
+                ..Default::default()
+            });
+        CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for DeleteTopicsRequest {
+    type Response = DeleteTopicsResponse;
+
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        let by_name = self.topic_names.into_iter().map(|name| (Some(name), Default::default()));
+        let topics = by_name.chain(self.topics.into_iter().map(|it| (it.name, it.topic_id)));
+        let responses =
+            topics.map(|(name, topic_id)| delete_topics_response::DeletableTopicResult {
+                name,
+                topic_id,
+                error_code,
+                error_message: message.clone(),
+            });
+        DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for CreatePartitionsRequest {
+    type Response = CreatePartitionsResponse;
+
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        use create_partitions_response::CreatePartitionsTopicResult as TopicResult;
+        let result = |name| TopicResult { name, error_code, error_message: message.clone() };
+        let results = self.topics.into_iter().map(|topic| result(topic.name)).collect();
+        CreatePartitionsResponse { results, ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for CreateAclsRequest {
+    type Response = CreateAclsResponse;
+
+    fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response {
+        let result = create_acls_response::AclCreationResult { error_code, error_message };
+        CreateAclsResponse { results: vec![result; self.creations.len()], ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for DeleteAclsRequest {
+    type Response = DeleteAclsResponse;
+
+    fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response {
+        use delete_acls_response::DeleteAclsFilterResult as FilterResult;
+        let result = FilterResult { error_code, error_message, matching_acls: Vec::new() };
+        DeleteAclsResponse {
+            filter_results: vec![result; self.filters.len()],
+            ..Default::default()
+        }
+    }
+}
+
+impl ForwardedRequest for ElectLeadersRequest {
+    type Response = ElectLeadersResponse;
+
+    // Version 0 has no top-level error.
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        use elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+        let result = |partition_id| PartitionResult {
+            partition_id,
+            error_code,
+            error_message: message.clone(),
+        };
+        let topics = self.topic_partitions.into_iter().flatten().map(|it| ReplicaElectionResult {
+            topic: it.topic,
+            partition_result: it.partitions.into_iter().map(result).collect(),
+        });
+        ElectLeadersResponse {
+            error_code,
+            replica_election_results: topics.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+impl ForwardedRequest for AlterClientQuotasRequest {
+    type Response = AlterClientQuotasResponse;
+
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        use alter_client_quotas_response::{EntityData, EntryData};
+        let entries = self.entries.into_iter().map(|entry| {
+            let entity = entry.entity.into_iter();
+            let entity = entity
+                .map(|it| EntityData { entity_type: it.entity_type, entity_name: it.entity_name });
+            EntryData { error_code, error_message: message.clone(), entity: entity.collect() }
+        });
+        AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for AlterUserScramCredentialsRequest {
+    type Response = AlterUserScramCredentialsResponse;
+
+    fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
+        use alter_user_scram_credentials_response::AlterUserScramCredentialsResult as UserResult;
+        let deleted = self.deletions.into_iter().map(|it| it.name);
+        let mut users =
+            Vec::from_iter(deleted.chain(self.upsertions.into_iter().map(|it| it.name)));
+        users.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+        users.dedup();
+        let result = |user| UserResult { user, error_code, error_message: message.clone() };
+        let results = users.into_iter().map(result).collect();
+        AlterUserScramCredentialsResponse { results, ..Default::default() }
+    }
+}

@@ -1,0 +1,59 @@
+//! Detects that a hung disk keeps this broker from applying metadata. The broker then asks to be fenced, because it
+//! would serve clients with stale leaders and ACLs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ottla_partitions::ReplicaManager;
+use ottla_types::{MonoTime, Offset};
+
+#[derive(Debug, Default)]
+pub(super) struct MetadataStall {
+    /// The published offset, and since when it may have been blocked there.
+    blocked: Option<(Offset, MonoTime)>,
+    is_logged: bool,
+}
+
+impl MetadataStall {
+    /// Returns whether the metadata has been stalled for a session timeout. `committed` is the end of the local
+    /// metadata log.
+    pub(super) fn check(&mut self, replicas: &ReplicaManager, committed: Offset) -> bool {
+        let (node, config) = (&replicas.node, replicas.node.config.load());
+        let published = *node.published.borrow();
+        let is_metadata_dir = |dir| Path::new(dir) == Path::new(&config.dirs.metadata_log_dir);
+        let may_be_blocked = replicas
+            .directories
+            .hung_paths()
+            .any(|dir| published < committed || is_metadata_dir(dir));
+        let blocked_for = self.observe(may_be_blocked.then_some(published), node.clock.now());
+        let is_stalled = config.lifecycle.session_timeout < blocked_for;
+        if is_stalled && !self.is_logged {
+            tracing::error!(
+                "a hung disk keeps this broker from applying cluster metadata; it stays fenced until the disk responds"
+            );
+        }
+        self.is_logged = is_stalled;
+        is_stalled
+    }
+
+    fn observe(&mut self, blocked_at: Option<Offset>, now: MonoTime) -> Duration {
+        self.blocked.take_if(|(offset, _)| Some(*offset) != blocked_at);
+        let Some(offset) = blocked_at else { return Duration::ZERO };
+        now.since(self.blocked.get_or_insert((offset, now)).1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_or_recovery_resets_the_stall() {
+        let mut stall = MetadataStall::default();
+        let mut observe = |offset: Option<u64>, seconds: u64| {
+            stall.observe(offset.map(Offset), MonoTime::from_millis(seconds * 1000)).as_secs()
+        };
+        assert_eq!([observe(Some(5), 1), observe(Some(5), 4), observe(Some(6), 5)], [0, 3, 0]);
+        assert_eq!([observe(None, 6), observe(Some(6), 7), observe(Some(6), 9)], [0, 0, 2]);
+    }
+}

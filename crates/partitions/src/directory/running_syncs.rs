@@ -1,0 +1,28 @@
+//! Tracks the syncs that are in progress in a log directory, so that one that never returns is noticed.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+/// The number of the last sync that was started, and those of the running ones.
+#[derive(Debug, Default)]
+pub(crate) struct RunningSyncs(Mutex<(u64, BTreeSet<u64>)>);
+
+impl RunningSyncs {
+    pub(crate) fn track<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let number = {
+            let (last, running) = &mut *self.0.lock();
+            *last += 1;
+            running.insert(*last);
+            *last
+        };
+        let result = sync();
+        self.0.lock().1.remove(&number);
+        result
+    }
+
+    /// The number of the sync that has been running the longest.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.0.lock().1.first().copied()
+    }
+}

@@ -1,0 +1,99 @@
+//! Crash detection. The session timeout is longer than the tests wait, so it cannot be what fences a broker.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Cluster, NodeKind, NodeOptions, Signal, wait_until};
+
+use crate::brokers::{formatted_broker, start_controllers};
+use crate::support::{binary, check_failure, metric, run_ok, run_ottla};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "600000");
+const CRASHES: &str = "ottla_controller_crashed_brokers_total";
+
+fn start_cluster() -> Result<Cluster> {
+    binary();
+    let cluster = Cluster::start(3, &[&format!("{}={}", LONG_SESSION.0, LONG_SESSION.1)])?;
+    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "--replication-factor", "3"], "")?;
+    cluster.wait_in_sync("t")?;
+    Ok(cluster)
+}
+
+fn produce_to_all_partitions(cluster: &Cluster) -> Result<()> {
+    ["0", "1", "2"].into_iter().try_for_each(|partition| {
+        cluster.run_ottla(&["produce", "t", "--partition", partition], "record\n").map(drop)
+    })
+}
+
+#[test]
+fn writes_resume_after_a_broker_or_the_active_controller_is_killed() -> Result<()> {
+    let cluster = start_cluster()?;
+    for kills_controller in [false, true] {
+        let controller = cluster.quorum_leader(1).context("no active controller")?;
+        let victim = if kills_controller { controller } else { controller % 3 + 1 };
+        cluster.kill9(victim)?;
+        produce_to_all_partitions(&cluster)?;
+        let controller = cluster.quorum_leader(victim % 3 + 1).context("no active controller")?;
+        ensure!(metric(&cluster, controller, CRASHES) == Some(1.0));
+        cluster.start_node(victim)?;
+        cluster.wait_ready()?;
+        cluster.wait_in_sync("t")?;
+    }
+    cluster.stop()
+}
+
+#[test]
+fn broken_connections_and_a_pause_fence_no_broker() -> Result<()> {
+    let cluster = start_cluster()?;
+    let controller = cluster.quorum_leader(1).context("no active controller")?;
+    let victim = controller % 3 + 1;
+    let offset = "kafka_controller_kafkacontroller_lastcommittedrecordoffset";
+    let committed = || metric(&cluster, controller, offset).unwrap_or_default();
+    for is_paused in [false, true] {
+        if is_paused {
+            cluster.pause(victim)?;
+        }
+        cluster.inject_fault(&format!("break/{victim}"))?;
+        // An idle controller commits a record every 500 ms, so this outlasts the grace period.
+        let start = committed();
+        wait_until("the controller's no-op records", TIMEOUT, || start + 4.0 <= committed())?;
+        cluster.inject_fault("heal")?;
+        if is_paused {
+            cluster.resume(victim)?;
+        }
+        produce_to_all_partitions(&cluster)?;
+    }
+    ensure!(cluster.node_ids().iter().all(|node| metric(&cluster, *node, CRASHES) == Some(0.0)));
+    cluster.stop()
+}
+
+#[test]
+fn restarted_broker_registers_at_once_but_a_copy_of_a_running_one_does_not() -> Result<()> {
+    let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
+    let controllers = start_controllers(1, &options)?;
+    let mut broker = formatted_broker(11, &controllers, options.clone())?;
+    broker.start_as(NodeKind::Ottla)?;
+    broker.kill9()?;
+    broker.start_with_timeout(NodeKind::Ottla, TIMEOUT)?;
+
+    let impatient = options.with_property("initial.broker.registration.timeout.ms", "3000");
+    let mut copy = formatted_broker(11, &controllers, impatient)?;
+    let meta = "meta.properties";
+    std::fs::copy(broker.data_dir().join(meta), copy.data_dir().join(meta))?;
+    broker.process()?.signal(Signal::STOP)?;
+    let error = copy.start_as(NodeKind::Ottla).err().context("the copy has registered")?;
+    ensure!(format!("{error:#}").contains("two brokers have the same node.id"), "{error:#}");
+    broker.process()?.signal(Signal::CONT)?;
+    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "").map(drop)
+}
+
+#[test]
+fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
+    let mut controllers = start_controllers(1, &NodeOptions::default())?;
+    let mut broker = formatted_broker(11, &controllers, NodeOptions::default())?;
+    broker.start_as(NodeKind::Ottla)?;
+    controllers[0].kill9()?;
+    let result = run_ottla(&["-b", broker.bootstrap(), "--timeout", "27", "topic", "create", "t"])?;
+    check_failure("topic create", &result, 4, &["timed out waiting for the active controller"])
+}

@@ -1,0 +1,172 @@
+//! A disk that stops responding: the broker stays registered, and its other disks keep working.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{
+    DiskCall, HungDisk, Node, NodeKind, NodeOptions, TempDir, free_port, run_with_timeout,
+    wait_for, wait_until,
+};
+use serde_json::Value;
+
+use crate::brokers::{formatted_broker, start_controllers};
+use crate::support::{command, http_get, run_json, run_ok};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Broker 11 has the hung disk. It leads the first half of the partitions, and follows the others.
+const ASSIGNMENT: &str = "11:12,11:12,11:12,11:12,12:11,12:11,12:11,12:11";
+const PARTITIONS: usize = 8;
+
+struct TestCluster {
+    controller: Node,
+    broker: Node,
+    peer: Node,
+    /// The first log directory of `broker`.
+    bad_dir: PathBuf,
+    http: String,
+    _disks: TempDir,
+}
+
+impl TestCluster {
+    fn start(log_dirs: &[&str], session_timeout_ms: &str) -> Result<Self> {
+        let options = NodeOptions::default()
+            .with_property("broker.session.timeout.ms", session_timeout_ms)
+            .with_property("broker.heartbeat.interval.ms", "500")
+            .with_property("ottla.log.dir.hang.timeout.ms", "4000")
+            // A lagging follower must not be what ends a stall.
+            .with_property("replica.lag.time.max.ms", "600000");
+        let mut controllers = start_controllers(1, &options)?;
+        let disks = TempDir::new("disks")?;
+        let path = |name: &&str| disks.path().join(name).display().to_string();
+        let http = format!("127.0.0.1:{}", free_port()?);
+        let mut own = options
+            .clone()
+            .with_property("log.dirs", &Vec::from_iter(log_dirs.iter().map(path)).join(","))
+            .with_property("metadata.log.dir", &path(&"metadata"))
+            .with_property("ottla.http.listener", &http);
+        own.environment.push(("TOKIO_WORKER_THREADS".to_owned(), "2".to_owned()));
+        let mut broker = formatted_broker(11, &controllers, own)?;
+        let mut peer = formatted_broker(12, &controllers, options)?;
+        broker.start_as(NodeKind::Ottla)?;
+        peer.start_as(NodeKind::Ottla)?;
+        let bad_dir = disks.path().join(log_dirs[0]);
+        let cluster =
+            Self { controller: controllers.remove(0), broker, peer, bad_dir, http, _disks: disks };
+        cluster.create_topic("t", ASSIGNMENT)?;
+        (0..PARTITIONS).try_for_each(|partition| cluster.produce(partition, "before\n"))?;
+        Ok(cluster)
+    }
+
+    fn run(&self, arguments: &[&str], stdin: &str) -> Result<String> {
+        run_ok(&[&["-b", self.peer.bootstrap(), "--timeout", "25"], arguments].concat(), stdin)
+    }
+
+    fn create_topic(&self, topic: &str, assignment: &str) -> Result<()> {
+        let mut tool = command(&["--bootstrap-server", self.peer.bootstrap(), "--create"]);
+        tool.arg0("kafka-topics.sh").args(["--topic", topic, "--replica-assignment", assignment]);
+        let result = run_with_timeout(&mut tool, "", TIMEOUT)?;
+        ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
+        Ok(())
+    }
+
+    fn produce(&self, partition: usize, line: &str) -> Result<()> {
+        self.run(&["produce", "t", "--partition", &partition.to_string()], line).map(drop)
+    }
+
+    fn is_on_bad_disk(&self, partition: usize) -> bool {
+        self.bad_dir.join(format!("t-{partition}")).exists()
+    }
+
+    /// The partitions in whose ISR broker 11 is.
+    fn in_sync(&self) -> Option<Vec<usize>> {
+        let described = run_json(&["-b", self.peer.bootstrap(), "topic", "describe", "t"]).ok()?;
+        let partitions = described.get(0).unwrap_or(&described)["partitions"].as_array()?;
+        let has_broker =
+            |it: &Value| it["isr"].as_array().is_some_and(|isr| isr.contains(&11.into()));
+        Some((0..PARTITIONS).filter(|index| has_broker(&partitions[*index])).collect())
+    }
+
+    /// Starts a hang, and sends a record to each partition on that disk without waiting for the result.
+    fn hang(&mut self, calls: &'static [DiskCall]) -> Result<HungDisk> {
+        let hang = HungDisk::start(self.broker.process()?.pid(), &self.bad_dir, calls)?;
+        let bootstrap = self.peer.bootstrap();
+        std::thread::scope(|scope| {
+            for partition in (0..PARTITIONS).filter(|partition| self.is_on_bad_disk(*partition)) {
+                let partition = partition.to_string();
+                let arguments = ["-b", bootstrap, "--timeout", "3", "produce", "t", "--partition"];
+                let mut produce = command(&[&arguments[..], &[&partition]].concat());
+                scope.spawn(move || run_with_timeout(&mut produce, "unknown\n", TIMEOUT));
+            }
+        });
+        wait_until("a blocked thread", TIMEOUT, || 0 < hang.blocked_threads())?;
+        Ok(hang)
+    }
+
+    /// Ends the hang, and checks that broker 11 catches up and was never fenced.
+    fn recover(mut self, hang: HungDisk) -> Result<()> {
+        hang.end()?;
+        wait_until("all replicas to be in sync", TIMEOUT, || {
+            self.in_sync().is_some_and(|partitions| partitions.len() == PARTITIONS)
+        })
+        .with_context(|| self.broker.output_tail())?;
+        let log = self.broker.process()?.output();
+        ensure!(log.matches("has been unfenced").count() == 1, "{log}");
+        ensure!(log.contains("the log directory responds again"), "{log}");
+        // Broker 11 must have every acknowledged record.
+        self.peer.stop()?;
+        let consume =
+            ["-b", self.broker.bootstrap(), "consume", "t", "--from-beginning", "--exit-at-end"];
+        let records = run_ok(&consume, "")?;
+        let count = |text| records.lines().filter(|line| *line == text).count();
+        ensure!((count("before"), count("during")) == (PARTITIONS, PARTITIONS), "{records}");
+        self.broker.stop()?;
+        self.controller.stop().map(drop)
+    }
+}
+
+fn check_one_of_two_disks(calls: &'static [DiskCall]) -> Result<()> {
+    let mut cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    let healthy = Vec::from_iter((0..PARTITIONS).filter(|it| !cluster.is_on_bad_disk(*it)));
+    ensure!(healthy.len() == PARTITIONS / 2, "{healthy:?}");
+    let hang = cluster.hang(calls)?;
+    healthy.iter().try_for_each(|partition| cluster.produce(*partition, "during\n"))?;
+    wait_until("the replicas on the hung disk to leave the ISR", TIMEOUT, || {
+        cluster.in_sync().as_ref() == Some(&healthy)
+    })
+    .with_context(|| cluster.broker.output_tail())?;
+    let mut moved = (0..PARTITIONS).filter(|partition| !healthy.contains(partition));
+    moved.try_for_each(|partition| cluster.produce(partition, "during\n"))?;
+    // The broker still applies metadata, and creates the new partition on the healthy disk.
+    cluster.create_topic("new", "11")?;
+    cluster.run(&["produce", "new"], "record\n")?;
+    let (status, health) = http_get(&cluster.http, "/healthz")?;
+    ensure!(status != 200 && health.contains("hung log directories: 1"), "{status} {health}");
+    let (_, metrics) = http_get(&cluster.http, "/metrics")?;
+    let hung = metrics.lines().filter(|line| line.starts_with("ottla_log_directory_hung{"));
+    ensure!(hung.filter(|line| line.ends_with(" 1")).count() == 1);
+    cluster.recover(hang)
+}
+
+#[test]
+fn healthy_disk_keeps_working_while_all_calls_on_another_hang() -> Result<()> {
+    check_one_of_two_disks(&DiskCall::ALL)
+}
+
+#[test]
+fn healthy_disk_keeps_working_while_syncs_on_another_hang() -> Result<()> {
+    check_one_of_two_disks(&[DiskCall::Sync])
+}
+
+#[test]
+fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()> {
+    let mut cluster = TestCluster::start(&["bad"], "3000")?;
+    let hang = cluster.hang(&DiskCall::ALL)?;
+    // This takes the hang timeout, which is longer than the session timeout.
+    wait_for("the broker to leave every ISR", TIMEOUT, || cluster.in_sync().filter(Vec::is_empty))
+        .with_context(|| cluster.broker.output_tail())?;
+    ensure!(2 <= hang.blocked_threads());
+    (0..PARTITIONS).try_for_each(|partition| cluster.produce(partition, "during\n"))?;
+    cluster.recover(hang)
+}

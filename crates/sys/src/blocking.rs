@@ -1,0 +1,43 @@
+//! Announces calls that a hung disk can block for ever, so that an async runtime can keep a worker thread free.
+//!
+//! Without a [hook](set_hook), the calls simply run.
+
+use std::sync::OnceLock;
+
+/// Why a call may block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BlockingCall {
+    /// A file system call, which usually returns within microseconds.
+    Disk,
+    /// A wait for a lock that has already been held for unusually long.
+    Lock,
+}
+
+/// Runs the closure exactly once, on the calling thread.
+pub type Hook = fn(BlockingCall, &mut dyn FnMut());
+
+static HOOK: OnceLock<Hook> = OnceLock::new();
+
+/// Sets the hook of this process. Only the first call has an effect.
+pub fn set_hook(hook: Hook) {
+    HOOK.get_or_init(|| hook);
+}
+
+pub(crate) fn has_hook() -> bool {
+    HOOK.get().is_some()
+}
+
+/// Runs a file system call through the hook.
+#[inline]
+pub fn disk_call<T>(call: impl FnOnce() -> T) -> T {
+    run(BlockingCall::Disk, call)
+}
+
+#[inline]
+pub(crate) fn run<T>(kind: BlockingCall, call: impl FnOnce() -> T) -> T {
+    let Some(hook) = HOOK.get() else { return call() };
+    let (mut call, mut result) = (Some(call), None);
+    hook(kind, &mut || result = call.take().map(|call| call()));
+    result.expect("the hook runs the call exactly once")
+}

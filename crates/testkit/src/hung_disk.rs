@@ -1,0 +1,113 @@
+//! Makes a disk hang for a running program: its threads block in their calls on that disk, and the others continue.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc;
+use std::thread::JoinHandle;
+
+use anyhow::{Context as _, Result, bail};
+use nix::errno::Errno;
+use nix::sys::ptrace;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+
+use crate::disk_errors::{DiskCall, matching_path};
+use crate::system_calls::attach;
+
+/// A hang, which ends when this value is dropped. The process is traced with ptrace until then.
+#[derive(Debug)]
+pub struct HungDisk {
+    state: Arc<State>,
+    tracer: Option<JoinHandle<Result<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    should_stop: AtomicBool,
+    blocked_threads: AtomicUsize,
+}
+
+impl HungDisk {
+    /// Blocks every call of these kinds that process `pid` makes on a path under `dir`. The process must keep making
+    /// other system calls, or the hang cannot end.
+    pub fn start(pid: u32, dir: &Path, calls: &'static [DiskCall]) -> Result<Self> {
+        let (state, dir) = (Arc::<State>::default(), PathBuf::from(dir));
+        let (shared, (attached, is_attached)) = (state.clone(), mpsc::channel());
+        // The blocked threads continue when the thread that traces them exits.
+        let tracer = std::thread::spawn(move || trace(pid, (&dir, calls), &shared, &attached));
+        let mut hang = Self { state, tracer: Some(tracer) };
+        if is_attached.recv().is_err() {
+            hang.join()?;
+        }
+        Ok(hang)
+    }
+
+    /// The number of threads that are blocked in a call.
+    pub fn blocked_threads(&self) -> usize {
+        self.state.blocked_threads.load(Ordering::Relaxed)
+    }
+
+    /// Ends the hang; fails if the process has exited in the meantime.
+    pub fn end(mut self) -> Result<()> {
+        self.join()
+    }
+
+    fn join(&mut self) -> Result<()> {
+        self.state.should_stop.store(true, Ordering::Relaxed);
+        let Some(tracer) = self.tracer.take() else { return Ok(()) };
+        tracer.join().ok().context("the tracer panicked")?
+    }
+}
+
+impl Drop for HungDisk {
+    fn drop(&mut self) {
+        self.join().ok();
+    }
+}
+
+fn trace(
+    pid: u32,
+    (dir, calls): (&Path, &[DiskCall]),
+    state: &State,
+    attached: &mpsc::Sender<()>,
+) -> Result<()> {
+    // For each thread, whether it is inside a system call.
+    let mut threads = BTreeMap::new();
+    while attach(pid, &mut threads)? {}
+    attached.send(())?;
+    while !state.should_stop.load(Ordering::Relaxed) {
+        // Other threads of the test may be waiting for their own children.
+        let (thread, signal) =
+            match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD))? {
+                WaitStatus::PtraceSyscall(thread) => {
+                    let in_syscall = threads.entry(thread).or_insert(false);
+                    *in_syscall = !*in_syscall;
+                    let matches = |call: &DiskCall| {
+                        matching_path(pid, thread, *call, dir).is_ok_and(|path| path.is_some())
+                    };
+                    if *in_syscall && calls.iter().any(matches) {
+                        state.blocked_threads.fetch_add(1, Ordering::Relaxed);
+                        continue;
+                    }
+                    (thread, None)
+                }
+                WaitStatus::PtraceEvent(thread, ..) => (thread, None),
+                WaitStatus::Stopped(thread, signal) => (thread, Some(signal)),
+                WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
+                    threads.remove(&thread);
+                    if u32::try_from(thread.as_raw()) == Ok(pid) {
+                        bail!("the traced process exited");
+                    }
+                    continue;
+                }
+                _ => continue,
+            };
+        match ptrace::syscall(thread, signal) {
+            // ESRCH means that the thread has exited; a later `waitpid` reports that.
+            Ok(()) | Err(Errno::ESRCH) => {}
+            Err(error) => return Err(error).context("PTRACE_SYSCALL"),
+        }
+    }
+    Ok(())
+}
