@@ -269,6 +269,31 @@ impl ClientError {
         }
     }
 
+    /// Whether a request failed because no active controller handled it. Matches on the message, because the error
+    /// codes are shared with requests to partition leaders.
+    fn lacks_controller(&self) -> bool {
+        let is_unhandled = |error: &Self| {
+            matches!(error, Self::Call(CallError::TimedOut { .. }) | Self::TimedOut { .. })
+                || matches!(
+                    error.code(),
+                    Some(
+                        ErrorCode::RequestTimedOut
+                            | ErrorCode::NotController
+                            | ErrorCode::NotLeaderOrFollower
+                    )
+                )
+        };
+        match self {
+            Self::TimedOut { what, last } => {
+                what.contains(VIA_CONTROLLER) && last.as_deref().is_none_or(is_unhandled)
+            }
+            Self::Refused(BrokerError { message: Some(message), .. }) => {
+                is_unhandled(self) && message.contains("active controller")
+            }
+            _ => false,
+        }
+    }
+
     /// How the user can resolve the error, as one or more sentences.
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -278,6 +303,11 @@ impl ClientError {
                 tried.iter().find_map(|(_, error)| error.tls_hint()).map(str::to_owned)
             }
             _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
+            _ if self.lacks_controller() => Some(
+                "This request needs the active controller. Check that a majority of the controllers are running and \
+                 can reach each other; a controller without a leader logs the voters that it cannot reach."
+                    .to_owned(),
+            ),
             // Take the hint from an address that accepted the connection: its error is more informative.
             Self::NoBroker { tried } if tried.iter().any(|(_, error)| error.reached_listener()) => {
                 let errors = tried.iter().map(|(_, error)| error);
@@ -332,6 +362,14 @@ impl ClientError {
     }
 }
 
+/// Ends the description of an operation that only the active controller can complete.
+pub(crate) const VIA_CONTROLLER: &str = " via the active controller";
+
+/// Describes an operation that needs the active controller, so that its timeout gets a hint about the quorum.
+pub(crate) fn via_controller(operation: &str) -> String {
+    format!("{operation}{VIA_CONTROLLER}")
+}
+
 /// Returns a hint on how to resolve a Kafka error, if there is one.
 pub fn hint(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
@@ -365,7 +403,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
             "No in-sync replica is online; `ottla topic describe` shows the replica assignment."
         }
         ErrorCode::RequestTimedOut => {
-            "The brokers are slow or a replica is down. Run `ottla doctor` to check, or raise --timeout."
+            "The brokers are slow, or a replica or a majority of the controllers is down. Run `ottla doctor` to \
+             check, or raise --timeout."
         }
         ErrorCode::KafkaStorageError => {
             "The broker's disk is full or has failed, or it is out of file descriptors; `ottla doctor` shows which."
@@ -391,7 +430,10 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::OffsetOutOfRange => {
             "`ottla topic describe --offsets` shows the valid offset range."
         }
-        ErrorCode::NotController => "The active controller changed; try again.",
+        ErrorCode::NotController => {
+            "The active controller changed; try again. If this persists, check that a majority of the controllers \
+             are running."
+        }
         _ => return None,
     })
 }
@@ -449,6 +491,33 @@ mod tests {
         assert!(hint(vec![down(), down()]).contains("the broker is running"));
         assert!(hint(vec![down(), closed()]).contains("security.protocol (--command-config)"));
         assert!(hint(vec![down(), closed(), rejected.into()]).contains("Check the credentials"));
+    }
+
+    #[test]
+    fn controller_timeouts_have_a_hint_about_the_quorum() {
+        let peer = std::net::SocketAddr::from(([127, 0, 0, 1], 9092));
+        let silent = || CallError::TimedOut { peer, timeout: std::time::Duration::from_secs(1) };
+        let rejected = |code, message: Option<&str>| {
+            let message = message.map(str::to_owned);
+            ClientError::from(BrokerError { what: "x".to_owned(), code, message })
+        };
+        let timed_out = |what, last: Option<ClientError>| ClientError::TimedOut {
+            what,
+            last: last.map(Box::new),
+        };
+        let forwarded = |last| timed_out(via_controller("deleting topics"), last);
+        for (error, expected) in [
+            (forwarded(None), true),
+            (forwarded(Some(silent().into())), true),
+            (forwarded(Some(rejected(ErrorCode::RequestTimedOut, None))), true),
+            (forwarded(Some(rejected(ErrorCode::ThrottlingQuotaExceeded, None))), false),
+            (timed_out("listing groups".to_owned(), Some(silent().into())), false),
+            (rejected(ErrorCode::NotLeaderOrFollower, Some("not the active controller")), true),
+            (rejected(ErrorCode::NotLeaderOrFollower, None), false),
+        ] {
+            let hint = error.hint().unwrap_or_default();
+            assert_eq!(hint.contains("needs the active controller"), expected, "{error:?}");
+        }
     }
 
     #[test]

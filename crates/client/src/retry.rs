@@ -8,7 +8,7 @@ use ottla_types::ErrorCode;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::ClientError;
+use crate::error::{ClientError, VIA_CONTROLLER};
 use crate::waits::WaitGuard;
 
 /// The retry state of one call: a deadline for all attempts, and a backoff between them.
@@ -77,11 +77,18 @@ impl Retrier {
     /// Returns the final error if the call must not be retried.
     pub(crate) async fn back_off_if(
         &mut self,
-        error: ClientError,
+        mut error: ClientError,
         is_transient: bool,
     ) -> Result<(), ClientError> {
         if !is_transient {
             return Err(error);
+        }
+        // Messages put the error after the operation, so it must not name the same item again.
+        match &mut error {
+            ClientError::Refused(rejection) if self.what.ends_with(&rejection.what) => {
+                "last response".clone_into(&mut rejection.what);
+            }
+            _ => {}
         }
         self.wait.set_error(&error);
         self.last_error = Some(Box::new(error));
@@ -98,7 +105,11 @@ impl Retrier {
         // Without an earlier error, report the operation in progress.
         let pending = self.wait.innermost_operation().filter(|_| last_error.is_none());
         let pending = pending.map(|part| format!(" ({part})")).unwrap_or_default();
-        ClientError::TimedOut { what: format!("{}{pending}", self.what), last: last_error }
+        // A request that reached no broker says nothing about the controllers.
+        let has_connected = self.client.state().has_connected;
+        let what =
+            if has_connected { &self.what } else { self.what.trim_end_matches(VIA_CONTROLLER) };
+        ClientError::TimedOut { what: format!("{what}{pending}"), last: last_error }
     }
 }
 

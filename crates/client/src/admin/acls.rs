@@ -7,7 +7,7 @@ use ottla_protocol::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 
 use super::{Admin, pick_error};
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 
 /// The wire code for "any" in the resource type, operation and permission fields of an ACL filter.
 const ANY: i8 = 1;
@@ -71,7 +71,7 @@ impl Admin {
         });
         let request = CreateAclsRequest { creations: creations.collect() };
         let (response, _) = self
-            .send_to_any_broker("creating ACLs", &request, |response| {
+            .send_to_any_broker(&via_controller("creating ACLs"), &request, |response| {
                 pick_error(response.results.iter().map(|result| result.error_code))
             })
             .await?;
@@ -102,7 +102,7 @@ impl Admin {
         });
         let request = DeleteAclsRequest { filters: entry.collect() };
         let (response, _) = self
-            .send_to_any_broker("deleting ACLs", &request, |response| {
+            .send_to_any_broker(&via_controller("deleting ACLs"), &request, |response| {
                 pick_error(response.filter_results.iter().map(|result| result.error_code))
             })
             .await?;

@@ -17,7 +17,7 @@ use ottla_types::{
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 use crate::metadata::Node;
 
 /// The result of describing a cluster.
@@ -192,15 +192,23 @@ impl Admin {
         };
         let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, _) = self
-            .retry_idempotent("describing the metadata quorum", attempt, |response| {
-                response.error_code
-            })
+            .retry_idempotent(
+                &via_controller("describing the metadata quorum"),
+                attempt,
+                |response| response.error_code,
+            )
             .await?;
         let what = || "metadata quorum".to_owned();
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partition = partitions.next().ok_or_else(|| missing_from_response(what()))?;
-        BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)?;
+        let message = if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
+            // The error code's own message is about topic partitions.
+            Some("this node is not the active controller, and the quorum may have no leader")
+        } else {
+            partition.error_message.as_deref()
+        };
+        BrokerError::check(partition.error_code, message, what)?;
         let endpoints = response.nodes.iter().flat_map(|node| {
             node.listeners.iter().filter_map(|listener| {
                 let address = HostPort::new(listener.host.as_str(), listener.port);
@@ -243,7 +251,9 @@ impl Admin {
         };
         let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, maybe_applied) = self
-            .retry_idempotent("adding a voter", attempt, |response| response.error_code)
+            .retry_idempotent(&via_controller("adding a voter"), attempt, |response| {
+                response.error_code
+            })
             .await?;
         if maybe_applied && response.error_code == ErrorCode::DuplicateVoter.code() {
             return Ok(());
@@ -264,7 +274,9 @@ impl Admin {
         };
         let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, maybe_applied) = self
-            .retry_idempotent("removing a voter", attempt, |response| response.error_code)
+            .retry_idempotent(&via_controller("removing a voter"), attempt, |response| {
+                response.error_code
+            })
             .await?;
         if maybe_applied && response.error_code == ErrorCode::VoterNotFound.code() {
             return Ok(());
@@ -337,7 +349,8 @@ impl Admin {
             let results = response.results.iter().map(|result| result.error_code);
             pick_error([response.error_code].into_iter().chain(results))
         };
-        let (response, _) = self.send_to_any_broker("updating features", &request, code).await?;
+        let (response, _) =
+            self.send_to_any_broker(&via_controller("updating features"), &request, code).await?;
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -353,7 +366,9 @@ impl Admin {
     pub async fn unregister_broker(&self, broker: NodeId) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest { broker_id: broker.to_wire() };
         let (response, maybe_applied) = self
-            .send_to_any_broker("unregistering a broker", &request, |response| response.error_code)
+            .send_to_any_broker(&via_controller("unregistering a broker"), &request, |response| {
+                response.error_code
+            })
             .await?;
         if maybe_applied && response.error_code == ErrorCode::BrokerIdNotRegistered.code() {
             return Ok(());
@@ -369,7 +384,9 @@ impl Admin {
     pub async fn unregister_controller(&self, id: NodeId) -> Result<(), ClientError> {
         let request = UnregisterControllerRequest { controller_id: id.to_wire() };
         let (response, maybe_applied) = self
-            .send_to_any_broker("unregistering a controller", &request, |it| it.error_code)
+            .send_to_any_broker(&via_controller("unregistering a controller"), &request, |it| {
+                it.error_code
+            })
             .await?;
         if maybe_applied && response.error_code == ErrorCode::ControllerIdNotRegistered.code() {
             return Ok(());

@@ -11,7 +11,7 @@ use ottla_types::NodeId;
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 
 /// The type of a config resource; the codes match Kafka's `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -273,7 +273,11 @@ impl Admin {
         let code = |response: &IncrementalAlterConfigsResponse| {
             pick_error(response.responses.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.retry_idempotent("altering configs", attempt, code).await?;
+        let operation = match resource.kind {
+            ResourceType::BrokerLogger => "altering configs".to_owned(),
+            _ => via_controller("altering configs"),
+        };
+        let (response, _) = self.retry_idempotent(&operation, attempt, code).await?;
         let what = || format!("configs of {resource}");
         let result = response.responses.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)?)

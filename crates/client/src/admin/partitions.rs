@@ -15,7 +15,7 @@ use ottla_types::{NodeId, PartitionIndex};
 use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 use crate::metadata::node_ids;
 
 /// A topic name and a partition index.
@@ -85,7 +85,9 @@ impl Admin {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics };
         let attempt = || async { self.controller_connection().await?.send(&request).await };
         let (response, _) = self
-            .retry_idempotent("listing reassignments", attempt, |response| response.error_code)
+            .retry_idempotent(&via_controller("listing reassignments"), attempt, |response| {
+                response.error_code
+            })
             .await?;
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
@@ -130,7 +132,9 @@ impl Admin {
         };
         let attempt = || async { self.controller_connection().await?.send(&request).await };
         let (response, _) = self
-            .retry_idempotent("altering reassignments", attempt, |response| response.error_code)
+            .retry_idempotent(&via_controller("altering reassignments"), attempt, |response| {
+                response.error_code
+            })
             .await?;
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
@@ -173,7 +177,9 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
         };
         let (response, _) = self
-            .send_to_any_broker("electing leaders", &request, |response| response.error_code)
+            .send_to_any_broker(&via_controller("electing leaders"), &request, |response| {
+                response.error_code
+            })
             .await?;
         BrokerError::check(response.error_code, None, || "elections".to_owned())?;
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {

@@ -8,7 +8,7 @@ use ottla_protocol::{
 
 use super::Admin;
 use super::topics::missing_from_response;
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 
 /// The type of a quota entity component; an entity contains each type at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -122,7 +122,8 @@ impl Admin {
         let code = |response: &AlterClientQuotasResponse| {
             response.entries.first().map_or(0, |entry| entry.error_code)
         };
-        let (response, _) = self.send_to_any_broker("altering quotas", &request, code).await?;
+        let (response, _) =
+            self.send_to_any_broker(&via_controller("altering quotas"), &request, code).await?;
         let what = || "quotas".to_owned();
         let entry = response.entries.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(BrokerError::check(entry.error_code, entry.error_message.as_deref(), what)?)

@@ -15,7 +15,7 @@ use ottla_protocol::{
 use ottla_types::ErrorCode;
 
 use super::{Admin, pick_error};
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 
 /// A SCRAM mechanism in an admin call. A newer broker may report one that this client does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,8 +184,9 @@ impl Admin {
         let code = |response: &AlterUserScramCredentialsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, _) =
-            self.send_to_any_broker("altering SCRAM credentials", &request, code).await?;
+        let (response, _) = self
+            .send_to_any_broker(&via_controller("altering SCRAM credentials"), &request, code)
+            .await?;
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;

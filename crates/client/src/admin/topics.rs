@@ -11,7 +11,7 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, NodeId, Uuid};
 
 use super::{Admin, is_transient, pick_error};
-use crate::error::{BrokerError, ClientError};
+use crate::error::{BrokerError, ClientError, via_controller};
 use crate::retry::{Retrier, RetryPolicy};
 
 /// A topic to create.
@@ -57,7 +57,7 @@ impl Admin {
         let missing =
             if validate_only { BTreeSet::new() } else { self.find_missing_topics(topics).await? };
         let policy = RetryPolicy { missing_topic: false, outage: true };
-        let mut retrier = Retrier::new(&self.client, "creating topics", policy);
+        let mut retrier = Retrier::new(&self.client, &via_controller("creating topics"), policy);
         let mut results: BTreeMap<&str, Result<CreatedTopic, BrokerError>> = BTreeMap::new();
         let mut maybe_applied = false;
         loop {
@@ -169,7 +169,7 @@ impl Admin {
             pick_error(response.responses.iter().map(|it| it.error_code))
         };
         let (response, maybe_applied) =
-            self.retry_idempotent("deleting topics", attempt, code).await?;
+            self.retry_idempotent(&via_controller("deleting topics"), attempt, code).await?;
         let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
         let result_for = |name: &&str| {
             let what = || format!("topic {name}");
@@ -209,7 +209,7 @@ impl Admin {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
         let (response, maybe_applied) =
-            self.send_to_any_broker("adding partitions", &request, code).await?;
+            self.send_to_any_broker(&via_controller("adding partitions"), &request, code).await?;
         let what = || format!("topic {topic}");
         let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
