@@ -270,9 +270,30 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         let failure = Failure::from(error);
         suggest_key(args.kind, &changes, failure)
     })?;
+    if args.kind == ResourceKind::Broker {
+        changes
+            .iter()
+            .filter_map(|change| unknown_key_warning(&change.name))
+            .for_each(|warning| terminal.warn(warning));
+    }
     let would = if args.dry_run { "would be " } else { "" };
     terminal.info(format!("{resource}: {} {would}changed", pluralize(changes.len(), "config")));
     Ok(Exit::Ok)
+}
+
+/// A warning if a broker key is probably misspelled. Brokers accept unknown keys, because plugins may define them.
+fn unknown_key_warning(name: &str) -> Option<String> {
+    use ottla_config::table;
+    if table::broker_key(name).is_some() {
+        return None;
+    }
+    let warning = format!("{name} is not a known broker config");
+    match ottla_config::nearest(name, table::broker_keys().map(|key| key.name)) {
+        Some(similar) => Some(format!("{warning}; did you mean {similar}?")),
+        None => name
+            .starts_with("ottla.")
+            .then(|| format!("{warning}; `ottla config keys ottla.` lists them")),
+    }
 }
 
 /// Adds a "did you mean" hint to the failure if one of the keys is unknown.
@@ -446,4 +467,28 @@ fn check(
     }
     terminal.print(&report)?;
     Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelled_broker_keys_get_a_warning() {
+        for (name, expected) in [
+            ("ottla.balancer.enabled", "did you mean ottla.balancer.enable?"),
+            ("log.retention.byte", "did you mean log.retention.bytes?"),
+            ("ottla.no.such.thing", "ottla config keys"),
+        ] {
+            assert!(unknown_key_warning(name).unwrap().contains(expected), "{name}");
+        }
+        for name in [
+            "ottla.balancer.enable",
+            "leader.replication.throttled.rate",
+            "listener.name.internal.ssl.keystore.location",
+            "com.example.plugin.option",
+        ] {
+            assert_eq!(unknown_key_warning(name), None);
+        }
+    }
 }
