@@ -63,6 +63,37 @@ fn controller_without_majority_logs_the_unreachable_voters() -> Result<()> {
 }
 
 #[test]
+fn commands_without_an_active_controller_name_the_majority() -> Result<()> {
+    let mut controller = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
+    let options = NodeOptions::default().with_property("node.id", "2");
+    let broker = Node::start_broker(NodeKind::Ottla, &controller, options)?;
+    controller.stop()?;
+    let run = |line: &str| {
+        let connection = ["-b", broker.bootstrap(), "--timeout", "3"];
+        run_ottla(&Vec::from_iter(connection.into_iter().chain(line.split(' '))))
+    };
+    for line in [
+        "quorum describe",
+        "cluster balance --yes",
+        "config alter broker --set ottla.balancer.enable=true",
+    ] {
+        check_failure(line, &run(line)?, 4, &["a majority of the controllers"])?;
+    }
+    let health = run("cluster health")?;
+    ensure!(
+        health.code == Some(10) && health.stdout.contains("no active controller"),
+        "{}",
+        health.stdout
+    );
+    ensure!(
+        !health.stderr.to_lowercase().contains("reassignments"),
+        "waited twice: {}",
+        health.stderr
+    );
+    Ok(())
+}
+
+#[test]
 fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
     let first = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
     let options = NodeOptions::default().with_property("node.id", "2");

@@ -13,7 +13,9 @@ use ottla_client::{
     Admin, ClientError, ClusterMetadata, ConfigResource, Node, PartitionMetadata,
     QuorumDescription, QuorumReplica, Reassignment, ResourceType, TopicPartition,
 };
-use ottla_types::NodeId;
+use ottla_metadata::controller::BrokerMode;
+use ottla_planner::throttle::Configs;
+use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
 use super::super::partition::{fetch_reassignments, is_healthy};
@@ -33,6 +35,8 @@ struct ClusterState {
     metadata: ClusterMetadata,
     /// Registered brokers, including fenced ones.
     brokers: Vec<Node>,
+    /// The cluster-wide broker defaults, which hold the broker modes and the balancer's configs.
+    defaults: Configs,
     reassignments: BTreeMap<TopicPartition, Reassignment>,
     /// `min.insync.replicas` of each topic with out-of-sync replicas.
     min_isr: BTreeMap<String, usize>,
@@ -133,7 +137,9 @@ async fn fetch_advisories(
     terminal: Terminal,
 ) -> Vec<Finding> {
     // Without a controller, the requests below would only delay the report.
-    let Some(Ok(quorum)) = &state.quorum else { return Vec::new() };
+    let Some(Ok(quorum @ QuorumDescription { leader: Some(_), .. })) = &state.quorum else {
+        return Vec::new();
+    };
     let mut found = Vec::from_iter(advisories::check_voters(quorum));
     match snapshot::fetch_assignments(admin).await {
         Ok(mut cluster) => {
@@ -141,7 +147,8 @@ async fn fetch_advisories(
             if is_healthy {
                 snapshot::add_all_disks(admin, &mut cluster).await;
             }
-            found.extend(advisories::check_brokers(&cluster, is_healthy));
+            let has_balancer = snapshot::balancer_config(&state.defaults).is_enabled;
+            found.extend(advisories::check_brokers(&cluster, is_healthy, has_balancer));
         }
         Err(error) => terminal.warn(format!("cannot check broker modes and balance: {error}")),
     }
@@ -152,15 +159,10 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
     let mut state = ClusterState {
         brokers: admin.describe_cluster().await?.brokers,
+        // Ignore errors: the defaults only refine the advice.
+        defaults: snapshot::fetch_defaults(admin).await.unwrap_or_default(),
         ..ClusterState::default()
     };
-    // Ignore errors: listing fails without an active controller, which `check_active_controller` reports.
-    state.reassignments = fetch_reassignments(admin).await.unwrap_or_default();
-    state.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
-    if matches!(state.quorum, Some(Ok(_))) {
-        // Ignore errors: the same request has just succeeded, so the controller has changed or failed since.
-        state.quorum_conflict = find_quorum_conflict(admin).await.unwrap_or_default();
-    }
     for topic in &metadata.topics {
         let is_under_replicated =
             |partition: &&PartitionMetadata| partition.isr.len() < partition.replicas.len();
@@ -175,7 +177,31 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
         }
     }
     state.metadata = metadata;
+    // Last, because a request that waits for a controller holds up later requests on the same connection.
+    add_controller_state(admin, &mut state).await;
     Ok(state)
+}
+
+/// Adds what only the active controller knows. Without one, this takes a single timeout.
+async fn add_controller_state(admin: &Admin, state: &mut ClusterState) {
+    let quorum = admin.describe_quorum().await;
+    let may_have_controller = match &quorum {
+        Ok(quorum) => quorum.leader.is_some(),
+        Err(error) => {
+            !error.is_connection_failure() && error.code() != Some(ErrorCode::RequestTimedOut)
+        }
+    };
+    // Ignore errors below: the controller has changed or failed since, or `check_active_controller` reports them.
+    if may_have_controller {
+        state.reassignments = fetch_reassignments(admin).await.unwrap_or_default();
+    }
+    if may_have_controller && quorum.is_ok() {
+        state.quorum_conflict = find_quorum_conflict(admin).await.unwrap_or_default();
+    }
+    state.quorum = Some(quorum.map_err(|error| match error {
+        ClientError::TimedOut { .. } => "timed out describing the metadata quorum".to_owned(),
+        other => other.to_string(),
+    }));
 }
 
 /// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.
@@ -183,7 +209,7 @@ pub(super) async fn fetch_min_isr(admin: &Admin, topic: &str) -> Result<usize, C
     let resource = ConfigResource::new(ResourceType::Topic, topic);
     let configs =
         match admin.describe_configs(&resource, Some(&["min.insync.replicas"]), false).await {
-            Err(error) if error.code() == Some(ottla_types::ErrorCode::UnknownTopicOrPartition) => {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 return Ok(0);
             }
             response => response?,
@@ -248,7 +274,8 @@ fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option
         severity: Severity::Failed,
         detail: format!("no active controller: {reason}"),
         advice: "Start controllers until a majority are running and can reach each other. Until then, topics cannot \
-             be created and leaders cannot be elected; partitions that have a leader still work."
+             be created, leaders cannot be elected, and brokers report their last known state. Partitions whose leader \
+             is running still serve clients, but a new idempotent producer may wait for a producer id."
             .to_owned(),
         affected: Vec::new(),
     })
@@ -300,7 +327,8 @@ fn check_offline_partitions(state: &ClusterState) -> Option<Finding> {
 fn check_under_min_isr(state: &ClusterState) -> Option<Finding> {
     let predicate = |topic_partition: &TopicPartition, partition: &PartitionMetadata| {
         let min = state.min_isr.get(&topic_partition.topic).copied().unwrap_or(1);
-        partition.leader.is_some() && partition.isr.len() < min
+        // As on the broker, the effective minimum is capped at the replication factor.
+        partition.leader.is_some() && partition.isr.len() < min.min(partition.replicas.len())
     };
     let under =
         to_strings(partitions_where(state, predicate).map(|(topic_partition, _)| topic_partition));
@@ -343,16 +371,44 @@ fn check_under_replicated(state: &ClusterState) -> Option<Finding> {
 }
 
 fn check_fenced_brokers(state: &ClusterState) -> Option<Finding> {
-    let fenced: Vec<&Node> = state.brokers.iter().filter(|node| node.fenced).collect();
+    let fenced =
+        Vec::from_iter(state.brokers.iter().filter(|node| node.fenced).map(|node| node.id));
+    let mut by_advice = BTreeMap::<&str, BTreeSet<NodeId>>::new();
+    for id in &fenced {
+        by_advice.entry(fenced_broker_advice(state, *id)).or_default().insert(*id);
+    }
+    let advice = Vec::from_iter(by_advice.iter().map(|(advice, ids)| match by_advice.len() {
+        1 => (*advice).to_owned(),
+        _ => format!("For {}: {advice}", format_brokers(ids)),
+    }));
     (!fenced.is_empty()).then(|| Finding {
         problem: "fenced_brokers",
         severity: Severity::Warning,
         detail: format!("{} registered but fenced", pluralize(fenced.len(), "broker")),
-        advice: "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and \
-             remove it with `ottla broker unregister ID`."
-            .to_owned(),
-        affected: to_strings(fenced.into_iter().map(|node| node.id)),
+        advice: advice.join(" "),
+        affected: to_strings(fenced),
     })
+}
+
+fn fenced_broker_advice(state: &ClusterState, id: NodeId) -> &'static str {
+    let is_draining = |id| snapshot::has_mode(&state.defaults, BrokerMode::Draining, id);
+    let targets =
+        Vec::from_iter(state.brokers.iter().filter(|node| !node.fenced && !is_draining(node.id)));
+    let partitions = state.metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let hosted = Vec::from_iter(partitions.filter(|partition| partition.replicas.contains(&id)));
+    let has_target = |partition: &&PartitionMetadata| {
+        targets.iter().any(|node| !partition.replicas.contains(&node.id))
+    };
+    if hosted.is_empty() && is_draining(id) {
+        "The broker is drained and stopped. Remove it with `ottla broker unregister ID`."
+    } else if hosted.is_empty() {
+        "Start the broker. If it is no longer needed, remove it with `ottla broker unregister ID`."
+    } else if hosted.iter().all(has_target) {
+        "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and remove \
+         it with `ottla broker unregister ID`."
+    } else {
+        "Start the broker. If it is permanently lost, add a broker to replace it: too few remain to take its replicas."
+    }
 }
 
 /// Finds reassignments that cannot complete because a target broker is down.
@@ -491,7 +547,7 @@ mod tests {
     fn broker_failures_are_reported_with_advice() {
         let one_down =
             cluster_state(&[1, 2], &[(Some(1), &[1, 2, 3], &[1, 2]), (Some(2), &[2, 1], &[2, 1])]);
-        let fenced = ("fenced_brokers", "3", "ottla broker drain");
+        let fenced = ("fenced_brokers", "3", "add a broker");
         check(&one_down, &[("under_replicated", "t-0", "broker 3"), fenced]);
         let two_down = cluster_state(&[1], &[(Some(1), &[1, 2, 3], &[1]), (None, &[2, 3], &[])]);
         let fenced = ("fenced_brokers", "2,3", "");
@@ -505,6 +561,31 @@ mod tests {
         let offline = ("offline_partitions", "t-1", "Start broker 3 to bring an eligible");
         check(&with_eligible, &[offline, others[0], others[1], fenced]);
         assert!(!findings(&with_eligible)[0].advice.contains("unclean"));
+    }
+
+    #[test]
+    fn min_isr_is_capped_at_the_replication_factor() {
+        let state = cluster_state(&[1, 2], &[(Some(1), &[1], &[1]), (None, &[3], &[3])]);
+        check(&state, &[("offline_partitions", "t-1", ""), ("fenced_brokers", "3", "")]);
+    }
+
+    #[test]
+    fn fenced_broker_advice_depends_on_its_replicas_and_mode() {
+        for (live, replicas, draining, expected) in [
+            (&[1, 2][..], &[1, 3][..], "", "ottla broker drain"),
+            (&[1, 2], &[1, 3], "2", "add a broker"),
+            (&[1, 2], &[1, 2, 3], "", "add a broker"),
+            (&[1, 2], &[1, 2], "", "no longer needed"),
+            (&[1, 2], &[1, 2], "3", "drained and stopped"),
+            (&[1], &[1, 2], "3", "For broker 3: The broker is drained"),
+        ] {
+            let mut state = cluster_state(live, &[(Some(1), replicas, &[1])]);
+            state
+                .defaults
+                .insert(BrokerMode::Draining.config_key().to_owned(), Some(draining.to_owned()));
+            let advice = check_fenced_brokers(&state).unwrap().advice;
+            assert!(advice.contains(expected), "{advice}");
+        }
     }
 
     #[test]

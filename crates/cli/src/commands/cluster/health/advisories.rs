@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
 use ottla_client::QuorumDescription;
-use ottla_planner::{Broker, BrokerLoad, Cluster, Goal, Plan};
+use ottla_planner::{Broker, BrokerLoad, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
 use super::{Finding, Severity, to_strings};
@@ -27,8 +27,13 @@ pub(super) fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
     ))
 }
 
-/// `has_disks` is false if sizes and cordons were not fetched; the balance is then not checked.
-pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> {
+/// `has_disks` is false if sizes and cordons were not fetched; the balance is then not checked. `has_balancer` is
+/// whether automatic balancing is enabled.
+pub(super) fn check_brokers(
+    cluster: &Cluster,
+    has_disks: bool,
+    has_balancer: bool,
+) -> Vec<Finding> {
     let loads = Plan::default().loads(cluster);
     let plan =
         if has_disks { ottla_planner::plan(cluster, &Goal::Balance) } else { Plan::default() };
@@ -58,11 +63,17 @@ pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> 
                 ));
             }
         };
-    let advice = "Run `ottla broker drain ID` to complete the drain, or `ottla broker undrain ID` to end it.";
+    let advice = if has_balancer {
+        "The balancer completes the drain. Run `ottla broker drain ID` to do so now, or `ottla broker undrain ID` to \
+         end it."
+    } else {
+        "Run `ottla broker drain ID` to complete the drain, or `ottla broker undrain ID` to end it."
+    };
     check("draining_brokers", "draining", advice, &|id, it, _| it.is_draining && has_replicas(id));
     let advice = "Stop the broker and run `ottla broker unregister ID`, or reuse it with `ottla broker undrain ID`.";
     check("drained_brokers", "drained", advice, &|id, it, _| {
-        (it.is_draining || it.is_cordoned) && !has_replicas(id)
+        // A stopped broker has the `fenced_brokers` finding instead.
+        (it.is_draining || it.is_cordoned) && !has_replicas(id) && it.liveness != Liveness::Down
     });
     let advice = "When the work is done, run `ottla broker maintenance ID --off`.";
     check("maintenance_brokers", "in maintenance mode", advice, &|_, it, _| it.in_maintenance);
@@ -73,14 +84,23 @@ pub(super) fn check_brokers(cluster: &Cluster, has_disks: bool) -> Vec<Finding> 
         is_empty(it, loads.get(id).copied().unwrap_or_default())
             && balanced.get(id).is_some_and(|load| 0 < load.replicas)
     };
-    let advice = if cluster.brokers.iter().any(is_filled) {
+    let can_fill = cluster.brokers.iter().any(is_filled);
+    let advice = if can_fill && has_balancer {
+        "The balancer fills a new broker once the cluster has been stable for ottla.balancer.delay.ms. To fill it \
+         now, run `ottla cluster balance`."
+    } else if can_fill {
         "Existing partitions do not move to a new broker by default. Run `ottla cluster balance`."
     } else {
         "Balancing would not change this: there are too few replicas, or too little free space. Check `ottla cluster \
          log-dirs`, or add partitions."
     };
     check("empty_brokers", "empty", advice, &|_, it, load| is_empty(it, load));
-    let advice = "Run `ottla cluster balance --dry-run` to see what would move.";
+    let advice = if has_balancer {
+        "The balancer acts after a broker joins, but not on an imbalance alone. Run `ottla cluster balance --dry-run` \
+         to see what would move."
+    } else {
+        "Run `ottla cluster balance --dry-run` to see what would move."
+    };
     check(
         "imbalance",
         "with an imbalance of replicas, leaders or bytes",
@@ -136,6 +156,10 @@ mod tests {
 
     /// The findings for brokers in these racks, with ids from 1, and partitions that all have these replicas.
     fn findings(racks: &[&str], partitions: u32, replicas: &[u32]) -> Vec<Finding> {
+        check_brokers(&cluster(racks, partitions, replicas), true, false)
+    }
+
+    fn cluster(racks: &[&str], partitions: u32, replicas: &[u32]) -> Cluster {
         let mut cluster = Cluster::default();
         for (id, rack) in (1..).zip(racks) {
             cluster.brokers.entry(NodeId(id)).or_default().rack = Some((*rack).to_owned());
@@ -146,7 +170,26 @@ mod tests {
                 .partitions
                 .insert(name, Partition::new(replicas.iter().copied().map(NodeId).collect()));
         }
-        check_brokers(&cluster, true)
+        cluster
+    }
+
+    #[test]
+    fn advice_for_an_empty_broker_mentions_an_enabled_balancer() {
+        for has_balancer in [false, true] {
+            let found = check_brokers(&cluster(&["a", "a"], 2, &[1]), true, has_balancer);
+            assert_eq!(found[0].advice.contains("The balancer"), has_balancer);
+        }
+    }
+
+    #[test]
+    fn stopping_a_drained_broker_is_advised_only_while_it_runs() {
+        for (liveness, expected) in [(Liveness::Live, true), (Liveness::Down, false)] {
+            let mut cluster = cluster(&["a", "a"], 1, &[1]);
+            let broker = cluster.brokers.entry(NodeId(2)).or_default();
+            (broker.is_draining, broker.liveness) = (true, liveness);
+            let found = check_brokers(&cluster, false, false);
+            assert_eq!(found.iter().any(|it| it.problem == "drained_brokers"), expected);
+        }
     }
 
     #[test]
