@@ -34,6 +34,9 @@ pub(crate) struct Arguments {
     /// Update docs/ from this raw data instead of measuring.
     #[arg(long, value_name = "FILE")]
     page_of: Option<PathBuf>,
+    /// With --page-of: first replace that file's results with those in this raw data of an --only run.
+    #[arg(long, value_name = "FILE", requires = "page_of")]
+    merge: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -82,6 +85,9 @@ const SUITES: [(&str, Suite); 4] = [
 /// Runs the selected suites, prints the tables and saves the raw data.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     if let Some(file) = &arguments.page_of {
+        if let Some(rerun) = &arguments.merge {
+            raw_data::merge_rerun(file, rerun)?;
+        }
         return doc_pages::update_docs(&workspace.root, file);
     }
     let known: Vec<String> =

@@ -36,6 +36,20 @@ pub(super) fn update_docs(root: &Path, raw: &Path) -> Result<()> {
 fn render(root: &Path, raw: &Path) -> Result<[(&'static str, String); 2]> {
     let data: Value = serde_json::from_str(&std::fs::read_to_string(raw)?)?;
     let results = Results::deserialize(&data["runs"])?;
+    let mut setup = describe_setup(&data);
+    for (suite, rerun) in data["reruns"].as_object().into_iter().flatten() {
+        setup += &format!(".\nSuite {suite} was run again: {}", describe_setup(rerun));
+    }
+    let link = format!("../benches/runs/{}", raw.file_name().unwrap_or_default().display());
+    let mut manual = std::fs::read_to_string(root.join(MANUAL))?;
+    replace_section(&mut manual, "setup", &format!("{setup}.\n[Raw data]({link}).\n"))?;
+    for rows in results.suites() {
+        replace_section(&mut manual, &rows[0].suite, &markdown_table(rows))?;
+    }
+    Ok([(MANUAL, manual), (CHARTS, render_html(&results, &escape(&setup), &escape(&link)))])
+}
+
+fn describe_setup(data: &Value) -> String {
     let field = |path| {
         let value = data.pointer(path).unwrap_or(&Value::Null);
         value.as_str().map_or_else(|| value.to_string(), str::to_owned)
@@ -49,15 +63,7 @@ fn render(root: &Path, raw: &Path) -> Result<[(&'static str, String); 2]> {
         "/kafka",
     ]
     .map(field);
-    let setup =
-        format!("{processor}, {cores} cores, {kernel}; Ottla at {commit}; Kafka {kafka} on {java}");
-    let link = format!("../benches/runs/{}", raw.file_name().unwrap_or_default().display());
-    let mut manual = std::fs::read_to_string(root.join(MANUAL))?;
-    replace_section(&mut manual, "setup", &format!("{setup}.\n[Raw data]({link}).\n"))?;
-    for rows in results.suites() {
-        replace_section(&mut manual, &rows[0].suite, &markdown_table(rows))?;
-    }
-    Ok([(MANUAL, manual), (CHARTS, render_html(&results, &escape(&setup), &escape(&link)))])
+    format!("{processor}, {cores} cores, {kernel}; Ottla at {commit}; Kafka {kafka} on {java}")
 }
 
 /// Replaces the text between `<!-- results: NAME -->` and the next `<!-- results: end -->`.

@@ -1,9 +1,9 @@
 //! Saves the raw data of a benchmark, with the git commit and a description of the machine.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use crate::process;
@@ -35,8 +35,52 @@ pub(super) fn save(workspace: &Workspace, name: &str, runs: Value) -> Result<Pat
     });
     raw["runs"] = runs;
     let file = workspace.root.join(format!("benches/runs/{name}-{time}-{commit}.json"));
-    // One line per run keeps the file short and its diffs readable.
-    std::fs::write(&file, raw.to_string().replace("[{", "[\n{").replace("},{", "},\n{") + "\n")?;
+    write(&file, &raw)?;
     println!("raw data: {}", file.display());
     Ok(file)
+}
+
+fn write(file: &Path, raw: &Value) -> Result<()> {
+    // One line per run keeps the file short and its diffs readable.
+    Ok(std::fs::write(file, raw.to_string().replace("[{", "[\n{").replace("},{", "},\n{") + "\n")?)
+}
+
+/// Replaces the suites of the run in `file` with those in `rerun_file`, and records where they were measured.
+pub(super) fn merge_rerun(file: &Path, rerun_file: &Path) -> Result<()> {
+    let read = |file: &Path| -> Result<Value> {
+        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
+        Ok(serde_json::from_str(&text)?)
+    };
+    write(file, &merge(read(file)?, read(rerun_file)?)?)
+}
+
+fn merge(mut run: Value, mut rerun: Value) -> Result<Value> {
+    let new_rows = rerun.as_object_mut().and_then(|fields| fields.remove("runs"));
+    for row in new_rows.as_ref().and_then(Value::as_array).context("the rerun has no results")? {
+        let has_same_key = |old: &&mut Value| {
+            ["suite", "scenario", "metric"].iter().all(|key| old[key] == row[key])
+        };
+        let old = run["runs"].as_array_mut().into_iter().flatten().find(has_same_key);
+        *old.with_context(|| format!("the full run has no row for {row}"))? = row.clone();
+        run["reruns"][row["suite"].as_str().unwrap_or_default()] = rerun.clone();
+    }
+    Ok(run)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rerun_replaces_only_its_rows_and_records_its_commit() {
+        let row = |suite, value| json!({"suite": suite, "scenario": "s", "metric": "m", "contestants": value});
+        let run = json!({"commit": "old", "runs": [row("a", 1), row("b", 2)]});
+        let merged = merge(run.clone(), json!({"commit": "new", "runs": [row("b", 3)]})).unwrap();
+        let reruns = json!({"b": {"commit": "new"}});
+        assert_eq!(
+            merged,
+            json!({"commit": "old", "runs": [row("a", 1), row("b", 3)], "reruns": reruns})
+        );
+        assert!(merge(run, json!({"runs": [row("c", 3)]})).is_err());
+    }
 }
