@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -312,6 +313,11 @@ impl Dispatcher {
         frame: &Bytes,
         received: MonoTime,
     ) -> Result<ParsedHeader, Cow<'static, str>> {
+        // A closed connection makes every client ask another broker for the current leaders.
+        let has_stale_metadata = &self.parts.node.registration.has_stale_metadata;
+        if session.kind == ListenerKind::Broker && has_stale_metadata.load(Ordering::Relaxed) {
+            return Err("this broker's metadata is stale because of a hung disk".into());
+        }
         let mut peek = Reader::new(frame.clone());
         let key = peek.i16("request_api_key").map_err(|error| header_error(&error))?;
         let version = peek.i16("request_api_version").map_err(|error| header_error(&error))?;

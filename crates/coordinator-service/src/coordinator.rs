@@ -5,6 +5,7 @@
 //! shards; a shard has its own task only while it is loading or waiting for the high watermark. [`load`] replays a
 //! partition.
 
+mod backlog;
 mod kind;
 mod load;
 mod shard;
@@ -206,6 +207,20 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let mut shards: Vec<_> = self.0.shards.iter().map(|entry| entry.value().clone()).collect();
         shards.sort_by_key(|shard| shard.index());
         shards
+    }
+
+    /// The shards that are not blocked on a disk, for metrics.
+    pub(crate) fn responsive_shards(&self) -> Vec<Arc<Shard<K>>> {
+        self.shards().into_iter().filter(|shard| !shard.is_blocked()).collect()
+    }
+
+    /// Delivers a metadata event to every shard, without waiting for one that is blocked on a disk.
+    pub(crate) fn broadcast(&self, event: impl Fn(&mut K::Machine) + Send + Sync + 'static) {
+        let event = Arc::new(event);
+        for shard in self.shards() {
+            let event = event.clone();
+            shard.deliver_or_queue(Box::new(move |machine| event(machine)));
+        }
     }
 
     pub(crate) fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<K>>> {

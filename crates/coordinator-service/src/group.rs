@@ -25,7 +25,7 @@ use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
 use ottla_types::{ErrorCode, PartitionIndex};
 
-use crate::coordinator::{self, Coordinator, CoordinatorResponse};
+use crate::coordinator::{self, Coordinator, CoordinatorKind as _, CoordinatorResponse};
 use crate::error_code::group_rejection;
 use kind::{GroupContext, GroupSettings};
 pub use metrics::GroupMetrics;
@@ -108,9 +108,7 @@ impl GroupHandle {
             .map(|topic| DeletedTopic { topic: topic.name.as_str().into(), topic_id: topic.id })
             .collect();
         if !deleted.is_empty() {
-            for shard in self.shards.shards() {
-                shard.deliver_event(|groups, _| groups.topics_deleted(&deleted));
-            }
+            self.shards.broadcast(move |groups| groups.topics_deleted(&deleted));
         }
     }
 
@@ -118,11 +116,8 @@ impl GroupHandle {
         let topics: Arc<dyn Topics> = Arc::new(topics::ImageTopics(image.clone()));
         self.shards.context().topics.store(Arc::new(topics.clone()));
         let (changed, created) = topics::changed_topics(delta);
-        for shard in self.shards.shards() {
-            shard.deliver_event(|groups, _| {
-                groups.topics_changed(topics.clone(), &changed, created)
-            });
-        }
+        self.shards
+            .broadcast(move |groups| groups.topics_changed(topics.clone(), &changed, created));
     }
 
     fn reconfigure(&self, image: &SharedImage) {
@@ -143,9 +138,7 @@ impl GroupHandle {
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
-            for shard in self.shards.shards() {
-                shard.deliver_event(|groups, _| groups.set_config(settings.core.clone()));
-            }
+            self.shards.broadcast(move |groups| groups.set_config(settings.core.clone()));
         }
     }
 
@@ -226,7 +219,18 @@ impl GroupHandle {
         partition: PartitionIndex,
         request: Request,
     ) -> CoordinatorResponse<Response> {
+        if self.has_other_leader(partition) {
+            return CoordinatorResponse::Ready(GroupContext::not_coordinator_response(request));
+        }
         self.shards.submit(partition, request)
+    }
+
+    /// Whether the metadata names another leader. The shard of a partition on a hung disk outlives its leadership.
+    fn has_other_leader(&self, partition: PartitionIndex) -> bool {
+        let (node, image) = (self.replicas.node.id(), self.replicas.node.image.load());
+        let state =
+            image.topic(GroupContext::TOPIC).and_then(|topic| topic.partitions.get(&partition));
+        state.and_then(|state| state.leader).is_some_and(|leader| leader != node)
     }
 
     /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the transaction
@@ -242,11 +246,9 @@ impl GroupHandle {
 
     /// Submits a request to every shard on this broker.
     pub fn submit_to_all(&self, request: &Request) -> Vec<CoordinatorResponse<Response>> {
-        let shards = self.shards.shards();
-        shards
-            .iter()
-            .map(|shard| self.submit_to_partition(shard.index(), request.clone()))
-            .collect()
+        let shards = self.shards.shards().into_iter().map(|shard| shard.index());
+        let led = shards.filter(|index| !self.has_other_leader(*index));
+        led.map(|index| self.shards.submit(index, request.clone())).collect()
     }
 
     pub(crate) fn load_problems(&self) -> crate::LoadProblems {
@@ -261,7 +263,7 @@ impl GroupHandle {
     /// The committed offsets of all groups that this broker coordinates, with their group, topic and partition.
     pub fn offsets(&self) -> Vec<(GroupId, Topic, PartitionIndex, CommittedOffset)> {
         let mut all = Vec::new();
-        for shard in self.shards.shards() {
+        for shard in self.shards.responsive_shards() {
             shard.read_machine(|groups| {
                 let offsets = groups.offsets();
                 all.extend(
@@ -276,7 +278,7 @@ impl GroupHandle {
     /// The member count of each group on this broker.
     pub fn member_counts(&self) -> Vec<(GroupId, usize)> {
         let mut all = Vec::new();
-        for shard in self.shards.shards() {
+        for shard in self.shards.responsive_shards() {
             shard.read_machine(|groups| {
                 all.extend(groups.sizes().map(|(group, members)| (group.clone(), members)));
             });
@@ -287,7 +289,7 @@ impl GroupHandle {
     /// Recent events of the groups on this broker, oldest first.
     pub fn history(&self) -> Vec<GroupEvent> {
         let mut all = Vec::new();
-        for shard in self.shards.shards() {
+        for shard in self.shards.responsive_shards() {
             shard.read_machine(|groups| all.extend(groups.history().cloned()));
         }
         all.sort_by_key(|event| event.at);
@@ -297,7 +299,7 @@ impl GroupHandle {
     /// Metrics summed over all shards.
     pub fn metrics(&self) -> GroupMetrics {
         let mut sum = *self.shards.context().retired.lock();
-        for shard in self.shards.shards() {
+        for shard in self.shards.responsive_shards() {
             let (phase, stats) = shard.read_machine(|groups| (groups.phase(), groups.stats()));
             sum.add(phase, &stats);
         }

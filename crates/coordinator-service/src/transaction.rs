@@ -85,11 +85,8 @@ impl TransactionHandle {
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));
-            for shard in self.shards.shards() {
-                shard.deliver_event(|transactions, _| {
-                    transactions.set_config(settings.core.clone())
-                });
-            }
+            self.shards
+                .broadcast(move |transactions| transactions.set_config(settings.core.clone()));
         }
         self.shards.apply_delta(&self.replicas, delta);
     }
@@ -107,7 +104,7 @@ impl TransactionHandle {
 
     /// Number of transactions whose markers are all written but whose final record is not yet in the coordinator's log.
     pub fn pending_completions(&self) -> usize {
-        let shards = self.shards.shards();
+        let shards = self.shards.responsive_shards();
         shards.iter().map(|shard| shard.read_machine(|it| it.stats().unfinished)).sum()
     }
 

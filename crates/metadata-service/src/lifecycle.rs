@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::HeartbeatWithLogReports;
+use crate::quorum::QuorumHandle;
 use crate::quorum::balancer::{HeartbeatResponse, UsageReporter};
 
 mod assignments;
@@ -57,6 +58,8 @@ pub struct LifecycleArgs {
     pub replicas: Arc<ReplicaManager>,
     /// Sends requests to the active controller.
     pub forwarder: Forwarder,
+    /// The thread that writes this node's metadata log.
+    pub quorum: QuorumHandle,
     /// The advertised listeners. When they change, the broker updates its registration.
     pub listeners: watch::Receiver<Vec<AdvertisedListener>>,
     /// Broker epoch of the previous run, if it shut down cleanly.
@@ -440,7 +443,8 @@ impl LifecycleTask {
         self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
         let is_unreachable =
             !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
-        let is_stalled = self.stall.check(replicas, self.args.forwarder.committed_offset());
+        let is_stalled = self.stall.check(replicas, &self.args.quorum);
+        registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
         let is_starting = !image.is_active(self.node.id());
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
@@ -465,7 +469,12 @@ impl LifecycleTask {
             self.usage.handle(request, replicas);
         }
         match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => Ok(response),
+            Some(ErrorCode::None) => {
+                if !is_stalled && !response.is_fenced {
+                    registration.has_stale_metadata.store(false, Ordering::Relaxed);
+                }
+                Ok(response)
+            }
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
         }
     }

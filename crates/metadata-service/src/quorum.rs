@@ -47,6 +47,7 @@ pub use disk::{
     WAL_FILE, check_not_superseded, finish_pending_replacement, has_pending_replacement,
     install_recovered_metadata, is_observer_log, read_snapshot_part, set_metadata_aside,
 };
+use handle::BusyFlag;
 pub(crate) use handle::Command;
 pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
 pub use membership::{MembershipArgs, spawn_membership_task};
@@ -109,6 +110,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         space: start.disk.space.clone(),
         directory: start.disk.directory.clone().into(),
         metrics: metrics.clone(),
+        busy: BusyFlag::default(),
         local_voter: Arc::new(start.quorum.own_voter()),
     };
     let driver = QuorumDriver {
@@ -128,6 +130,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         reactivation_epoch: None,
         recorder: MetricsRecorder::start(metrics, clock.now()),
         handover_waiter: None,
+        busy: handle.busy.clone(),
         stopping: false,
     };
     let thread =
@@ -155,6 +158,7 @@ struct QuorumDriver {
     recorder: MetricsRecorder,
     /// Dropped once another node is the leader, which wakes the caller of [`QuorumHandle::transfer_leadership`].
     handover_waiter: Option<oneshot::Sender<()>>,
+    busy: BusyFlag,
     stopping: bool,
 }
 
@@ -170,7 +174,9 @@ impl QuorumDriver {
         self.watch_brokers();
         self.drain_outputs();
         while !self.stopping {
+            self.busy.set(false);
             let event = self.next_event(inbox);
+            self.busy.set(true);
             let woken = self.clock.now();
             match event {
                 Event::Closed => break,

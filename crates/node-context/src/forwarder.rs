@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_client::{ClientError, Connection};
 use ottla_protocol::api_versions_response::ApiVersion;
 use ottla_protocol::{AllocateProducerIdsRequest, EnvelopeRequest};
-use ottla_types::{ErrorCode, NodeId, Offset};
+use ottla_types::{ErrorCode, NodeId};
 
 use crate::{ControllerView, Downgrade, Link, LinkTimeouts, NodeContext, send_downgraded};
 
@@ -121,11 +121,6 @@ impl Forwarder {
         }
     }
 
-    /// The offset after the last committed record in this node's metadata log.
-    pub fn committed_offset(&self) -> Offset {
-        *self.0.controllers.watch_committed_offset().borrow()
-    }
-
     /// Returns the quorum leader and a connection to it.
     async fn connect_to_leader(&self) -> Result<(NodeId, Connection), ForwardError> {
         let Inner { node, controllers, link, api_versions, .. } = &*self.0;
@@ -153,7 +148,7 @@ impl Forwarder {
     /// Waits briefly for this broker to apply the committed metadata, so that a client's next request to it sees the
     /// change.
     pub async fn wait_for_committed_metadata(&self) {
-        let committed = self.committed_offset();
+        let committed = *self.0.controllers.watch_committed_offset().borrow();
         let mut published = self.0.node.published.subscribe();
         // A timeout is ignored: a broker that lags behind still sends the response.
         let caught_up = published.wait_for(|end| *end >= committed);

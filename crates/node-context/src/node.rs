@@ -110,12 +110,13 @@ impl NodeContext {
         self.fatal.send_replace(Some(reason));
     }
 
-    /// Whether no heartbeat has been acknowledged within the session timeout, so that the controller may have fenced
-    /// this broker and elected new leaders for its partitions.
+    /// Whether the controller may have fenced this broker and elected new leaders for its partitions without its
+    /// knowledge: no heartbeat has been acknowledged within the session timeout, or its metadata is stale.
     pub fn may_be_fenced(&self) -> bool {
         let since_heartbeat = self.clock.now().since(self.registration.last_heartbeat());
         let config = self.config.load();
         config.roles.broker && config.lifecycle.session_timeout < since_heartbeat
+            || self.registration.has_stale_metadata.load(Ordering::Relaxed)
     }
 }
 
@@ -143,6 +144,8 @@ pub struct Registration {
     pub phase: watch::Sender<BrokerPhase>,
     /// Whether an advertised listener failed to open, in which case a starting broker must stay fenced.
     pub has_closed_listener: AtomicBool,
+    /// Set from when a hung disk keeps the broker from applying metadata, until it has caught up and is unfenced again.
+    pub has_stale_metadata: AtomicBool,
     /// The broker epoch, or -1 before registration.
     epoch: AtomicI64,
     /// Send time of the last acknowledged heartbeat, in nanoseconds on this process's monotonic clock.
@@ -163,6 +166,7 @@ impl Default for Registration {
         Self {
             phase,
             has_closed_listener: AtomicBool::new(false),
+            has_stale_metadata: AtomicBool::new(false),
             epoch: AtomicI64::new(-1),
             last_heartbeat_nanos: AtomicU64::new(0),
             lease_end: watch::Sender::new(MonoTime::ZERO),

@@ -33,6 +33,8 @@ pub struct DirectoryHandle<S: Storage = FsStorage> {
     shortages: Shortages<S>,
     full_symlink_targets: FullSymlinkTargets,
     running_syncs: RunningSyncs,
+    /// Whether an operation has been running for a second or more, so that the disk may turn out to be hung.
+    is_slow: AtomicBool,
     is_hung: AtomicBool,
     failed: AtomicBool,
     /// Notified when a directory fails or a partition hits a resource shortage.
@@ -61,6 +63,7 @@ impl<S: Storage> DirectoryHandle<S> {
             shortages,
             full_symlink_targets,
             running_syncs: RunningSyncs::default(),
+            is_slow: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             failed,
             alarm,
@@ -120,8 +123,13 @@ impl<S: Storage> DirectoryHandle<S> {
         self.is_hung.load(Ordering::Acquire)
     }
 
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_slow.load(Ordering::Acquire)
+    }
+
     /// Returns whether the directory was hung before.
-    pub(crate) fn set_hung(&self, is_hung: bool) -> bool {
+    pub(crate) fn set_responsiveness(&self, is_slow: bool, is_hung: bool) -> bool {
+        self.is_slow.store(is_slow, Ordering::Release);
         self.is_hung.swap(is_hung, Ordering::AcqRel)
     }
 

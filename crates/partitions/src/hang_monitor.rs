@@ -2,7 +2,7 @@
 //!
 //! A directory is hung while one of its syncs, or one hold of a partition's lock, has lasted for
 //! `ottla.log.dir.hang.timeout.ms`. Durations are counted in checks, so that a pause of the process is not mistaken for
-//! a hang. The monitor itself never touches the disk, and never waits for a stuck lock.
+//! a hang. The monitor itself never touches the disk, and waits at most a second for a lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,11 +65,11 @@ impl<S: Storage> HangMonitor<S> {
             }
         }
         for (dir_index, age) in longest.into_iter().enumerate() {
-            directories.set_hung(dir_index, self.timeout <= age);
+            directories.set_responsiveness(dir_index, !age.is_zero(), self.timeout <= age);
         }
         if directories.hung_paths().next().is_some() {
             // Housekeeping normally does this, but it may be blocked on the hung disk.
-            for partition in all.iter().filter(|partition| partition.lock_holder().is_none()) {
+            for partition in all.iter().filter(|partition| !partition.is_hung()) {
                 if partition.check_lagging_followers(node.clock.now()) {
                     isr_changes.enqueue(partition);
                 }

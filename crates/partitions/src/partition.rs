@@ -246,7 +246,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Whether a thread has held the lock for too long. Waits for up to a second to find out.
-    pub(crate) fn is_stuck(&self) -> bool {
+    pub fn is_stuck(&self) -> bool {
         self.lock_holder().is_some() && self.state.lock_unless_stuck().is_none()
     }
 

@@ -54,7 +54,9 @@ pub(crate) fn forward<Q: ForwardedRequest>(
             _ => (ErrorCode::UnknownServerError, FAILED),
         };
         tracing::warn!(%error, "failed to forward {api} to the controller");
-        Reply::Now(request.into_error_response(code.code(), Some(Str::from_static(text))))
+        let mut response = request.into_error_response(code.code(), Some(Str::from_static(text)));
+        Q::fit_to_version(&mut response, ctx.version);
+        Reply::Now(response)
     }))
 }
 

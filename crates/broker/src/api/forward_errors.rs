@@ -9,6 +9,9 @@ pub(crate) trait ForwardedRequest: Message + Send + 'static {
 
     /// A response that has this error for the request, and for each of its items.
     fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response;
+
+    /// Removes from an error response what this version cannot encode.
+    fn fit_to_version(_response: &mut Self::Response, _version: i16) {}
 }
 
 /// For responses with a top-level error that all clients check.
@@ -107,7 +110,12 @@ impl ForwardedRequest for DeleteAclsRequest {
 impl ForwardedRequest for ElectLeadersRequest {
     type Response = ElectLeadersResponse;
 
-    // Version 0 has no top-level error.
+    fn fit_to_version(response: &mut Self::Response, version: i16) {
+        if version == 0 {
+            response.error_code = 0;
+        }
+    }
+
     fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
         use elect_leaders_response::{PartitionResult, ReplicaElectionResult};
         let result = |partition_id| PartitionResult {
@@ -155,5 +163,55 @@ impl ForwardedRequest for AlterUserScramCredentialsRequest {
         let result = |user| UserResult { user, error_code, error_message: message.clone() };
         let results = users.into_iter().map(result).collect();
         AlterUserScramCredentialsResponse { results, ..Default::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::encode_to_bytes;
+
+    use super::*;
+
+    fn check<Q: ForwardedRequest + Clone>(request: &Q) {
+        for version in Q::VERSIONS.0..=Q::VERSIONS.1 {
+            let encode = |code| {
+                let mut response = request.clone().into_error_response(code, Some("text".into()));
+                Q::fit_to_version(&mut response, version);
+                let encoded = encode_to_bytes(&response, version);
+                encoded.unwrap_or_else(|error| panic!("{} v{version}: {error}", Q::NAME))
+            };
+            assert_ne!(encode(7), encode(8), "{} v{version} has no error code", Q::NAME);
+        }
+    }
+
+    fn one<T: Default>() -> Vec<T> {
+        vec![T::default()]
+    }
+
+    #[test]
+    fn every_version_can_encode_the_error() {
+        check(&AddRaftVoterRequest::default());
+        check(&AlterPartitionReassignmentsRequest::default());
+        check(&CreateDelegationTokenRequest::default());
+        check(&DescribeQuorumRequest::default());
+        check(&ExpireDelegationTokenRequest::default());
+        check(&ListPartitionReassignmentsRequest::default());
+        check(&RemoveRaftVoterRequest::default());
+        check(&RenewDelegationTokenRequest::default());
+        check(&UnregisterBrokerRequest::default());
+        check(&UnregisterControllerRequest::default());
+        check(&UpdateFeaturesRequest::default());
+        check(&CreateTopicsRequest { topics: one(), ..Default::default() });
+        check(&DeleteTopicsRequest { topic_names: one(), ..Default::default() });
+        check(&CreatePartitionsRequest { topics: one(), ..Default::default() });
+        check(&CreateAclsRequest { creations: one() });
+        check(&DeleteAclsRequest { filters: one() });
+        check(&AlterClientQuotasRequest { entries: one(), ..Default::default() });
+        check(&AlterUserScramCredentialsRequest { deletions: one(), upsertions: one() });
+        check(&AlterConfigsRequest { resources: one(), ..Default::default() });
+        check(&IncrementalAlterConfigsRequest { resources: one(), ..Default::default() });
+        let topic =
+            elect_leaders_request::TopicPartitions { partitions: one(), ..Default::default() };
+        check(&ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() });
     }
 }

@@ -48,43 +48,43 @@ pub(crate) fn handle(
     // fail in this state, because they cannot be replicated. Kafka has no such check.
     let may_be_stale = require_stable && node.may_be_fenced();
     let needs_lease = require_stable && !may_be_stale && !node.registration.has_lease(ctx.received);
-    let pending = plans.iter().map(|plan| {
-        let group = plan.group.clone();
-        let topics = plan.to_fetch.clone();
-        let (member, member_epoch) = (plan.member.clone(), plan.member_epoch);
-        let request =
-            OffsetFetch { group: group.clone(), member, member_epoch, topics, require_stable };
-        let request = Request::OffsetFetch(request);
-        if plan.denied.is_some() {
-            return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
-        }
-        if may_be_stale {
-            return CoordinatorResponse::Ready(
-                request.into_rejection_response(GroupError::NotCoordinator),
-            );
-        }
-        coordinators.groups.submit(&group, request)
-    });
-    let (pending, ctx, received) = (Vec::from_iter(pending), ctx.clone(), ctx.received);
-    let respond = move |responses: Vec<Response>| {
-        let groups = plans.into_iter().zip(responses);
-        let groups = groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
-        build_response(groups.collect(), version)
+    let (coordinators, received, ctx) = (coordinators.clone(), ctx.received, ctx.clone());
+    let fetch = move |may_be_stale: bool| {
+        let pending = plans.iter().map(|plan| {
+            let group = plan.group.clone();
+            let topics = plan.to_fetch.clone();
+            let (member, member_epoch) = (plan.member.clone(), plan.member_epoch);
+            let request =
+                OffsetFetch { group: group.clone(), member, member_epoch, topics, require_stable };
+            let request = Request::OffsetFetch(request);
+            if plan.denied.is_some() {
+                return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
+            }
+            if may_be_stale {
+                return CoordinatorResponse::Ready(
+                    request.into_rejection_response(GroupError::NotCoordinator),
+                );
+            }
+            coordinators.groups.submit(&group, request)
+        });
+        reply_all(pending.collect(), move |responses| {
+            let groups = plans.into_iter().zip(responses);
+            let groups =
+                groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
+            build_response(groups.collect(), version)
+        })
     };
     if !needs_lease {
-        return reply_all(pending, respond);
+        return fetch(may_be_stale);
     }
     let node = node.clone();
-    Reply::later(async move {
-        let has_lease = node.registration.wait_for_lease(received).await;
-        let mut responses = Vec::with_capacity(pending.len());
-        for response in pending {
-            let response = if has_lease { response.wait().await } else { None };
-            responses
-                .push(response.unwrap_or(Response::OffsetFetch(Err(GroupError::NotCoordinator))));
+    Reply::Later(Box::pin(async move {
+        // Read only afterwards: the broker may have to learn that it was fenced before it gets the lease.
+        match fetch(!node.registration.wait_for_lease(received).await) {
+            Reply::Later(reply) => reply.await,
+            reply => reply,
         }
-        respond(responses)
-    })
+    }))
 }
 
 /// Extracts the groups from a request of any version.

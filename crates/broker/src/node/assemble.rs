@@ -164,6 +164,7 @@ pub(super) fn start_controller_tasks(
         Lifecycle::start(lifecycle::LifecycleArgs {
             replicas: parts.replicas.clone(),
             forwarder: forwarder.with_own_connection("heartbeat"),
+            quorum: parts.quorum.clone(),
             listeners: advertised,
             previous_epoch: parts.replicas.directories.clean_shutdown_epoch(),
         })

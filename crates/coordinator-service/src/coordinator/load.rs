@@ -140,6 +140,10 @@ async fn wait_until_committed(partition: &Partition, end: Offset) -> Result<(), 
         match partition.wait_until_offset_committed(end).await {
             Ok(()) => return Ok(()),
             Err(ErrorCode::RequestTimedOut) => {}
+            // No election would reload the shard when the disk responds again.
+            Err(ErrorCode::KafkaStorageError) if partition.is_hung() => {
+                tokio::time::sleep(SHORTAGE_BACKOFF).await
+            }
             Err(code) => return Err(LoadError::Unavailable(code)),
         }
     }

@@ -4,6 +4,7 @@
 //! lock is taken before the partition's, never the reverse.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_coordinator::{Driver, Log, Output, Phase, Record, Writer, append_failure};
 use ottla_log::{Admission, AppendOrigin};
@@ -14,6 +15,7 @@ use ottla_types::{
 };
 use tokio::sync::oneshot;
 
+use super::backlog::Backlog;
 use super::kind::{CoordinatorKind, Request, Response};
 use super::{CoordinatorResponse, LoadProblems, ShardEnv};
 
@@ -22,7 +24,11 @@ pub(crate) struct Shard<K: CoordinatorKind> {
     env: Arc<ShardEnv<K>>,
     state: Mutex<State<K>>,
     pub(super) load_problems: Mutex<LoadProblems>,
+    pub(super) backlog: Backlog<K>,
 }
+
+/// How often a thread that waits for the shard's lock checks whether the disk is the cause.
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 type ShardDriver<K> = Driver<<K as CoordinatorKind>::Machine, oneshot::Sender<Response<K>>>;
 
@@ -43,7 +49,13 @@ impl<K: CoordinatorKind> Shard<K> {
     ) -> Arc<Self> {
         let driver = Driver::new(env.context.new_machine(), epoch);
         let state = Mutex::new(State { driver, has_watcher: false, deadline: None });
-        Arc::new(Self { partition, env, state, load_problems: Mutex::default() })
+        Arc::new(Self {
+            partition,
+            env,
+            state,
+            load_problems: Mutex::default(),
+            backlog: Backlog::default(),
+        })
     }
 
     pub(crate) fn index(&self) -> PartitionIndex {
@@ -72,6 +84,16 @@ impl<K: CoordinatorKind> Shard<K> {
 
     pub(crate) fn read_machine<T>(&self, reader: impl FnOnce(&K::Machine) -> T) -> T {
         reader(self.state.lock().driver.machine())
+    }
+
+    /// Whether the shard's lock is held by a thread that waits for the disk. Otherwise waits until the lock is free.
+    pub(super) fn is_blocked(&self) -> bool {
+        while self.state.try_lock_for(BLOCKED_CHECK_INTERVAL).is_none() {
+            if self.partition.is_hung() || self.partition.is_stuck() {
+                return true;
+            }
+        }
+        false
     }
 
     /// The shard's leader epoch; `None` once it is closed.

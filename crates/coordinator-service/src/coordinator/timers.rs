@@ -63,7 +63,8 @@ pub(super) async fn run<K: CoordinatorKind>(inner: Weak<Inner<K>>, env: Arc<Shar
         for index in env.timers.pop_due(env.clock.now()) {
             let shard = inner.shards.get(&index).map(|shard| shard.clone());
             if let Some(shard) = shard {
-                shard.handle_timeout();
+                // In its own task, because the shard may be blocked on a hung disk.
+                env.runtime.spawn(async move { shard.handle_timeout() });
             }
         }
     }

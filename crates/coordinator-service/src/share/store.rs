@@ -87,8 +87,9 @@ impl ShareStore {
 
     /// The numbers of loading, active and failed shards on this broker.
     pub fn shard_counts(&self) -> [usize; 3] {
-        let all =
-            Vec::from_iter(self.shards.shards().iter().map(|it| it.read_machine(Machine::phase)));
+        let all = Vec::from_iter(
+            self.shards.responsive_shards().iter().map(|it| it.read_machine(Machine::phase)),
+        );
         [Phase::Loading, Phase::Active, Phase::Closed]
             .map(|phase| all.iter().filter(|it| **it == phase).count())
     }
@@ -97,9 +98,7 @@ impl ShareStore {
         self.shards.apply_delta(&self.replicas, delta);
         let deleted: Vec<_> = delta.topics_deleted.iter().map(|topic| topic.id).collect();
         if !deleted.is_empty() {
-            for shard in self.shards.shards() {
-                shard.deliver_event(|shares, _| shares.topics_deleted(&deleted));
-            }
+            self.shards.broadcast(move |shares| shares.topics_deleted(&deleted));
         }
     }
 
@@ -126,7 +125,10 @@ impl ShareStore {
         let shards = self.shards.shards().into_iter();
         shards
             .filter_map(|it| {
-                Some((it.index(), it.partition().with_log(|log| log.log_start_offset())?))
+                Some((
+                    it.index(),
+                    it.partition().with_log_unless_hung(|log| log.log_start_offset())?,
+                ))
             })
             .collect()
     }

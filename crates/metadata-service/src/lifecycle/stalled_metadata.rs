@@ -1,11 +1,12 @@
 //! Detects that a hung disk keeps this broker from applying metadata. The broker then asks to be fenced, because it
 //! would serve clients with stale leaders and ACLs.
 
-use std::path::Path;
 use std::time::Duration;
 
 use ottla_partitions::ReplicaManager;
 use ottla_types::{MonoTime, Offset};
+
+use crate::quorum::QuorumHandle;
 
 #[derive(Debug, Default)]
 pub(super) struct MetadataStall {
@@ -15,16 +16,14 @@ pub(super) struct MetadataStall {
 }
 
 impl MetadataStall {
-    /// Returns whether the metadata has been stalled for a session timeout. `committed` is the end of the local
-    /// metadata log.
-    pub(super) fn check(&mut self, replicas: &ReplicaManager, committed: Offset) -> bool {
+    /// Returns whether the metadata has been stalled for a session timeout: either the metadata log is not written, or
+    /// the publisher is blocked. A slow publisher without a hung log directory does not count.
+    pub(super) fn check(&mut self, replicas: &ReplicaManager, quorum: &QuorumHandle) -> bool {
         let (node, config) = (&replicas.node, replicas.node.config.load());
         let published = *node.published.borrow();
-        let is_metadata_dir = |dir| Path::new(dir) == Path::new(&config.dirs.metadata_log_dir);
-        let may_be_blocked = replicas
-            .directories
-            .hung_paths()
-            .any(|dir| published < committed || is_metadata_dir(dir));
+        let has_hung_dir = replicas.directories.hung_paths().next().is_some();
+        let may_be_blocked =
+            quorum.may_be_blocked() || has_hung_dir && published < quorum.status().high_watermark;
         let blocked_for = self.observe(may_be_blocked.then_some(published), node.clock.now());
         let is_stalled = config.lifecycle.session_timeout < blocked_for;
         if is_stalled && !self.is_logged {

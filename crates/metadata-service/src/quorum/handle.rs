@@ -1,6 +1,7 @@
 //! Handles through which the rest of the node sends commands to the quorum thread and reads its status.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -89,6 +90,20 @@ pub(crate) enum Command {
     Stop,
 }
 
+/// Whether the quorum or observer thread is doing anything other than waiting for its next event.
+#[derive(Clone, Debug, Default)]
+pub(super) struct BusyFlag(Arc<AtomicBool>);
+
+impl BusyFlag {
+    pub(super) fn set(&self, is_busy: bool) {
+        self.0.store(is_busy, Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// Handle to the quorum thread. Cheap to clone.
 #[derive(Clone)]
 pub struct QuorumHandle {
@@ -98,6 +113,7 @@ pub struct QuorumHandle {
     pub(super) space: Arc<MetadataSpace>,
     pub(super) directory: Arc<std::path::Path>,
     pub(super) metrics: Arc<QuorumMetrics>,
+    pub(super) busy: BusyFlag,
     /// This node as a voter: its directory id and controller endpoints.
     pub(super) local_voter: Arc<Voter>,
 }
@@ -180,6 +196,11 @@ impl QuorumHandle {
     /// The current state of the quorum.
     pub fn status(&self) -> Arc<QuorumStatus> {
         self.status.load_full()
+    }
+
+    /// Whether the thread may be blocked in a disk call at this moment. A wait for free space does not count.
+    pub(crate) fn may_be_blocked(&self) -> bool {
+        self.busy.get() && self.space.stalled_by().is_none()
     }
 
     /// The leader, if it is known.

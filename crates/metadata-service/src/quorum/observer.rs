@@ -16,11 +16,11 @@ use ottla_quorum::{
     CommittedBatch, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch,
     QuorumState, ReplicaKey, SnapshotId, Voter, VoterChangeError, VoterSet,
 };
-use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, NodeId};
+use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, MonoTime, NodeId};
 use tokio::runtime::Handle;
 
 use super::fetch_snapshot::{self, FetchError};
-use super::handle::Command;
+use super::handle::{BusyFlag, Command};
 use super::log_fetcher::{FetchResult, LogFetcher};
 use super::{
     MetadataDisk, QuorumHandle, QuorumMetrics, QuorumStatus, QuorumThread, exit_on_error,
@@ -50,6 +50,8 @@ pub struct ObserverArgs {
 
 /// Backoff before the next Fetch if the previous one failed or did not reach a leader.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// Minimum interval between two warnings about failed fetches.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Starts the thread.
 ///
@@ -69,7 +71,8 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         fetcher: LogFetcher::new(args.node.clone(), metrics.clone()),
         runtime: Handle::current(),
         last_leader: (args.epoch, None),
-        warned: false,
+        last_warning: None,
+        busy: BusyFlag::default(),
         cluster_id_confirmed: false,
         args,
     };
@@ -80,6 +83,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         space: driver.args.disk.space.clone(),
         directory: driver.args.disk.directory.clone().into(),
         metrics,
+        busy: driver.busy.clone(),
         local_voter: Arc::new(Voter::new(driver.args.replica_key, Vec::new())),
     };
     let thread = std::thread::Builder::new()
@@ -98,8 +102,9 @@ struct ObserverDriver {
     runtime: Handle,
     /// Epoch and leader that were last logged and written to `quorum-state`.
     last_leader: (LeaderEpoch, Option<NodeId>),
-    /// Whether the current run of failed fetches has already been logged as a warning.
-    warned: bool,
+    /// When a failed fetch was last logged as a warning.
+    last_warning: Option<MonoTime>,
+    busy: BusyFlag,
     /// Whether any controller of this cluster has responded.
     cluster_id_confirmed: bool,
 }
@@ -109,6 +114,7 @@ impl ObserverDriver {
         self.publish_image();
         self.send_fetch(Duration::ZERO);
         while let Ok(command) = inbox.recv() {
+            self.busy.set(true);
             match command {
                 Command::Fetched(outcome) => self.handle_fetch_result(*outcome),
                 Command::SnapshotFetched(id, control) => self.install_snapshot(id, control),
@@ -137,6 +143,7 @@ impl ObserverDriver {
                 Command::Stop => break,
             }
             self.publish_status();
+            self.busy.set(false);
         }
         self.args.disk.close(self.args.node.clock.wall())
     }
@@ -181,7 +188,7 @@ impl ObserverDriver {
             }
             Err(error) => return self.try_another_controller(&error),
         };
-        (self.warned, self.cluster_id_confirmed) = (false, true);
+        self.cluster_id_confirmed = true;
         for (node, address) in fetched.endpoints {
             self.args.controllers.learn_address(node, address);
         }
@@ -203,9 +210,11 @@ impl ObserverDriver {
     }
 
     fn try_another_controller(&mut self, error: &dyn std::error::Error) {
-        if std::mem::replace(&mut self.warned, true) {
+        let now = self.args.node.clock.now();
+        if self.last_warning.is_some_and(|at| now.since(at) < WARNING_INTERVAL) {
             tracing::debug!(%error, "metadata fetch failed again");
         } else {
+            self.last_warning = Some(now);
             tracing::warn!(%error, "metadata fetch failed; trying other controllers");
         }
         self.observer.on_fetch_failed();

@@ -279,8 +279,12 @@ impl Controller {
             self.outputs.push_back(Output::Respond { token, response });
             return token;
         };
+        let mut wants_fence = None;
         match &request {
-            Request::Heartbeat(it) => active.sessions.renew(it.node, it.epoch, now),
+            Request::Heartbeat(it) => {
+                active.sessions.renew(it.node, it.epoch, now);
+                wants_fence = (it.want_fence && active.image.is_active(it.node)).then_some(it.node);
+            }
             Request::RegisterBroker(registration) => self.fence_if_restarted(now, registration),
             _ => {}
         }
@@ -291,6 +295,7 @@ impl Controller {
             *allowance = op.allowance;
             response
         });
+        wants_fence.into_iter().for_each(|node| self.require_catch_up(node));
         let active =
             self.active.as_mut().expect("the controller stays active while it handles a request");
         // Every response waits until all earlier changes are committed, even one without records of its own. This

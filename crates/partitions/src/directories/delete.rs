@@ -100,7 +100,8 @@ impl<S: Storage> LogDirectories<S> {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
         }
-        let deleted = match log.rename_for_deletion(name, path, *unique_id) {
+        let rename = || log.rename_for_deletion(name, path, *unique_id);
+        let deleted = match dir.handle.running_syncs().track(rename) {
             Ok(renamed) => {
                 self.schedule_dir_removal(*dir_index, renamed);
                 Ok(())

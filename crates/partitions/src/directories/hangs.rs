@@ -17,9 +17,9 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Records the result of a check, and reports to the controller which replicas can write.
-    pub(crate) fn set_hung(&self, dir_index: usize, is_hung: bool) {
+    pub(crate) fn set_responsiveness(&self, dir_index: usize, is_slow: bool, is_hung: bool) {
         let Some(dir) = self.dirs.get(dir_index) else { return };
-        match (dir.handle.set_hung(is_hung), is_hung) {
+        match (dir.handle.set_responsiveness(is_slow, is_hung), is_hung) {
             (false, false) => return,
             (false, true) => tracing::error!(
                 dir = dir.path,

@@ -53,7 +53,7 @@ enum MoveStage {
     Copying,
     /// The future log has caught up, and the new directory has been reported to the controller.
     Announced,
-    /// The controller has accepted the new directory.
+    /// Like `Announced`, if the metadata version has no directory assignments for the controller to accept.
     Accepted,
 }
 
@@ -70,6 +70,8 @@ pub(crate) struct Move<S: Storage> {
     recovery_point: AtomicU64,
     /// Whether the new directory has been reported to the controller.
     announced: AtomicBool,
+    /// Whether the controller has accepted it. Not under the lock, because the heartbeat task must not wait for a disk.
+    accepted: AtomicBool,
 }
 
 struct MoveState<S: Storage> {
@@ -285,6 +287,7 @@ impl<S: Storage> LogDirectories<S> {
             bytes: AtomicU64::new(relocation.future().size_bytes() as u64),
             recovery_point: AtomicU64::new(0),
             announced: AtomicBool::new(false),
+            accepted: AtomicBool::new(false),
             state: Mutex::new(MoveState {
                 relocation: Some(relocation),
                 stage: MoveStage::Copying,
@@ -397,8 +400,8 @@ impl<S: Storage> LogDirectories<S> {
                 relocation.flush()?;
                 state.stage = self.report_target_to_controller(entry);
             }
-            MoveStage::Announced => {}
-            MoveStage::Accepted => {
+            MoveStage::Announced if !entry.accepted.load(Ordering::Acquire) => {}
+            MoveStage::Announced | MoveStage::Accepted => {
                 relocation.flush()?;
                 if self.checkpoint_log_start(&entry.partition, entry.target) {
                     return self.swap_logs(entry, state);
@@ -526,12 +529,8 @@ impl<S: Storage> LogDirectories<S> {
             let is_target =
                 |entry: &Arc<Move<S>>| self.dir_index_of(directory) == Some(entry.target);
             if let Some(entry) = entry.filter(is_target) {
-                let mut state = entry.state.lock();
                 // The response may be for an assignment that predates this move.
-                if state.stage == MoveStage::Announced {
-                    state.stage = MoveStage::Accepted;
-                }
-                drop(state);
+                entry.accepted.fetch_or(entry.announced.load(Ordering::Acquire), Ordering::AcqRel);
                 self.mover_signal().wake();
             }
         }

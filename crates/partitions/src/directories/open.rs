@@ -345,6 +345,7 @@ impl<S: Storage> LogDirectories<S> {
                 now,
             )
         };
+        let create = || dir.handle.running_syncs().track(create);
         let create = || match is_internal(&name.topic) {
             true => dir.handle.with_reserve(Priority::InternalTopic, create),
             false => create(),
@@ -364,7 +365,7 @@ impl<S: Storage> LogDirectories<S> {
 
     fn can_take_records(&self, dir_index: usize) -> bool {
         let handle = self.dirs.get(dir_index).map(|dir| &dir.handle);
-        handle.is_some_and(|it| it.shortage() != Some(Shortage::Space) && !it.is_hung())
+        handle.is_some_and(|it| it.shortage() != Some(Shortage::Space) && !it.is_slow())
     }
 
     /// The uncordoned directory with the fewest partitions, preferring those with free space. If all were cordoned

@@ -1,4 +1,5 @@
-//! Tracks the syncs that are in progress in a log directory, so that one that never returns is noticed.
+//! Tracks the syncs that are in progress in a log directory, so that one that never returns is noticed. Creating and
+//! deleting a log count as syncs, because they hold no partition's lock either.
 
 use std::collections::BTreeSet;
 

@@ -26,9 +26,9 @@ impl<S: Storage> Partition<S> {
         self.state.lock().needs_recovery
     }
 
-    /// Whether the log rejects all reads and writes.
+    /// Whether the log rejects all reads and writes. False while that is unknown because the lock is stuck.
     pub fn is_failed(&self) -> bool {
-        self.lock_unless_hung().map_or(true, |state| state.log().is_some_and(|log| log.is_failed()))
+        self.with_replica_unless_stuck(|replica| replica.log().is_failed()).unwrap_or(false)
     }
 
     /// Handles an error from a modification made through [`Partition::with_log`].

@@ -118,9 +118,15 @@ impl<S: Storage> Partition<S> {
         })?
     }
 
-    /// Checks for lagging followers. Returns true if an ISR change must be requested.
+    /// Checks for lagging followers, unless the lock is stuck. Returns true if an ISR change must be requested.
     pub(crate) fn check_lagging_followers(&self, now: MonoTime) -> bool {
-        self.update_replica(|replica, _| replica.check_followers(now))
+        let Ok(mut state) = self.lock_for_read() else { return false };
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return false;
+        };
+        let changes = replica.check_followers(now);
+        self.notify_waiters(waiting, &changes);
+        changes.isr_wanted
     }
 
     /// Handles a broker that was fenced or unregistered, or is shutting down.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_client::{Connection, ConnectionOptions};
+use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{Cluster, NodeKind, NodeOptions, Signal, wait_until};
+use ottla_types::ErrorCode;
 
 use crate::brokers::{formatted_broker, start_controllers};
 use crate::support::{binary, check_failure, metric, run_ok, run_ottla};
@@ -96,4 +99,32 @@ fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
     controllers[0].kill9()?;
     let result = run_ottla(&["-b", broker.bootstrap(), "--timeout", "27", "topic", "create", "t"])?;
     check_failure("topic create", &result, 4, &["timed out waiting for the active controller"])
+}
+
+#[test]
+fn stable_offsets_need_a_fresh_heartbeat() -> Result<()> {
+    let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
+    let mut controllers = start_controllers(1, &options)?;
+    let mut broker = formatted_broker(11, &controllers, options)?;
+    broker.start_as(NodeKind::Ottla)?;
+    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "")?;
+    let commit = ["group", "reset-offsets", "g", "-t", "t", "--to-earliest", "--yes"];
+    run_ok(&[&["-b", broker.bootstrap()], &commit[..]].concat(), "")?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let address = broker.bootstrap().parse()?;
+    let connection = runtime.block_on(Connection::open(address, &ConnectionOptions::default()))?;
+    let fetch = |require_stable| {
+        let group =
+            OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
+        let request =
+            OffsetFetchRequest { groups: vec![group], require_stable, ..Default::default() };
+        let response = runtime.block_on(connection.send(&request)).ok()?;
+        ErrorCode::from_code(response.groups[0].error_code)
+    };
+    ensure!(fetch(true) == Some(ErrorCode::None));
+    controllers[0].process()?.signal(Signal::STOP)?;
+    wait_until("the lease to expire", TIMEOUT, || fetch(true) == Some(ErrorCode::NotCoordinator))?;
+    ensure!(fetch(false) == Some(ErrorCode::None));
+    controllers[0].process()?.signal(Signal::CONT)?;
+    wait_until("a new lease", TIMEOUT, || fetch(true) == Some(ErrorCode::None))
 }

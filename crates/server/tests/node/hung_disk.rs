@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeKind, NodeOptions, TempDir, free_port, run_with_timeout,
-    wait_for, wait_until,
+    DiskCall, HungDisk, Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions,
+    run_with_timeout, wait_for, wait_until,
 };
 use serde_json::Value;
 
@@ -18,6 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Broker 11 has the hung disk. It leads the first half of the partitions, and follows the others.
 const ASSIGNMENT: &str = "11:12,11:12,11:12,11:12,12:11,12:11,12:11,12:11";
 const PARTITIONS: usize = 8;
+/// One group for each of the two offsets partitions, which broker 11 leads and keeps on different disks.
+const GROUPS: [&str; 2] = ["a", "b"];
+const COMMIT: [&str; 6] = ["group", "reset-offsets", "-t", "t", "--to-earliest", "--yes"];
 
 struct TestCluster {
     controller: Node,
@@ -56,6 +59,8 @@ impl TestCluster {
             Self { controller: controllers.remove(0), broker, peer, bad_dir, http, _disks: disks };
         cluster.create_topic("t", ASSIGNMENT)?;
         (0..PARTITIONS).try_for_each(|partition| cluster.produce(partition, "before\n"))?;
+        cluster.create_topic("__consumer_offsets", "11:12,11:12")?;
+        cluster.commit_offsets()?;
         Ok(cluster)
     }
 
@@ -75,6 +80,12 @@ impl TestCluster {
         self.run(&["produce", "t", "--partition", &partition.to_string()], line).map(drop)
     }
 
+    fn commit_offsets(&self) -> Result<()> {
+        GROUPS
+            .iter()
+            .try_for_each(|group| self.run(&[&COMMIT[..], &[group]].concat(), "").map(drop))
+    }
+
     fn is_on_bad_disk(&self, partition: usize) -> bool {
         self.bad_dir.join(format!("t-{partition}")).exists()
     }
@@ -88,11 +99,16 @@ impl TestCluster {
         Some((0..PARTITIONS).filter(|index| has_broker(&partitions[*index])).collect())
     }
 
-    /// Starts a hang, and sends a record to each partition on that disk without waiting for the result.
+    /// Starts a hang, and writes to each partition on that disk, ignoring the results.
     fn hang(&mut self, calls: &'static [DiskCall]) -> Result<HungDisk> {
         let hang = HungDisk::start(self.broker.process()?.pid(), &self.bad_dir, calls)?;
         let bootstrap = self.peer.bootstrap();
         std::thread::scope(|scope| {
+            for group in GROUPS {
+                let options = ["-b", bootstrap, "--timeout", "3"];
+                let mut commit = command(&[&options[..], &COMMIT, &[group]].concat());
+                scope.spawn(move || run_with_timeout(&mut commit, "", TIMEOUT));
+            }
             for partition in (0..PARTITIONS).filter(|partition| self.is_on_bad_disk(*partition)) {
                 let partition = partition.to_string();
                 let arguments = ["-b", bootstrap, "--timeout", "3", "produce", "t", "--partition"];
@@ -141,6 +157,7 @@ fn check_one_of_two_disks(calls: &'static [DiskCall]) -> Result<()> {
     // The broker still applies metadata, and creates the new partition on the healthy disk.
     cluster.create_topic("new", "11")?;
     cluster.run(&["produce", "new"], "record\n")?;
+    cluster.commit_offsets()?;
     let (status, health) = http_get(&cluster.http, "/healthz")?;
     ensure!(status != 200 && health.contains("hung log directories: 1"), "{status} {health}");
     let (_, metrics) = http_get(&cluster.http, "/metrics")?;
@@ -169,4 +186,19 @@ fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()>
     ensure!(2 <= hang.blocked_threads());
     (0..PARTITIONS).try_for_each(|partition| cluster.produce(partition, "during\n"))?;
     cluster.recover(hang)
+}
+
+#[test]
+fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
+    let mut cluster = TestCluster::start(&["data"], "3000")?;
+    let metadata_dir = cluster.bad_dir.with_file_name("metadata");
+    let hang = HungDisk::start(cluster.broker.process()?.pid(), &metadata_dir, &DiskCall::ALL)?;
+    wait_for("the broker to leave every ISR", TIMEOUT, || cluster.in_sync().filter(Vec::is_empty))?;
+    let log = cluster.broker.process()?.output();
+    ensure!(log.contains("keeps this broker from applying cluster metadata"), "{log}");
+    ensure!(!responds_to_api_versions(cluster.broker.bootstrap(), TIMEOUT));
+    hang.end()?;
+    wait_until("all replicas to be in sync", TIMEOUT, || {
+        cluster.in_sync().is_some_and(|partitions| partitions.len() == PARTITIONS)
+    })
 }

@@ -19,7 +19,9 @@ struct StoppedCluster {
 
 impl StoppedCluster {
     fn new() -> Result<Self> {
-        let controllers = start_controllers(1, &NodeOptions::default())?;
+        // A killed leader must stay the leader for a while, as after a power loss.
+        let options = NodeOptions::default().with_property("ottla.crash.detection.enable", "false");
+        let controllers = start_controllers(1, &options)?;
         let options = NodeOptions::default().with_property("log.cleaner.enable", "false");
         let brokers = [11, 12].map(|id| formatted_broker(id, &controllers, options.clone()));
         let mut brokers = brokers.into_iter().collect::<Result<Vec<_>>>()?;

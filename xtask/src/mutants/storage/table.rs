@@ -66,7 +66,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             },
             SwitchableMutation {
                 file: "partitions/src/partition.rs",
-                find: "    state: Mutex<PartitionInner<S>>,",
+                find: "    state: StateLock<PartitionInner<S>>,",
                 replace: "$found first: Arc<DirectoryHandle<S>>,",
             },
             SwitchableMutation {
