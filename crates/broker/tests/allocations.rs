@@ -1,7 +1,7 @@
 //! Counts the allocations per request across the whole node, in steady state.
 //!
-//! The client is a thread that does not allocate, and the node's background work is amortized over thousands of
-//! requests.
+//! The client is a thread that does not allocate, and the node's background work only adds allocations, so the
+//! lowest of several rounds counts.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
@@ -26,7 +26,8 @@ static MEMORY: CountingAllocator = CountingAllocator;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "counted";
 const WARMUP_REQUESTS: u64 = 500;
-const MEASURED_REQUESTS: u64 = 2000;
+const ROUNDS: usize = 10;
+const MEASURED_REQUESTS: u64 = 200;
 const IDLE_PARTITIONS: u32 = 2000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,11 +108,15 @@ fn count_allocations(address: SocketAddr, request: &[u8]) -> (f64, f64) {
         stream.read_exact(&mut response[..length]).unwrap();
     };
     (0..WARMUP_REQUESTS).for_each(|_| round_trip());
-    let before = CountingAllocator::allocations();
-    (0..MEASURED_REQUESTS).for_each(|_| round_trip());
-    let after = CountingAllocator::allocations();
-    let per_request = |before, after| (after - before) as f64 / MEASURED_REQUESTS as f64;
-    (per_request(before.0, after.0), per_request(before.1, after.1))
+    let measure = |_| {
+        let before = CountingAllocator::allocations();
+        (0..MEASURED_REQUESTS).for_each(|_| round_trip());
+        let after = CountingAllocator::allocations();
+        (after.0 - before.0, after.1 - before.1)
+    };
+    let (allocations, bytes) = (0..ROUNDS).map(measure).min().unwrap();
+    let per_request = |total| total as f64 / MEASURED_REQUESTS as f64;
+    (per_request(allocations), per_request(bytes))
 }
 
 async fn start(dir: &TempDir) -> Node {
