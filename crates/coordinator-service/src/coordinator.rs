@@ -38,6 +38,7 @@ impl<K: CoordinatorKind> Clone for Coordinator<K> {
 }
 
 struct Inner<K: CoordinatorKind> {
+    node: Arc<NodeContext>,
     shards: DashMap<PartitionIndex, Arc<Shard<K>>>,
     env: Arc<ShardEnv<K>>,
     timers: JoinHandle<()>,
@@ -87,7 +88,7 @@ impl<A: Send + 'static> CoordinatorResponse<A> {
 
 impl<K: CoordinatorKind> Coordinator<K> {
     /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
-    pub(crate) fn start(node: &NodeContext, context: K) -> Self {
+    pub(crate) fn start(node: &Arc<NodeContext>, context: K) -> Self {
         let env = Arc::new(ShardEnv {
             clock: node.clock,
             skips_undecodable: node.layers.load().partitions_skipping_undecodable_records(),
@@ -97,6 +98,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
             context,
         });
         Self(Arc::new_cyclic(|inner| Inner {
+            node: node.clone(),
             shards: DashMap::new(),
             timers: env.runtime.spawn(timers::run(inner.clone(), env.clone())),
             env,
@@ -181,10 +183,33 @@ impl<K: CoordinatorKind> Coordinator<K> {
         request: Request<K>,
         admission: Admission,
     ) -> CoordinatorResponse<Response<K>> {
-        match self.shard(partition) {
+        match self.led_shard(partition) {
             Some(shard) => shard.submit(request, admission),
             None => CoordinatorResponse::Ready(K::not_coordinator_response(request)),
         }
+    }
+
+    /// Submits a request to the shard of every partition that this broker leads.
+    pub(crate) fn submit_to_all(
+        &self,
+        request: impl Fn() -> Request<K>,
+    ) -> Vec<CoordinatorResponse<Response<K>>> {
+        let shards = self.shards().into_iter().filter(|shard| !self.is_deposed(shard));
+        shards.map(|shard| shard.submit(request(), Admission::default())).collect()
+    }
+
+    /// Like [`Self::shard`], but `None` if this broker no longer leads the partition.
+    pub(crate) fn led_shard(&self, index: PartitionIndex) -> Option<Arc<Shard<K>>> {
+        self.shard(index).filter(|shard| !self.is_deposed(shard))
+    }
+
+    /// Whether the shard has outlived this broker's leadership, because its partition is stuck on a hung disk. The
+    /// published image may also be older than the shard, which is why the epochs are compared.
+    fn is_deposed(&self, shard: &Shard<K>) -> bool {
+        let (node, image) = (self.0.node.id(), self.0.node.image.load());
+        let topic = image.topic_by_id(shard.topic_id());
+        let state = topic.and_then(|topic| topic.partitions.get(&shard.index()));
+        state.is_some_and(|it| it.leader != Some(node) && shard.first_epoch < it.leader_epoch)
     }
 
     /// Average and maximum recent partition load time, in milliseconds.

@@ -25,7 +25,7 @@ use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
 use ottla_types::{ErrorCode, PartitionIndex};
 
-use crate::coordinator::{self, Coordinator, CoordinatorKind as _, CoordinatorResponse};
+use crate::coordinator::{self, Coordinator, CoordinatorResponse};
 use crate::error_code::group_rejection;
 use kind::{GroupContext, GroupSettings};
 pub use metrics::GroupMetrics;
@@ -154,7 +154,7 @@ impl GroupHandle {
 
     /// Whether `group` is a share group that this broker coordinates.
     pub fn is_share_group(&self, group: &GroupId) -> bool {
-        let shard = self.shards.shard(self.partition_for(group));
+        let shard = self.shards.led_shard(self.partition_for(group));
         shard.is_some_and(|shard| shard.read_machine(|groups| groups.is_share_group(group)))
     }
 
@@ -219,18 +219,7 @@ impl GroupHandle {
         partition: PartitionIndex,
         request: Request,
     ) -> CoordinatorResponse<Response> {
-        if self.has_other_leader(partition) {
-            return CoordinatorResponse::Ready(GroupContext::not_coordinator_response(request));
-        }
         self.shards.submit(partition, request)
-    }
-
-    /// Whether the metadata names another leader. The shard of a partition on a hung disk outlives its leadership.
-    fn has_other_leader(&self, partition: PartitionIndex) -> bool {
-        let (node, image) = (self.replicas.node.id(), self.replicas.node.image.load());
-        let state =
-            image.topic(GroupContext::TOPIC).and_then(|topic| topic.partitions.get(&partition));
-        state.and_then(|state| state.leader).is_some_and(|leader| leader != node)
     }
 
     /// Like [`Self::submit_to_partition`], for a transactional offset commit. `admission` is the transaction
@@ -246,9 +235,7 @@ impl GroupHandle {
 
     /// Submits a request to every shard on this broker.
     pub fn submit_to_all(&self, request: &Request) -> Vec<CoordinatorResponse<Response>> {
-        let shards = self.shards.shards().into_iter().map(|shard| shard.index());
-        let led = shards.filter(|index| !self.has_other_leader(*index));
-        led.map(|index| self.shards.submit(index, request.clone())).collect()
+        self.shards.submit_to_all(|| request.clone())
     }
 
     pub(crate) fn load_problems(&self) -> crate::LoadProblems {

@@ -98,8 +98,7 @@ impl TransactionHandle {
 
     /// Submits a request to every shard on this broker.
     pub fn submit_to_all(&self, request: &Request) -> Vec<CoordinatorResponse<Response>> {
-        let shards = self.shards.shards();
-        shards.iter().map(|shard| self.shards.submit(shard.index(), request.clone())).collect()
+        self.shards.submit_to_all(|| request.clone())
     }
 
     /// Number of transactions whose markers are all written but whose final record is not yet in the coordinator's log.

@@ -444,14 +444,16 @@ impl LifecycleTask {
         let is_unreachable =
             !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
         let is_stalled = self.stall.check(replicas, &self.args.quorum);
-        registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
+        let was_stalled = registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
         let is_starting = !image.is_active(self.node.id());
+        // After a stall, the metadata stays stale at least until it shows the fencing.
+        let is_stale = is_stalled || was_stalled && !is_starting;
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
             current_metadata_offset: published - 1,
             want_fence: !stopping
-                && (is_stalled
+                && (is_stale
                     || is_starting && (is_unreachable || replicas.must_stay_fenced(&image))),
             want_shut_down: stopping,
             offline_log_dirs: ids(replicas.directories.offline_directories()),
@@ -470,7 +472,7 @@ impl LifecycleTask {
         }
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                if !is_stalled && !response.is_fenced {
+                if !is_stale && !response.is_fenced {
                     registration.has_stale_metadata.store(false, Ordering::Relaxed);
                 }
                 Ok(response)

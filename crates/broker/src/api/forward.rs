@@ -55,8 +55,10 @@ pub(crate) fn forward<Q: ForwardedRequest>(
         };
         tracing::warn!(%error, "failed to forward {api} to the controller");
         let mut response = request.into_error_response(code.code(), Some(Str::from_static(text)));
-        Q::fit_to_version(&mut response, ctx.version);
-        Reply::Now(response)
+        match Q::fit_to_version(&mut response, ctx.version) {
+            true => Reply::Now(response),
+            false => Reply::Close(text.into()),
+        }
     }))
 }
 

@@ -10,8 +10,10 @@ pub(crate) trait ForwardedRequest: Message + Send + 'static {
     /// A response that has this error for the request, and for each of its items.
     fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response;
 
-    /// Removes from an error response what this version cannot encode.
-    fn fit_to_version(_response: &mut Self::Response, _version: i16) {}
+    /// Removes from an error response what this version cannot encode. Returns false if no error is left.
+    fn fit_to_version(_response: &mut Self::Response, _version: i16) -> bool {
+        true
+    }
 }
 
 /// For responses with a top-level error that all clients check.
@@ -110,10 +112,11 @@ impl ForwardedRequest for DeleteAclsRequest {
 impl ForwardedRequest for ElectLeadersRequest {
     type Response = ElectLeadersResponse;
 
-    fn fit_to_version(response: &mut Self::Response, version: i16) {
+    fn fit_to_version(response: &mut Self::Response, version: i16) -> bool {
         if version == 0 {
             response.error_code = 0;
         }
+        0 < version || !response.replica_election_results.is_empty()
     }
 
     fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {
@@ -176,7 +179,7 @@ mod tests {
         for version in Q::VERSIONS.0..=Q::VERSIONS.1 {
             let encode = |code| {
                 let mut response = request.clone().into_error_response(code, Some("text".into()));
-                Q::fit_to_version(&mut response, version);
+                assert!(Q::fit_to_version(&mut response, version));
                 let encoded = encode_to_bytes(&response, version);
                 encoded.unwrap_or_else(|error| panic!("{} v{version}: {error}", Q::NAME))
             };

@@ -22,6 +22,8 @@ use super::{CoordinatorResponse, LoadProblems, ShardEnv};
 pub(crate) struct Shard<K: CoordinatorKind> {
     partition: Arc<Partition>,
     env: Arc<ShardEnv<K>>,
+    /// The leader epoch in which the shard was created.
+    pub(super) first_epoch: LeaderEpoch,
     state: Mutex<State<K>>,
     pub(super) load_problems: Mutex<LoadProblems>,
     pub(super) backlog: Backlog<K>,
@@ -52,6 +54,7 @@ impl<K: CoordinatorKind> Shard<K> {
         Arc::new(Self {
             partition,
             env,
+            first_epoch: epoch,
             state,
             load_problems: Mutex::default(),
             backlog: Backlog::default(),
@@ -87,7 +90,7 @@ impl<K: CoordinatorKind> Shard<K> {
     }
 
     /// Whether the shard's lock is held by a thread that waits for the disk. Otherwise waits until the lock is free.
-    pub(super) fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         while self.state.try_lock_for(BLOCKED_CHECK_INTERVAL).is_none() {
             if self.partition.is_hung() || self.partition.is_stuck() {
                 return true;

@@ -32,12 +32,15 @@ pub(super) struct PendingMarkers {
 }
 
 impl PendingMarkers {
-    /// Reports the completed partitions to the shard.
+    /// Reports the completed partitions to the shard. That may append, so a hung disk must block only a task of its own.
     fn report_done(&self, partitions: &BTreeSet<TopicPartition>) {
         if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
             let Markers { id, producer, .. } = &self.markers;
-            shard.deliver_event(|transactions, now| {
-                transactions.on_markers_written(now, id, *producer, partitions);
+            let (id, producer, partitions) = (id.clone(), *producer, partitions.clone());
+            shard.clone().spawn(async move {
+                shard.deliver_event(|transactions, now| {
+                    transactions.on_markers_written(now, &id, producer, &partitions);
+                });
             });
         }
     }
@@ -140,6 +143,12 @@ impl MarkerSender {
         target: TargetBroker,
         mut pending: Vec<PendingMarkers>,
     ) -> Vec<PendingMarkers> {
+        let mut is_blocked = BTreeMap::new();
+        let has_blocked_shard = |pending: &mut PendingMarkers| {
+            let Some(shard) = pending.shard.upgrade() else { return false };
+            *is_blocked.entry(shard.index()).or_insert_with(|| shard.is_blocked())
+        };
+        let mut retries = Vec::from_iter(pending.extract_if(.., has_blocked_shard));
         let mut markers = Vec::new();
         // Drop the markers of closed shards: the new coordinator of their transactions writes them.
         pending.retain(|pending| {
@@ -147,10 +156,7 @@ impl MarkerSender {
             markers.extend(epoch.map(|epoch| to_wire_marker(&pending.markers, epoch.to_wire())));
             epoch.is_some()
         });
-        if pending.is_empty() {
-            return pending;
-        }
-        let written = match target {
+        let written = match target.filter(|_| !pending.is_empty()) {
             None => None,
             Some(node) if node == self.replicas.node.id() => {
                 Some(write_markers(&self.replicas, &self.groups, markers).await)
@@ -169,8 +175,7 @@ impl MarkerSender {
         for result in written.into_iter().flatten() {
             results.entry(result.producer_id).or_default().push(result);
         }
-        let retries: Vec<PendingMarkers> =
-            pending.into_iter().filter_map(|pending| apply_results(pending, &results)).collect();
+        retries.extend(pending.into_iter().filter_map(|pending| apply_results(pending, &results)));
         if !retries.is_empty() {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }

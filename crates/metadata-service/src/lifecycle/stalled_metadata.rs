@@ -8,10 +8,17 @@ use ottla_types::{MonoTime, Offset};
 
 use crate::quorum::QuorumHandle;
 
+/// How far a thread that may be blocked has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Publisher(Offset),
+    QuorumThread(u64),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct MetadataStall {
-    /// The published offset, and since when it may have been blocked there.
-    blocked: Option<(Offset, MonoTime)>,
+    /// Where a thread may be blocked, and since when.
+    blocked: Option<(Progress, MonoTime)>,
     is_logged: bool,
 }
 
@@ -22,9 +29,11 @@ impl MetadataStall {
         let (node, config) = (&replicas.node, replicas.node.config.load());
         let published = *node.published.borrow();
         let has_hung_dir = replicas.directories.hung_paths().next().is_some();
-        let may_be_blocked =
-            quorum.may_be_blocked() || has_hung_dir && published < quorum.status().high_watermark;
-        let blocked_for = self.observe(may_be_blocked.then_some(published), node.clock.now());
+        let progress = match has_hung_dir && published < quorum.status().high_watermark {
+            true => Some(Progress::Publisher(published)),
+            false => quorum.busy_period().map(Progress::QuorumThread),
+        };
+        let blocked_for = self.observe(progress, node.clock.now());
         let is_stalled = config.lifecycle.session_timeout < blocked_for;
         if is_stalled && !self.is_logged {
             tracing::error!(
@@ -35,10 +44,10 @@ impl MetadataStall {
         is_stalled
     }
 
-    fn observe(&mut self, blocked_at: Option<Offset>, now: MonoTime) -> Duration {
-        self.blocked.take_if(|(offset, _)| Some(*offset) != blocked_at);
-        let Some(offset) = blocked_at else { return Duration::ZERO };
-        now.since(self.blocked.get_or_insert((offset, now)).1)
+    fn observe(&mut self, blocked_at: Option<Progress>, now: MonoTime) -> Duration {
+        self.blocked.take_if(|(progress, _)| Some(*progress) != blocked_at);
+        let Some(progress) = blocked_at else { return Duration::ZERO };
+        now.since(self.blocked.get_or_insert((progress, now)).1)
     }
 }
 
@@ -49,8 +58,10 @@ mod tests {
     #[test]
     fn progress_or_recovery_resets_the_stall() {
         let mut stall = MetadataStall::default();
-        let mut observe = |offset: Option<u64>, seconds: u64| {
-            stall.observe(offset.map(Offset), MonoTime::from_millis(seconds * 1000)).as_secs()
+        let mut observe = |period: Option<u64>, seconds: u64| {
+            stall
+                .observe(period.map(Progress::QuorumThread), MonoTime::from_millis(seconds * 1000))
+                .as_secs()
         };
         assert_eq!([observe(Some(5), 1), observe(Some(5), 4), observe(Some(6), 5)], [0, 3, 0]);
         assert_eq!([observe(None, 6), observe(Some(6), 7), observe(Some(6), 9)], [0, 0, 2]);

@@ -1,7 +1,7 @@
 //! Handles through which the rest of the node sends commands to the quorum thread and reads its status.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -90,17 +90,19 @@ pub(crate) enum Command {
     Stop,
 }
 
-/// Whether the quorum or observer thread is doing anything other than waiting for its next event.
+/// Counts how often the quorum or observer thread has started and finished handling events. It is odd in between.
 #[derive(Clone, Debug, Default)]
-pub(super) struct BusyFlag(Arc<AtomicBool>);
+pub(super) struct BusyFlag(Arc<AtomicU64>);
 
 impl BusyFlag {
     pub(super) fn set(&self, is_busy: bool) {
-        self.0.store(is_busy, Ordering::Relaxed);
+        if self.busy_period().is_some() != is_busy {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
-    pub(super) fn get(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    fn busy_period(&self) -> Option<u64> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
     }
 }
 
@@ -198,9 +200,10 @@ impl QuorumHandle {
         self.status.load_full()
     }
 
-    /// Whether the thread may be blocked in a disk call at this moment. A wait for free space does not count.
-    pub(crate) fn may_be_blocked(&self) -> bool {
-        self.busy.get() && self.space.stalled_by().is_none()
+    /// Identifies the thread's current busy period; it stays the same while a disk call blocks. `None` if the thread is
+    /// idle or waiting for free space.
+    pub(crate) fn busy_period(&self) -> Option<u64> {
+        self.busy.busy_period().filter(|_| self.space.stalled_by().is_none())
     }
 
     /// The leader, if it is known.
