@@ -246,19 +246,9 @@ impl Node {
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
         let (server, lifecycle, mut tasks) =
             Self::serve(&parts, &control_plane, listeners, static_listeners);
-        if parts.node.is_broker() {
-            tasks.push(control_plane.spawn_hang_monitor(parts.replicas.clone()));
-        }
-        tasks.push(metadata::spawn_partition_retries(&parts, publisher));
-        let directories = parts.replicas.directories.clone();
-        tasks.push(tokio::spawn(async move { directories.send_leader_checks().await }));
+        tasks.extend(Self::spawn_maintenance_tasks(&parts, &control_plane, publisher));
         tasks.extend(metadata_directory.as_ref().map(metadata::spawn_reserved_space_task));
-        if http.is_some() || parts.node.config.load().otlp.is_some() {
-            telemetry::register(&parts.telemetry);
-        }
-        let http = http.map(|bound| HttpServer::start(&parts.telemetry, bound));
-        tasks.extend(telemetry::push(&parts.telemetry));
-        tasks.extend(security::start_refresh_tasks(&parts));
+        let http = Self::start_telemetry(&parts, http, &mut tasks);
         let housekeeping = parts.replicas.start_housekeeping();
         let mover = MoverThread::start(parts.node.clone(), parts.replicas.directories.clone())?;
         Ok(Self {
@@ -298,6 +288,37 @@ impl Node {
             advertised,
         ));
         (server, lifecycle, tasks)
+    }
+
+    fn spawn_maintenance_tasks(
+        parts: &Arc<NodeParts>,
+        control_plane: &ControlPlane,
+        publisher: Publisher,
+    ) -> Vec<JoinHandle<()>> {
+        let directories = parts.replicas.directories.clone();
+        let mut tasks = vec![
+            metadata::spawn_partition_retries(parts, publisher),
+            tokio::spawn(async move { directories.send_leader_checks().await }),
+        ];
+        if parts.node.is_broker() {
+            tasks.push(control_plane.spawn_hang_monitor(parts.replicas.clone()));
+        }
+        tasks.extend(security::start_refresh_tasks(parts));
+        tasks
+    }
+
+    /// Starts the HTTP listener and the metric exporters, whose tasks are added to `tasks`.
+    fn start_telemetry(
+        parts: &NodeParts,
+        http: Option<BoundHttpPort>,
+        tasks: &mut Vec<JoinHandle<()>>,
+    ) -> Option<HttpServer> {
+        if http.is_some() || parts.node.config.load().otlp.is_some() {
+            telemetry::register(&parts.telemetry);
+        }
+        let http = http.map(|bound| HttpServer::start(&parts.telemetry, bound));
+        tasks.extend(telemetry::push(&parts.telemetry));
+        http
     }
 
     /// The listeners' names and bound addresses.

@@ -42,7 +42,7 @@ pub(super) async fn run(
         warn_about_side_effects(&cluster, &plan, &BTreeSet::new(), terminal);
         if plan.moves.iter().any(|it| !it.is_running) {
             terminal.info(summarize(&cluster, &plan, execution.rate()));
-            terminal.confirm(args.yes || args.execution.dry_run, "Start these moves?")?;
+            terminal.confirm(args.yes || args.execution.dry_run, "Execute this plan?")?;
         }
         execution.run(&cluster, &plan).await?;
         // Partitions that were already moving could not be planned, so they get a second plan.

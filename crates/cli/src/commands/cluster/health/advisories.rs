@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
 use ottla_client::QuorumDescription;
-use ottla_planner::{Broker, BrokerLoad, Cluster, Goal, Liveness, Plan};
+use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
 use super::{Finding, Severity, to_strings};
@@ -34,55 +34,58 @@ pub(super) fn check_brokers(
     has_disks: bool,
     has_balancer: bool,
 ) -> Vec<Finding> {
-    let loads = Plan::default().loads(cluster);
-    let plan =
-        if has_disks { ottla_planner::plan(cluster, &Goal::Balance) } else { Plan::default() };
-    let balanced = plan.loads(cluster);
-    let mut relocated_bytes = BTreeMap::<NodeId, u64>::new();
-    for planned in plan.moves.iter().filter(|it| !it.is_running) {
-        planned.relocated().for_each(|id| *relocated_bytes.entry(id).or_default() += planned.bytes);
+    let mut findings = Vec::from_iter(check_broker_modes(cluster, has_balancer));
+    if has_disks {
+        let plan = ottla_planner::plan(cluster, &Goal::Balance);
+        findings.extend(check_empty_brokers(cluster, &plan, has_balancer));
+        findings.extend(check_imbalance(cluster, &plan, has_balancer));
+        findings.extend(check_racks(cluster, &plan));
     }
-    let is_large =
-        |change: u64, total: u64, min: u64| min <= change && total / CHANGE_DIVISOR < change;
-    let differs = |old: u64, new: u64, min| is_large(old.abs_diff(new), old.max(new), min);
+    findings
+}
+
+/// A warning such as "2 brokers draining", unless `applies` to no broker.
+fn broker_warning(
+    cluster: &Cluster,
+    (problem, state, advice): (&'static str, &str, &'static str),
+    applies: impl Fn(NodeId, &Broker) -> bool,
+) -> Option<Finding> {
+    let brokers = cluster.brokers.iter().filter(|(id, it)| applies(**id, it));
+    let ids = Vec::from_iter(brokers.map(|(id, _)| *id));
+    let summary = format!("{} {state}", pluralize(ids.len(), "broker"));
+    (!ids.is_empty()).then(|| warning(problem, summary, advice, ids))
+}
+
+fn check_broker_modes(cluster: &Cluster, has_balancer: bool) -> impl Iterator<Item = Finding> {
     let has_replicas = |id: NodeId| cluster.partitions.values().any(|it| it.replicas.contains(&id));
-    let mut findings = Vec::new();
-    let mut check =
-        |problem, state: &str, advice, applies: &dyn Fn(NodeId, &Broker, BrokerLoad) -> bool| {
-            let brokers = cluster
-                .brokers
-                .iter()
-                .filter(|(id, it)| applies(**id, it, loads.get(id).copied().unwrap_or_default()));
-            let ids = Vec::from_iter(brokers.map(|(id, _)| *id));
-            if !ids.is_empty() {
-                findings.push(warning(
-                    problem,
-                    format!("{} {state}", pluralize(ids.len(), "broker")),
-                    advice,
-                    ids,
-                ));
-            }
-        };
     let advice = if has_balancer {
         "The balancer completes the drain. Run `ottla broker drain ID` to do so now, or `ottla broker undrain ID` to \
          end it."
     } else {
         "Run `ottla broker drain ID` to complete the drain, or `ottla broker undrain ID` to end it."
     };
-    check("draining_brokers", "draining", advice, &|id, it, _| it.is_draining && has_replicas(id));
+    let draining = broker_warning(cluster, ("draining_brokers", "draining", advice), |id, it| {
+        it.is_draining && has_replicas(id)
+    });
     let advice = "Stop the broker and run `ottla broker unregister ID`, or reuse it with `ottla broker undrain ID`.";
-    check("drained_brokers", "drained", advice, &|id, it, _| {
+    let drained = broker_warning(cluster, ("drained_brokers", "drained", advice), |id, it| {
         // A stopped broker has the `fenced_brokers` finding instead.
         (it.is_draining || it.is_cordoned) && !has_replicas(id) && it.liveness != Liveness::Down
     });
     let advice = "When the work is done, run `ottla broker maintenance ID --off`.";
-    check("maintenance_brokers", "in maintenance mode", advice, &|_, it, _| it.in_maintenance);
-    let is_empty = |it: &Broker, load: BrokerLoad| {
-        has_disks && it.is_balanced() && load.replicas == 0 && !cluster.partitions.is_empty()
+    let text = ("maintenance_brokers", "in maintenance mode", advice);
+    let in_maintenance = broker_warning(cluster, text, |_, it| it.in_maintenance);
+    [draining, drained, in_maintenance].into_iter().flatten()
+}
+
+fn check_empty_brokers(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option<Finding> {
+    let (loads, balanced) = (Plan::default().loads(cluster), plan.loads(cluster));
+    let is_empty = |id: NodeId, it: &Broker| {
+        let has_replicas = loads.get(&id).is_some_and(|load| 0 < load.replicas);
+        it.is_balanced() && !has_replicas && !cluster.partitions.is_empty()
     };
     let is_filled = |(id, it): (&NodeId, &Broker)| {
-        is_empty(it, loads.get(id).copied().unwrap_or_default())
-            && balanced.get(id).is_some_and(|load| 0 < load.replicas)
+        is_empty(*id, it) && balanced.get(id).is_some_and(|load| 0 < load.replicas)
     };
     let can_fill = cluster.brokers.iter().any(is_filled);
     let advice = if can_fill && has_balancer {
@@ -94,30 +97,34 @@ pub(super) fn check_brokers(
         "Balancing would not change this: there are too few replicas, or too little free space. Check `ottla cluster \
          log-dirs`, or add partitions."
     };
-    check("empty_brokers", "empty", advice, &|_, it, load| is_empty(it, load));
+    broker_warning(cluster, ("empty_brokers", "empty", advice), is_empty)
+}
+
+fn check_imbalance(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option<Finding> {
+    let (loads, balanced) = (Plan::default().loads(cluster), plan.loads(cluster));
+    let mut relocated_bytes = BTreeMap::<NodeId, u64>::new();
+    for planned in plan.moves.iter().filter(|it| !it.is_running) {
+        planned.relocated().for_each(|id| *relocated_bytes.entry(id).or_default() += planned.bytes);
+    }
+    let is_large =
+        |change: u64, total: u64, min: u64| min <= change && total / CHANGE_DIVISOR < change;
+    let differs = |old: u64, new: u64, min| is_large(old.abs_diff(new), old.max(new), min);
     let advice = if has_balancer {
         "The balancer acts after a broker joins, but not on an imbalance alone. Run `ottla cluster balance --dry-run` \
          to see what would move."
     } else {
         "Run `ottla cluster balance --dry-run` to see what would move."
     };
-    check(
-        "imbalance",
-        "with an imbalance of replicas, leaders or bytes",
-        advice,
-        &|id, it, old| {
-            let new = balanced.get(&id).copied().unwrap_or_default();
-            it.is_balanced()
-                && (differs(old.replicas, new.replicas, COUNT_CHANGE_MIN)
-                    || differs(old.leaders, new.leaders, COUNT_CHANGE_MIN)
-                    || differs(old.bytes, new.bytes, BYTES_CHANGE_MIN)
-                    || relocated_bytes
-                        .get(&id)
-                        .is_some_and(|bytes| is_large(*bytes, old.bytes, BYTES_CHANGE_MIN)))
-        },
-    );
-    findings.extend(check_racks(cluster, &plan));
-    findings
+    let text = ("imbalance", "with an imbalance of replicas, leaders or bytes", advice);
+    broker_warning(cluster, text, |id, it| {
+        let [old, new] = [&loads, &balanced].map(|it| it.get(&id).copied().unwrap_or_default());
+        let relocated = relocated_bytes.get(&id).copied().unwrap_or_default();
+        it.is_balanced()
+            && (differs(old.replicas, new.replicas, COUNT_CHANGE_MIN)
+                || differs(old.leaders, new.leaders, COUNT_CHANGE_MIN)
+                || differs(old.bytes, new.bytes, BYTES_CHANGE_MIN)
+                || is_large(relocated, old.bytes, BYTES_CHANGE_MIN))
+    })
 }
 
 /// A drain or an evacuation may have had to put two replicas in one rack, and nothing undoes that by itself.
