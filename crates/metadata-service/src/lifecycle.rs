@@ -2,7 +2,7 @@
 //!
 //! One task registers the broker, reports its applied metadata offset, asks to be unfenced once it has caught up to its
 //! own registration, and requests controlled shutdown. The startup sequence follows Kafka's
-//! (kafka.server.BrokerLifecycleManager).
+//! (kafka.server.BrokerLifecycleManager). A second task sends the directory [`assignments`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -70,7 +70,7 @@ pub struct LifecycleArgs {
 pub struct Lifecycle {
     node: Arc<NodeContext>,
     stop: watch::Sender<bool>,
-    task: JoinHandle<()>,
+    tasks: [JoinHandle<()>; 2],
 }
 
 impl Lifecycle {
@@ -80,6 +80,8 @@ impl Lifecycle {
         let (stop, stopping) = watch::channel(false);
         let published = node.published.subscribe();
         let listeners = start.listeners.borrow().clone();
+        let forwarder = start.forwarder.with_own_connection("directories");
+        let assignments = tokio::spawn(assignments::run(start.replicas.clone(), forwarder));
         let driver = LifecycleTask {
             args: start,
             node: node.clone(),
@@ -90,7 +92,7 @@ impl Lifecycle {
             usage: UsageReporter::default(),
             stall: MetadataStall::default(),
         };
-        Self { node, stop, task: tokio::spawn(driver.run()) }
+        Self { node, stop, tasks: [tokio::spawn(driver.run()), assignments] }
     }
 
     /// Requests controlled shutdown and waits for the controller's approval, or until `timeout` elapses or
@@ -112,7 +114,7 @@ impl Lifecycle {
                 }
             }
         }
-        self.task.abort();
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -128,12 +130,6 @@ struct LifecycleTask {
     was_running: bool,
     usage: UsageReporter,
     stall: MetadataStall,
-}
-
-enum Event {
-    Heartbeat,
-    Stop,
-    Assignments,
 }
 
 /// Tracks log directory failures that have not been reported to the controller yet.
@@ -160,6 +156,9 @@ const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Short enough to reach a newly elected controller before it suspects this broker of having crashed.
 const HEARTBEAT_BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// The lower bound of [`LifecycleTask::response_timeout`], so that a short heartbeat interval still allows for a slow
+/// commit.
+const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 impl LifecycleTask {
     async fn run(mut self) {
@@ -179,7 +178,7 @@ impl LifecycleTask {
                     if !response.is_fenced {
                         self.node.registration.renew_lease(sent);
                     }
-                    if self.supports_directories() {
+                    if supports_directories(&self.node) {
                         failures.mark_reported(offline);
                     }
                     self.stop_if_failure_unreported(&mut failures);
@@ -191,11 +190,7 @@ impl LifecycleTask {
                     if self.amend_registration(&mut epoch).await {
                         continue;
                     }
-                    let interval = self.heartbeat_interval(stopping);
-                    match self.next_event(interval).await {
-                        Event::Heartbeat | Event::Stop => {}
-                        Event::Assignments => self.send_assignments(epoch).await,
-                    }
+                    self.wait_until_heartbeat_due(self.heartbeat_interval(stopping)).await;
                 }
                 Err(ForwardError::Rejected(
                     ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered,
@@ -225,7 +220,7 @@ impl LifecycleTask {
             return false;
         }
         let registered = std::mem::replace(&mut self.listeners, listeners);
-        match self.try_to_register().await {
+        match self.try_to_register(self.response_timeout()).await {
             Ok(new_epoch) => {
                 *epoch = new_epoch;
                 registered != self.listeners
@@ -253,12 +248,6 @@ impl LifecycleTask {
         let _ = tokio::time::timeout(interval, self.stopping.wait_for(|stopping| *stopping)).await;
     }
 
-    /// Whether the metadata records broker log directories, as it does from metadata.version 3.7-IV2 (KIP-858).
-    fn supports_directories(&self) -> bool {
-        let image = self.node.image.load();
-        image.metadata_version().is_some_and(MetadataVersion::supports_directory_assignment)
-    }
-
     /// Whether this process registered before the metadata supported log directories and must now add them.
     fn needs_directory_registration(&self) -> bool {
         let node = &self.node;
@@ -266,7 +255,7 @@ impl LifecycleTask {
         let registration = image.broker(node.id());
         let registration = registration
             .filter(|registration| registration.incarnation == node.identity.incarnation);
-        self.supports_directories()
+        supports_directories(node)
             && registration.is_some_and(|registration| registration.directories.is_empty())
     }
 
@@ -286,28 +275,31 @@ impl LifecycleTask {
         }
     }
 
-    async fn next_event(&mut self, interval: Duration) -> Event {
+    async fn wait_until_heartbeat_due(&mut self, interval: Duration) {
         let catching_up = *self.node.registration.phase.borrow() < BrokerPhase::Running;
-        // Assignments stay queued until the metadata version supports log directories.
-        let can_assign = self.supports_directories();
         // Reconnect at once, because the controller suspects a broker without a connection of having crashed.
         let disconnected = async {
             self.args.forwarder.wait_until_disconnected().await;
             tokio::time::sleep(BACKOFF).await;
         };
         tokio::select! {
-            () = tokio::time::sleep(interval) => Event::Heartbeat,
-            () = disconnected => Event::Heartbeat,
-            () = self.node.registration.lease_wanted.notified() => Event::Heartbeat,
+            () = tokio::time::sleep(interval) => {}
+            () = disconnected => {}
+            () = self.node.registration.lease_wanted.notified() => {}
             changed = self.stopping.changed(), if !*self.stopping.borrow() => {
                 if changed.is_err() { std::future::pending::<()>().await; }
-                Event::Stop
             }
-            Ok(()) = self.args.listeners.changed() => Event::Heartbeat,
-            _ = self.published.changed(), if catching_up => Event::Heartbeat,
-            () = self.args.replicas.directories.heartbeat_soon.notified() => Event::Heartbeat,
-            () = self.args.replicas.directories.wait_for_assignments(), if can_assign => Event::Assignments,
+            Ok(()) = self.args.listeners.changed() => {}
+            _ = self.published.changed(), if catching_up => {}
+            () = self.args.replicas.directories.heartbeat_soon.notified() => {}
         }
+    }
+
+    /// How long a registered broker waits for a response before it sends the next heartbeat on a new connection. The
+    /// session is renewed when a heartbeat arrives, so it survives both a dead connection and a controller whose
+    /// commits are stalled.
+    fn response_timeout(&self) -> Duration {
+        self.node.config.load().lifecycle.heartbeat_interval.max(RESPONSE_TIMEOUT_MIN)
     }
 
     fn heartbeat_interval(&self, stopping: bool) -> Duration {
@@ -354,8 +346,9 @@ impl LifecycleTask {
     /// Retries until the controller accepts the registration.
     pub(crate) async fn register(&self) -> i64 {
         let (mut backoff, mut last_logged) = (BACKOFF, None);
+        let timeout = self.node.config.load().network.controller_timeout;
         loop {
-            match self.try_to_register().await {
+            match self.try_to_register(timeout).await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
                     // Log only when the error code changes. After a crash, the first attempts are expected to fail,
@@ -374,8 +367,9 @@ impl LifecycleTask {
         }
     }
 
-    async fn try_to_register(&self) -> Result<i64, ForwardError> {
-        let response = self.args.forwarder.send(&self.registration_request()).await?;
+    async fn try_to_register(&self, timeout: Duration) -> Result<i64, ForwardError> {
+        let request = self.registration_request();
+        let response = self.args.forwarder.send_with_timeout(&request, timeout).await?;
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 self.node.registration.set_epoch(response.broker_epoch);
@@ -466,7 +460,7 @@ impl LifecycleTask {
             usage: self.usage.take_report(),
         };
         let HeartbeatResponse { heartbeat: response, usage_request } =
-            self.args.forwarder.send(&request).await?;
+            self.args.forwarder.send_with_timeout(&request, self.response_timeout()).await?;
         if let Some(request) = usage_request.filter(|_| !stopping) {
             self.usage.handle(request, replicas);
         }
@@ -480,6 +474,11 @@ impl LifecycleTask {
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
         }
     }
+}
+
+/// Whether the metadata records broker log directories, as it does from metadata.version 3.7-IV2 (KIP-858).
+fn supports_directories(node: &NodeContext) -> bool {
+    node.image.load().metadata_version().is_some_and(MetadataVersion::supports_directory_assignment)
 }
 
 /// Explains a rejected registration, for the log.

@@ -86,9 +86,32 @@ impl Forwarder {
     /// # Errors
     /// Fails if there is no active controller or the request fails; the caller decides when to retry.
     pub async fn send<Q: Downgrade>(&self, request: &Q) -> Result<Q::Response, ForwardError> {
+        self.send_until(request, std::future::pending()).await
+    }
+
+    /// Like [`Self::send`], but closes the connection if the response takes longer than `timeout`.
+    ///
+    /// # Errors
+    /// Fails like [`Self::send`], or with [`ForwardError::TimedOut`].
+    pub async fn send_with_timeout<Q: Downgrade>(
+        &self,
+        request: &Q,
+        timeout: Duration,
+    ) -> Result<Q::Response, ForwardError> {
+        // The async block starts the timer only once the connection is open.
+        self.send_until(request, async { tokio::time::sleep(timeout).await }).await
+    }
+
+    async fn send_until<Q: Downgrade>(
+        &self,
+        request: &Q,
+        timed_out: impl Future<Output = ()>,
+    ) -> Result<Q::Response, ForwardError> {
         let (leader, connection) = self.connect_to_leader().await?;
         let sent = tokio::select! {
+            biased;
             sent = send_downgraded(&connection, request) => sent.map_err(ForwardError::from),
+            () = timed_out => Err(ForwardError::TimedOut(None)),
             // Cancel once another controller is the leader; otherwise a hung controller would block the request until
             // the timeout.
             () = self.0.controllers.wait_for_other_leader(leader) => Err(ForwardError::NoController),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_coordinator_service::{CoordinatorResponse, Coordinators, txn_error_code};
+use ottla_node_context::NodeContext;
 use ottla_protocol::{ApiKey, EndTxnRequest, EndTxnResponse};
 use ottla_txn::{EndTxn, Outcome, Request, Response, TransactionVersion, TxnError};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
@@ -16,47 +17,70 @@ use crate::request::{Reply, RequestContext};
 const EPOCH_BUMP_VERSION: i16 = 5;
 
 pub(crate) fn handle(
-    coordinators: &Arc<Coordinators>,
+    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
     ctx: &RequestContext,
     request: EndTxnRequest,
 ) -> Reply<EndTxnResponse> {
-    let version = ctx.version;
+    let (version, received) = (ctx.version, ctx.received);
     if let Err(code) = ctx.check_transactional_id(&request.transactional_id) {
         return Reply::Now(error_response(code));
     }
     let producer = ProducerId::from_wire(request.producer_id);
-    let pending = match producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) {
-        Some(producer) => coordinators.transactions.submit(Request::EndTxn(EndTxn {
-            id: (&*request.transactional_id).into(),
-            producer,
-            outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
-            version: match version < EPOCH_BUMP_VERSION {
-                true => TransactionVersion::V0,
-                false => TransactionVersion::V2,
-            },
-        })),
-        None => {
-            CoordinatorResponse::Ready(Response::EndTxn(Err(TxnError::InvalidProducerIdMapping)))
-        }
+    let Some(producer) = producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) else {
+        return Reply::Now(error_response(ErrorCode::InvalidProducerIdMapping));
     };
-    pending.reply(move |response| {
-        let Response::EndTxn(result) = response else {
-            unreachable!("expected an EndTxn response")
+    let request = Request::EndTxn(EndTxn {
+        id: (&*request.transactional_id).into(),
+        producer,
+        outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
+        version: match version < EPOCH_BUMP_VERSION {
+            true => TransactionVersion::V0,
+            false => TransactionVersion::V2,
+        },
+    });
+    let has_lease = node.registration.has_lease(received);
+    let pending = coordinators.transactions.submit(request.clone());
+    if has_lease || !is_final_without_commit(&pending) {
+        return pending.reply(move |response| to_wire(response, version));
+    }
+    let (node, coordinators) = (node.clone(), coordinators.clone());
+    Reply::later(async move {
+        // Submit again afterwards: the broker may have to learn that it was fenced before it gets the lease.
+        let response = match node.registration.wait_for_lease(received).await {
+            true => coordinators.transactions.submit(request).wait().await,
+            false => None,
         };
-        match result {
-            Ok((id, epoch)) => {
-                let bumps_epoch = EPOCH_BUMP_VERSION <= version;
-                EndTxnResponse {
-                    producer_id: if bumps_epoch { id.to_wire() } else { -1 },
-                    producer_epoch: if bumps_epoch { epoch.to_wire() } else { -1 },
-                    ..Default::default()
-                }
-            }
-            Err(error) => {
-                error_response(downgrade_error(ApiKey::EndTxn, version, txn_error_code(error)))
+        to_wire(response.unwrap_or(Response::EndTxn(Err(TxnError::NotCoordinator))), version)
+    })
+}
+
+/// Whether the client would act on this response, although no commit has shown that this broker is still the
+/// coordinator. A fenced one could acknowledge a commit that never happened, or reject a valid one with a fatal error.
+fn is_final_without_commit(response: &CoordinatorResponse<Response>) -> bool {
+    use TxnError::{InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
+    matches!(
+        response,
+        CoordinatorResponse::Ready(Response::EndTxn(
+            Ok(_) | Err(InvalidProducerIdMapping | InvalidTxnState | ProducerFenced)
+        ))
+    )
+}
+
+fn to_wire(response: Response, version: i16) -> EndTxnResponse {
+    let Response::EndTxn(result) = response else { unreachable!("expected an EndTxn response") };
+    match result {
+        Ok((id, epoch)) => {
+            let bumps_epoch = EPOCH_BUMP_VERSION <= version;
+            EndTxnResponse {
+                producer_id: if bumps_epoch { id.to_wire() } else { -1 },
+                producer_epoch: if bumps_epoch { epoch.to_wire() } else { -1 },
+                ..Default::default()
             }
         }
-    })
+        Err(error) => {
+            error_response(downgrade_error(ApiKey::EndTxn, version, txn_error_code(error)))
+        }
+    }
 }
 
 fn error_response(code: ErrorCode) -> EndTxnResponse {

@@ -1,55 +1,82 @@
 //! Sends the queued replica-to-directory assignments (AssignReplicasToDirs).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ottla_partitions::Assignment;
+use ottla_node_context::{ForwardError, Forwarder, NodeContext};
+use ottla_partitions::{Assignment, ReplicaManager};
 use ottla_protocol::AssignReplicasToDirsResponse;
 use ottla_protocol::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use ottla_types::{DirectoryId, ErrorCode, PartitionIndex, TopicId};
 
-use super::{BACKOFF_MAX, LifecycleTask};
+use super::{BACKOFF_MAX, supports_directories};
 
-impl LifecycleTask {
-    /// Reports replica-to-directory assignments to the controller.
-    pub(super) async fn send_assignments(&self, epoch: i64) {
-        let node = &self.node;
-        let assignments = self.args.replicas.directories.take_assignments();
+/// Reports assignments until the task is aborted. It has its own connection, so that it never delays a heartbeat.
+pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
+    let (node, directories) = (&replicas.node, &replicas.directories);
+    let mut is_failing = false;
+    loop {
+        directories.wait_for_assignments().await;
+        let epoch = wait_until_accepted(node).await;
+        let assignments = directories.take_assignments();
         if assignments.is_empty() {
-            return;
+            continue;
         }
         let request = AssignReplicasToDirsRequest {
             broker_id: node.id().to_wire(),
             broker_epoch: epoch,
             directories: group_by_directory(&assignments),
         };
-        let rejected = match self.args.forwarder.send(&request).await {
-            Ok(response) if response.error_code == 0 => {
-                let codes = assignment_error_codes(&response);
-                let code =
-                    |assignment: &Assignment| codes.get(assignment).copied().unwrap_or_default();
+        let retries = match send(&forwarder, &request).await {
+            Ok(codes) => {
+                is_failing = false;
+                let code = |it: &Assignment| codes.get(it).copied().unwrap_or_default();
                 let (accepted, rejected): (Vec<_>, Vec<_>) =
                     assignments.into_iter().partition(|assignment| code(assignment) == 0);
-                self.args.replicas.directories.on_assignments_accepted(&accepted);
+                directories.on_assignments_accepted(&accepted);
                 // Do not retry for a replica that the controller does not know: it is deleted or about to be.
                 rejected.into_iter().filter(|assignment| is_retriable(code(assignment))).collect()
             }
-            Ok(response) => {
-                let code = ErrorCode::from_code(response.error_code);
-                let code = code.unwrap_or(ErrorCode::UnknownServerError);
-                tracing::warn!(%code, "failed to assign replicas to directories; retrying");
-                assignments
-            }
             Err(error) => {
-                tracing::warn!(%error, "failed to assign replicas to directories; retrying");
+                if !std::mem::replace(&mut is_failing, true) {
+                    tracing::warn!(%error, "failed to assign replicas to directories; retrying");
+                }
                 assignments
             }
         };
-        if !rejected.is_empty() {
+        if !retries.is_empty() {
             tokio::time::sleep(BACKOFF_MAX).await;
-            self.args.replicas.directories.requeue_assignments(rejected);
+            directories.requeue_assignments(retries);
         }
+    }
+}
+
+/// Waits until the controller accepts assignments from this broker, and returns the broker epoch. It would take a
+/// directory that is missing from the registration for an offline one.
+async fn wait_until_accepted(node: &NodeContext) -> i64 {
+    let mut published = node.published.subscribe();
+    loop {
+        let image = node.image.load_full();
+        let registration = image.broker(node.id()).filter(|broker| {
+            broker.incarnation == node.identity.incarnation && !broker.directories.is_empty()
+        });
+        if let Some(registration) = registration.filter(|_| supports_directories(node)) {
+            return registration.epoch.to_wire();
+        }
+        published.changed().await.expect("the node owns the sender");
+    }
+}
+
+async fn send(
+    forwarder: &Forwarder,
+    request: &AssignReplicasToDirsRequest,
+) -> Result<BTreeMap<Assignment, i16>, ForwardError> {
+    let response = forwarder.send(request).await?;
+    match ErrorCode::from_code(response.error_code) {
+        Some(ErrorCode::None) => Ok(assignment_error_codes(&response)),
+        other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
     }
 }
 

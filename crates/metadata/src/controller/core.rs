@@ -274,6 +274,10 @@ impl Controller {
     ) -> Token {
         self.last_token += 1;
         let token = Token(self.last_token);
+        if matches!(request, Request::Heartbeat(_)) {
+            // The response grants a lease. After a pause, only a commit shows that this is still the active controller.
+            self.write_due_idle_record(now);
+        }
         let Some(active) = &mut self.active else {
             let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token, response });

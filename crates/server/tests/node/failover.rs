@@ -1,11 +1,17 @@
-//! Crash detection. The session timeout is longer than the tests wait, so it cannot be what fences a broker.
+//! Crash detection and heartbeats. In the tests of crash detection, the session timeout is longer than they wait, so it
+//! cannot be what fences a broker.
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Connection, ConnectionOptions};
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use ottla_testkit::{Cluster, NodeKind, NodeOptions, Signal, wait_until};
+use ottla_protocol::{EndTxnRequest, FindCoordinatorRequest};
+use ottla_testkit::{Cluster, Node, NodeKind, NodeOptions, Signal, wait_until};
 use ottla_types::ErrorCode;
 
 use crate::brokers::{formatted_broker, start_controllers};
@@ -102,7 +108,7 @@ fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
 }
 
 #[test]
-fn stable_offsets_need_a_fresh_heartbeat() -> Result<()> {
+fn stable_offsets_and_fatal_transaction_errors_need_a_fresh_heartbeat() -> Result<()> {
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
     let mut controllers = start_controllers(1, &options)?;
     let mut broker = formatted_broker(11, &controllers, options)?;
@@ -121,10 +127,94 @@ fn stable_offsets_need_a_fresh_heartbeat() -> Result<()> {
         let response = runtime.block_on(connection.send(&request)).ok()?;
         ErrorCode::from_code(response.groups[0].error_code)
     };
+    let commit_unknown_transaction = || {
+        let coordinator_keys = vec!["id".into()];
+        let find = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..Default::default() };
+        runtime.block_on(connection.send(&find)).ok()?;
+        let request = EndTxnRequest { transactional_id: "id".into(), ..Default::default() };
+        ErrorCode::from_code(runtime.block_on(connection.send(&request)).ok()?.error_code)
+    };
+    wait_until("the transaction coordinator", TIMEOUT, || {
+        commit_unknown_transaction() == Some(ErrorCode::InvalidProducerIdMapping)
+    })?;
     ensure!(fetch(true) == Some(ErrorCode::None));
     controllers[0].process()?.signal(Signal::STOP)?;
     wait_until("the lease to expire", TIMEOUT, || fetch(true) == Some(ErrorCode::NotCoordinator))?;
     ensure!(fetch(false) == Some(ErrorCode::None));
+    ensure!(commit_unknown_transaction() == Some(ErrorCode::NotCoordinator));
     controllers[0].process()?.signal(Signal::CONT)?;
     wait_until("a new lease", TIMEOUT, || fetch(true) == Some(ErrorCode::None))
+}
+
+/// Forwards connections to a controller, and can discard what a broker sends on its heartbeat connections.
+#[derive(Default)]
+struct HeartbeatProxy {
+    heartbeat_connections: AtomicUsize,
+    /// The heartbeat connections up to this number are silenced.
+    silenced: AtomicUsize,
+}
+
+impl HeartbeatProxy {
+    fn start(listener: TcpListener, controller: String) -> Arc<Self> {
+        let proxy = Arc::new(Self::default());
+        let shared = proxy.clone();
+        std::thread::spawn(move || {
+            for broker in listener.incoming().map_while(Result::ok) {
+                let Ok(controller) = TcpStream::connect(&controller) else { continue };
+                let proxy = shared.clone();
+                std::thread::spawn(move || proxy.forward(&broker, &controller));
+            }
+        });
+        proxy
+    }
+
+    fn forward(&self, mut broker: &TcpStream, mut controller: &TcpStream) {
+        std::thread::scope(|scope| {
+            scope.spawn(move || std::io::copy(&mut controller, &mut broker));
+            let (mut buffer, mut number) = ([0; 4096], None);
+            while let Ok(length @ 1..) = broker.read(&mut buffer) {
+                let sent = &buffer[..length];
+                if number.is_none() && String::from_utf8_lossy(sent).contains("-heartbeat") {
+                    number = Some(self.heartbeat_connections.fetch_add(1, Ordering::SeqCst) + 1);
+                }
+                let is_silenced =
+                    number.is_some_and(|it| it <= self.silenced.load(Ordering::SeqCst));
+                if !is_silenced && controller.write_all(sent).is_err() {
+                    break;
+                }
+            }
+            controller.shutdown(Shutdown::Both).ok();
+        });
+    }
+}
+
+#[test]
+fn silently_dropped_heartbeat_connection_fences_no_broker() -> Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let advertised = format!("CONTROLLER://{address}");
+    let voters = format!("1@{address}");
+    let options = NodeOptions::default()
+        .with_property("broker.session.timeout.ms", "9000")
+        .with_property("controller.quorum.voters", &voters);
+    binary();
+    let role = |name, id| {
+        options.clone().with_property("process.roles", name).with_property("node.id", id)
+    };
+    let mut controller =
+        Node::prepare(role("controller", "1").with_property("advertised.listeners", &advertised))?;
+    let proxy = HeartbeatProxy::start(listener, controller.controller_address().to_owned());
+    let mut broker = Node::prepare(role("broker", "11"))?;
+    for node in [&mut controller, &mut broker] {
+        node.format(NodeKind::Ottla)?;
+        node.start_as(NodeKind::Ottla)?;
+    }
+    let connections = || proxy.heartbeat_connections.load(Ordering::SeqCst);
+    let before = connections();
+    proxy.silenced.store(before, Ordering::SeqCst);
+    wait_until("a new heartbeat connection", TIMEOUT, || before < connections())?;
+    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "")?;
+    let log = broker.process()?.output();
+    ensure!(log.matches("has been unfenced").count() == 1, "{log}");
+    Ok(())
 }

@@ -55,9 +55,11 @@ impl Controller {
     }
 
     pub(super) fn activate_crash_detection(&mut self, now: MonoTime) {
-        let (Some(crashes), Some(active)) = (&mut self.crashes, &self.active) else { return };
-        crashes.watch(now, &active.image);
-        crashes.on_activation(now, self.config.idle_interval);
+        let Some(active) = &self.active else { return };
+        if let Some(crashes) = &mut self.crashes {
+            crashes.watch(now, &active.image);
+            crashes.on_activation(now, self.config.idle_interval);
+        }
         let fenced = active.image.brokers().values().filter(|broker| broker.fenced);
         for node in Vec::from_iter(fenced.map(|broker| broker.id)) {
             self.require_catch_up(node);
@@ -94,7 +96,7 @@ impl Controller {
     /// Keeps a broker fenced until it has applied all records so far. Otherwise it could regain its heartbeat lease
     /// while it still takes itself for the leader of partitions that it has lost.
     pub(super) fn require_catch_up(&mut self, node: NodeId) {
-        if let Some(active) = self.active.as_mut().filter(|_| self.crashes.is_some()) {
+        if let Some(active) = &mut self.active {
             let last_offset = Offset(active.next_offset.0.saturating_sub(1));
             active.sessions.stay_fenced_until(node, last_offset);
         }

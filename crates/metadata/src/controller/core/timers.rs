@@ -67,6 +67,10 @@ impl Controller {
                 active.next_token_check = wait.map(|wait| now.after(wait));
             }
         }
+        self.write_due_idle_record(now);
+    }
+
+    pub(super) fn write_due_idle_record(&mut self, now: MonoTime) {
         let Some(active) = &mut self.active else { return };
         match active.next_idle_record.is_some_and(|at| at <= now) {
             true if self.idle_records_paused => {
