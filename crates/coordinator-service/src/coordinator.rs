@@ -203,13 +203,14 @@ impl<K: CoordinatorKind> Coordinator<K> {
         self.shard(index).filter(|shard| !self.is_deposed(shard))
     }
 
-    /// Whether the shard has outlived this broker's leadership, because its partition is stuck on a hung disk. The
+    /// Whether the shard may have outlived this broker's leadership, because its partition is on a hung disk. The
     /// published image may also be older than the shard, which is why the epochs are compared.
     fn is_deposed(&self, shard: &Shard<K>) -> bool {
         let (node, image) = (self.0.node.id(), self.0.node.image.load());
         let topic = image.topic_by_id(shard.topic_id());
         let state = topic.and_then(|topic| topic.partitions.get(&shard.index()));
         state.is_some_and(|it| it.leader != Some(node) && shard.first_epoch < it.leader_epoch)
+            || shard.has_resigned()
     }
 
     /// Average and maximum recent partition load time, in milliseconds.

@@ -3,7 +3,9 @@
 //! For `__consumer_offsets` the group coordinator writes the marker, because the marker makes the transaction's offsets
 //! take effect.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_group::{EndTransaction, GroupError, Request, Response, TransactionProducer};
 use ottla_log::{Admission, AppendOrigin};
@@ -15,6 +17,8 @@ use ottla_protocol::write_txn_markers_response::{
 use ottla_record::TransactionMarker;
 use ottla_txn::TransactionVersion;
 use ottla_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::coordinator::CoordinatorResponse;
 use crate::error_code::group_error_code;
@@ -29,41 +33,90 @@ enum MarkerWrite {
     ByCoordinator(CoordinatorResponse<Response>),
 }
 
-/// Writes markers and waits until they are committed; returns the results in request order.
+/// How long a request may take to append its markers. The others fail, so that a hung disk does not hold up the sender.
+/// They must not be appended later either: the sender retries, and before transaction version 2, a late duplicate would
+/// end the producer's next transaction.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Writes markers and waits until they are committed; returns one result for each producer.
 pub async fn write_markers(
-    replicas: &ReplicaManager,
+    replicas: &Arc<ReplicaManager>,
     groups: &GroupHandle,
     markers: Vec<WritableTxnMarker>,
 ) -> Vec<WritableTxnMarkerResult> {
-    let timeout = replicas.node.config.load().network.request_timeout;
-    let deadline = tokio::time::Instant::now() + timeout;
-    // Append all markers before waiting for any of them.
-    let mut started = Vec::with_capacity(markers.len());
-    for marker in markers {
-        let mut topics = Vec::with_capacity(marker.topics.len());
-        for topic in &marker.topics {
-            let write =
-                |index: &i32| (*index, start_write(replicas, groups, &marker, &topic.name, *index));
-            let writes: Vec<_> = topic.partition_indexes.iter().map(write).collect();
-            topics.push((topic.name.detached(), writes));
-        }
-        started.push((marker.producer_id, topics));
+    let (now, timeout) = (Instant::now(), replicas.node.config.load().network.request_timeout);
+    let markers = Arc::<[_]>::from(markers);
+    let (replicas, groups) = (replicas.clone(), groups.clone());
+    let append = move |marker: &WritableTxnMarker, topic: &str, index| {
+        start_write(&replicas, &groups, marker, topic, index)
+    };
+    let started = append_all(markers.clone(), now + APPEND_TIMEOUT.min(timeout / 2), append).await;
+    let mut codes = Vec::with_capacity(started.len());
+    for write in started {
+        let code = tokio::time::timeout_at(now + timeout, finish_write(write)).await;
+        codes.push(code.unwrap_or(ErrorCode::RequestTimedOut));
     }
-    let mut results = Vec::with_capacity(started.len());
-    for (producer_id, topics) in started {
-        let mut topic_results = Vec::with_capacity(topics.len());
-        for (name, writes) in topics {
-            let mut partitions = Vec::with_capacity(writes.len());
-            for (partition_index, write) in writes {
-                let code = tokio::time::timeout_at(deadline, finish_write(write)).await;
-                let error_code = code.unwrap_or(ErrorCode::RequestTimedOut).code();
-                partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
+    merge_results(&markers, codes)
+}
+
+/// Each marker with each of its partitions, in request order.
+fn marker_partitions(
+    markers: &[WritableTxnMarker],
+) -> impl Iterator<Item = (&WritableTxnMarker, &str, i32)> {
+    markers.iter().flat_map(|marker| {
+        marker.topics.iter().flat_map(move |topic| {
+            topic.partition_indexes.iter().map(move |index| (marker, topic.name.as_str(), *index))
+        })
+    })
+}
+
+/// Calls `append` for each partition until the deadline, in a task of its own because it may block.
+async fn append_all<T: Send + 'static>(
+    markers: Arc<[WritableTxnMarker]>,
+    deadline: Instant,
+    append: impl Fn(&WritableTxnMarker, &str, i32) -> T + Send + 'static,
+) -> Vec<T> {
+    let started = Arc::new(Mutex::new(Vec::new()));
+    let results = started.clone();
+    let task = tokio::spawn(async move {
+        for (marker, topic, index) in marker_partitions(&markers) {
+            if deadline <= Instant::now() {
+                break;
             }
-            topic_results.push(WritableTxnMarkerTopicResult { name, partitions });
+            let write = append(marker, topic, index);
+            results.lock().push(write);
         }
-        results.push(WritableTxnMarkerResult { producer_id, topics: topic_results });
+    });
+    if let Ok(Err(error)) = tokio::time::timeout_at(deadline, task).await
+        && error.is_panic()
+    {
+        std::panic::resume_unwind(error.into_panic());
     }
-    results
+    std::mem::take(&mut *started.lock())
+}
+
+/// Builds the results from the codes of [`marker_partitions`]; a partition without a code has timed out. A request can
+/// have several entries for one producer, but Kafka's coordinator reads only one result for each.
+fn merge_results(
+    markers: &[WritableTxnMarker],
+    codes: Vec<ErrorCode>,
+) -> Vec<WritableTxnMarkerResult> {
+    let mut producers: BTreeMap<i64, BTreeMap<&str, Vec<_>>> =
+        markers.iter().map(|marker| (marker.producer_id, BTreeMap::new())).collect();
+    let codes = codes.into_iter().chain(std::iter::repeat(ErrorCode::RequestTimedOut));
+    for ((marker, topic, partition_index), code) in marker_partitions(markers).zip(codes) {
+        let result = WritableTxnMarkerPartitionResult { partition_index, error_code: code.code() };
+        producers.entry(marker.producer_id).or_default().entry(topic).or_default().push(result);
+    }
+    let topic_result = |(name, partitions): (&str, _)| WritableTxnMarkerTopicResult {
+        name: name.into(),
+        partitions,
+    };
+    let result = |(producer_id, topics): (i64, BTreeMap<_, _>)| WritableTxnMarkerResult {
+        producer_id,
+        topics: topics.into_iter().map(topic_result).collect(),
+    };
+    producers.into_iter().map(result).collect()
 }
 
 fn start_write(
@@ -134,5 +187,49 @@ async fn finish_write(write: MarkerWrite) -> ErrorCode {
             Some(Response::EndTransaction(Err(error))) => group_error_code(error),
             Some(_) => unreachable!("unexpected response to EndTransaction"),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use ottla_protocol::write_txn_markers_request::WritableTxnMarkerTopic;
+
+    use super::*;
+
+    fn marker(producer_id: i64, partitions: &[i32]) -> WritableTxnMarker {
+        let topic =
+            WritableTxnMarkerTopic { name: "t".into(), partition_indexes: partitions.to_vec() };
+        WritableTxnMarker { producer_id, topics: vec![topic], ..Default::default() }
+    }
+
+    #[test]
+    fn entries_of_one_producer_get_one_result() {
+        let markers = [marker(7, &[0]), marker(8, &[0]), marker(7, &[1, 2])];
+        let codes = vec![ErrorCode::None, ErrorCode::None, ErrorCode::NotLeaderOrFollower];
+        let results = merge_results(&markers, codes).into_iter().map(|result| {
+            assert_eq!(result.topics.len(), 1);
+            let partitions = result.topics[0].partitions.iter();
+            (result.producer_id, partitions.map(|it| (it.partition_index, it.error_code)).collect())
+        });
+        let expected = [(7, vec![(0, 0), (1, 6), (2, 7)]), (8, vec![(0, 0)])];
+        assert_eq!(Vec::<(i64, Vec<_>)>::from_iter(results), expected);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn markers_after_a_blocked_append_fail_and_are_never_appended() {
+        let ((thaw, blocked), (appending, appended)) = (mpsc::channel::<()>(), mpsc::channel());
+        let append = move |_: &WritableTxnMarker, _: &str, index| {
+            appending.send(index).unwrap();
+            if index == 1 {
+                tokio::task::block_in_place(|| blocked.recv().unwrap());
+            }
+            index
+        };
+        let deadline = Instant::now() + Duration::from_secs(1);
+        assert_eq!(append_all([marker(7, &[0, 1, 2])].into(), deadline, append).await, [0]);
+        thaw.send(()).unwrap();
+        assert_eq!(Vec::from_iter(appended), [0, 1]);
     }
 }

@@ -231,6 +231,7 @@ impl<S: Storage> FetcherTask<S> {
             // fetch.
             let now = self.node.clock.now();
             self.pause_throttled_partitions(now);
+            self.pause_hung_partitions(now);
             let (leader, partitions) = (self.leader, &self.partitions);
             let position = |key| partitions.get(&key)?.fetch_position(leader);
             let plan = self.core.plan(now, position);
@@ -310,6 +311,15 @@ impl<S: Storage> FetcherTask<S> {
             {
                 self.core.pause_until(*key, until);
             }
+        }
+    }
+
+    /// Pauses all partitions while the fetcher's log directory is hung. Otherwise a Kafka leader, which ignores the
+    /// directories of its followers, would add an idle replica to the ISR again.
+    fn pause_hung_partitions(&mut self, now: MonoTime) {
+        if self.partitions.values().next().is_some_and(|partition| partition.is_hung()) {
+            let until = now.after(crate::HANG_CHECK_INTERVAL);
+            self.partitions.keys().for_each(|key| self.core.pause_until(*key, until));
         }
     }
 

@@ -6,7 +6,7 @@
 //! durable on every in-sync replica: synced with `ottla.durability=fsync`, written with `os`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -99,6 +99,8 @@ pub struct Partition<S: Storage = FsStorage> {
     compaction: compaction::CompactionState,
     /// Copy of the replica's high watermark, for lock-free reads.
     high_watermark: AtomicU64,
+    /// See [`Partition::resigned_epoch`]; -1 for none.
+    resigned_epoch: AtomicI32,
     state: StateLock<PartitionInner<S>>,
 }
 
@@ -174,6 +176,7 @@ impl<S: Storage> Partition<S> {
             config: ArcSwap::new(config),
             compaction: compaction::CompactionState::default(),
             high_watermark: AtomicU64::new(replica.high_watermark().0),
+            resigned_epoch: AtomicI32::new(-1),
             state: StateLock::new(PartitionInner {
                 replica: Some(replica),
                 waiting: Purgatory::default(),
@@ -243,6 +246,15 @@ impl<S: Storage> Partition<S> {
     /// Whether the partition's log directory is hung.
     pub fn is_hung(&self) -> bool {
         self.directory.load().is_hung()
+    }
+
+    /// The last leader epoch in which this replica has asked to lose its leadership because its directory was hung.
+    pub fn resigned_epoch(&self) -> Option<LeaderEpoch> {
+        LeaderEpoch::from_wire(self.resigned_epoch.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn set_resigned_epoch(&self, epoch: Option<LeaderEpoch>) {
+        self.resigned_epoch.store(LeaderEpoch::option_to_wire(epoch), Ordering::Release);
     }
 
     /// Whether a thread has held the lock for too long. Waits for up to a second to find out.

@@ -31,6 +31,8 @@ pub(crate) struct Shard<K: CoordinatorKind> {
 
 /// How often a thread that waits for the shard's lock checks whether the disk is the cause.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long that thread waits if the disk is known to be hung.
+const HUNG_LOCK_WAIT: Duration = Duration::from_millis(1);
 
 type ShardDriver<K> = Driver<<K as CoordinatorKind>::Machine, oneshot::Sender<Response<K>>>;
 
@@ -91,12 +93,22 @@ impl<K: CoordinatorKind> Shard<K> {
 
     /// Whether the shard's lock is held by a thread that waits for the disk. Otherwise waits until the lock is free.
     pub(crate) fn is_blocked(&self) -> bool {
-        while self.state.try_lock_for(BLOCKED_CHECK_INTERVAL).is_none() {
-            if self.partition.is_hung() || self.partition.is_stuck() {
+        loop {
+            let is_hung = self.partition.is_hung();
+            let wait = if is_hung { HUNG_LOCK_WAIT } else { BLOCKED_CHECK_INTERVAL };
+            if self.state.try_lock_for(wait).is_some() {
+                return false;
+            }
+            if is_hung || self.partition.is_stuck() {
                 return true;
             }
         }
-        false
+    }
+
+    /// Whether this broker has asked the controller to move the leadership because of a hung disk. That disk may also
+    /// keep it from learning the outcome, so the shard's state may be stale.
+    pub(super) fn has_resigned(&self) -> bool {
+        self.partition.resigned_epoch().is_some_and(|epoch| self.first_epoch <= epoch)
     }
 
     /// The shard's leader epoch; `None` once it is closed.
@@ -112,9 +124,14 @@ impl<K: CoordinatorKind> Shard<K> {
         request: Request<K>,
         admission: Admission,
     ) -> CoordinatorResponse<Response<K>> {
+        if self.partition.is_hung() && self.is_blocked() {
+            return CoordinatorResponse::Ready(K::not_coordinator_response(request));
+        }
         let (sender, mut receiver) = oneshot::channel();
-        self.apply_event_and_poll(admission, |state, now| {
-            state.driver.handle(now, request, sender)
+        // Checked under the lock, for which the request may have waited during the whole hang.
+        self.apply_event_and_poll(admission, |state, now| match self.has_resigned() {
+            true => drop(sender.send(K::not_coordinator_response(request))),
+            false => state.driver.handle(now, request, sender),
         });
         match receiver.try_recv() {
             Ok(response) => CoordinatorResponse::Ready(response),

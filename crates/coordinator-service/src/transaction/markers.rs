@@ -132,8 +132,8 @@ fn group_by_leader(
     }
 }
 
-/// The results of one WriteTxnMarkers request, by producer id. A producer can have two results: if another partition of
-/// its transaction moves to this leader while the markers are queued, the request has two entries for it.
+/// The results of one WriteTxnMarkers request, by producer id. If another partition of a transaction moves to this
+/// leader while the markers are queued, the request has two entries for it, and release 0.1.1 returns two results.
 type ResultsByProducer = HashMap<i64, Vec<WritableTxnMarkerResult>>;
 
 impl MarkerSender {

@@ -158,7 +158,12 @@ impl<S: Storage> LogDirectories<S> {
             Some(target)
         } else if dir.handle.is_hung() && has_writable_isr_peer(state, image, node) {
             // The followers may be unable to fetch the last records, so a leader does not wait for that.
-            dir.id.map(write_blocked_directory_id)
+            let placeholder = dir.id.map(write_blocked_directory_id);
+            let is_leader = state.leader == Some(node);
+            if is_leader && placeholder.is_some() && self.controller_accepts_assignments() {
+                partition.set_resigned_epoch(Some(state.leader_epoch));
+            }
+            placeholder
         } else if dir.handle.is_write_blocked(partition.id())
             && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over_leadership(partition, state))
@@ -223,6 +228,12 @@ impl<S: Storage> LogDirectories<S> {
         let is_repairing = self.corrupt.lock().contains_key(&key);
         let directory = if is_repairing { DirectoryId::LOST } else { assignment.directory };
         self.assignments.pending.lock().insert(key, directory);
+        // A real directory may replace a resignation that has not been sent, which then never takes effect.
+        if self.dir_index_of(directory).is_some()
+            && let Some(partition) = self.partitions.by_id(key)
+        {
+            partition.set_resigned_epoch(None);
+        }
         self.assignments.ready.notify_one();
     }
 

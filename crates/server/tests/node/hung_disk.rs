@@ -5,10 +5,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_client::{
+    Client, ClientOptions, Connection, ConnectionOptions, HostPort, OutgoingRecord, Producer,
+    ProducerOptions,
+};
+use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{
     DiskCall, HungDisk, Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions,
     run_with_timeout, wait_for, wait_until,
 };
+use ottla_types::{ErrorCode, PartitionIndex};
 use serde_json::Value;
 
 use crate::brokers::{formatted_broker, start_controllers};
@@ -201,4 +207,84 @@ fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
     wait_until("all replicas to be in sync", TIMEOUT, || {
         cluster.in_sync().is_some_and(|partitions| partitions.len() == PARTITIONS)
     })
+}
+
+/// Sends one record to each partition, in the producer's current transaction.
+async fn send_to_all_partitions(producer: &mut Producer, value: &'static str) -> Result<()> {
+    for index in 0..u32::try_from(PARTITIONS)? {
+        let (value, partition) = (Some(value.into()), Some(PartitionIndex(index)));
+        producer
+            .send("t", OutgoingRecord { value, partition, ..Default::default() })
+            .await?
+            .await??;
+    }
+    Ok(())
+}
+
+#[test]
+fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Result<()> {
+    let mut cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    // As with the groups, the two ids have their coordinators on different disks of broker 11.
+    cluster.create_topic("__transaction_state", "11:12,11:12")?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut producers = Vec::new();
+    for id in GROUPS {
+        let _entered = runtime.enter();
+        let mut options = ClientOptions::new(HostPort::parse_list(cluster.peer.bootstrap())?);
+        options.connection.request_timeout = Duration::from_secs(5);
+        options.api_timeout = TIMEOUT;
+        let mut transactional = ProducerOptions::default();
+        transactional.transactional_id = Some(id.to_owned());
+        let mut producer = Producer::new(Client::new(options), transactional);
+        runtime.block_on(send_to_all_partitions(&mut producer, "first"))?;
+        producers.push(producer);
+    }
+    let hang = HungDisk::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
+    let tasks = producers.into_iter().map(|mut producer| {
+        runtime.spawn(async move {
+            producer.commit().await?;
+            send_to_all_partitions(&mut producer, "second").await?;
+            anyhow::Ok(producer.commit().await?)
+        })
+    });
+    for task in Vec::from_iter(tasks) {
+        runtime.block_on(task)?.with_context(|| cluster.broker.output_tail())?;
+    }
+    let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--read-committed"];
+    let is_complete = || {
+        let records = cluster.run(&consume, "").unwrap_or_default();
+        let count = |text| records.lines().filter(|line| *line == text).count();
+        (count("first"), count("second")) == (2 * PARTITIONS, 2 * PARTITIONS)
+    };
+    wait_until("all records to be committed", TIMEOUT, is_complete)?;
+    hang.end()
+}
+
+#[test]
+fn resigned_coordinator_serves_no_offsets_while_it_cannot_apply_metadata() -> Result<()> {
+    let mut cluster = TestCluster::start(&["bad", "good"], "600000")?;
+    cluster.create_topic("deleted", "11:12,11:12")?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let address = cluster.broker.bootstrap().parse()?;
+    let connection = runtime.block_on(Connection::open(address, &ConnectionOptions::default()))?;
+    let hang = HungDisk::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
+    cluster.run(&["topic", "delete", "deleted", "--yes"], "")?;
+    wait_until("the deletion to block", TIMEOUT, || 0 < hang.blocked_threads())?;
+    // This write makes the directory count as hung.
+    let partition =
+        (0..PARTITIONS).find(|it| cluster.is_on_bad_disk(*it)).context("no partition")?;
+    let arguments = ["--timeout", "3", "produce", "t", "--partition", &partition.to_string()];
+    let mut produce = command(&[&["-b", cluster.peer.bootstrap()], &arguments[..]].concat());
+    run_with_timeout(&mut produce, "unknown\n", TIMEOUT)?;
+    wait_until("new leaders", TIMEOUT, || {
+        cluster.in_sync().is_some_and(|it| it.len() < PARTITIONS)
+    })?;
+    let group = |id: &str| OffsetFetchRequestGroup { group_id: id.into(), ..Default::default() };
+    let groups = Vec::from(GROUPS.map(group));
+    let request = OffsetFetchRequest { groups, require_stable: true, ..Default::default() };
+    let response = runtime.block_on(connection.send(&request))?;
+    let mut codes = Vec::from_iter(response.groups.iter().map(|group| group.error_code));
+    codes.sort_unstable();
+    ensure!(codes == [0, ErrorCode::NotCoordinator.code()], "{codes:?}");
+    hang.end()
 }
