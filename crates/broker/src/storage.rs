@@ -371,9 +371,19 @@ fn replace_file(path: &Path, bytes: &Bytes) -> Result<(), StorageError> {
         .map_err(|source| StorageError::Disk { path: path.to_owned(), source })
 }
 
-/// Reads the bootstrap records written at format time, if any.
+/// Reads the bootstrap records written at format time, if any. Kafka 4.4 writes them to the `0-0` checkpoint (KIP-1170),
+/// and prefers that to `bootstrap.checkpoint`.
 pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, StorageError> {
-    let path = directory.join(BOOTSTRAP_FILE);
+    let log = directory.join(format!("{METADATA_TOPIC}-0"));
+    let records = read_checkpoint(log.join(SnapshotId::BOOTSTRAP.file_name()))?;
+    let records = match records.filter(|records| !records.is_empty()) {
+        None => read_checkpoint(directory.join(BOOTSTRAP_FILE))?,
+        found => found,
+    };
+    Ok(records.map(Bootstrap::from_records).transpose()?)
+}
+
+fn read_checkpoint(path: PathBuf) -> Result<Option<Vec<Record>>, StorageError> {
     let disk_error = |source| StorageError::Disk { path: path.clone(), source };
     let Some(bytes) = FsStorage::default().read_small(&path).map_err(disk_error)? else {
         return Ok(None);
@@ -390,7 +400,7 @@ pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, Stor
             records.push(Record::decode(value).map_err(|error| record_error(error.to_string()))?);
         }
     }
-    Ok(Some(Bootstrap::from_records(records)?))
+    Ok(Some(records))
 }
 
 /// Whether this node may format its directories automatically: it is a controller and its config names no other

@@ -98,7 +98,7 @@ pub(super) fn open_metadata(
     }
     let bootstrap = match storage::read_bootstrap(root)? {
         Some(bootstrap) => Some(bootstrap),
-        // The file may be missing because newer Kafka versions write the bootstrap records to the log instead.
+        // As in Kafka, a directory without bootstrap records gets the default feature levels.
         None => Bootstrap::new(None, &Default::default(), config.quorum.voters.is_empty())
             .map_err(StorageError::from)
             .map(Some)?,

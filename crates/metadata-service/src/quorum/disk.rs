@@ -15,7 +15,7 @@ use ottla_log::{
     StorageFile,
 };
 use ottla_metadata::controller::SnapshotTrigger;
-use ottla_metadata::features::{UnsupportedLevel, check_supported};
+use ottla_metadata::features::UnsupportedLevel;
 use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
@@ -26,6 +26,7 @@ use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
 use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
 use parking_lot::Mutex;
 
+mod bootstrap;
 mod copy;
 mod log;
 mod observer_log;
@@ -33,7 +34,10 @@ mod replace;
 mod retention;
 mod snapshot;
 mod space;
+#[cfg(test)]
+mod testing;
 
+use bootstrap::BootstrapImage;
 pub use copy::MetadataCopy;
 use log::{LogOpenOptions, MetadataLog};
 pub use observer_log::is_observer_log;
@@ -43,6 +47,7 @@ pub use replace::{
     install_recovered_metadata, set_metadata_aside,
 };
 pub use retention::Retention;
+use snapshot::LoadedSnapshot;
 pub(crate) use snapshot::PartialSnapshot;
 pub use space::MetadataSpace;
 
@@ -135,6 +140,7 @@ pub struct MetadataDisk {
     pub(crate) space: Arc<MetadataSpace>,
     /// The committed metadata.
     pub(crate) image: ClusterImage,
+    bootstrap: BootstrapImage,
     snapshot: Option<SnapshotId>,
     oldest_snapshot: Option<SnapshotId>,
     trigger: SnapshotTrigger,
@@ -167,14 +173,10 @@ impl MetadataDisk {
         snapshot::delete_partial(&storage, &directory)?;
         let snapshots = snapshot::list(&storage, &directory)?;
         let newest = snapshots.last().map(|(id, _)| *id);
-        let mut image = ClusterImage::new();
-        let mut last_timestamp = Timestamp::NONE;
-        if let Some(id) = newest {
-            let loaded = snapshot::load(&storage, &directory, id)?;
-            disk.control = loaded.control;
-            last_timestamp = loaded.last_timestamp;
-            image = loaded.image;
-        }
+        let mut state = match newest {
+            Some(id) => snapshot::load(&storage, &directory, id)?,
+            None => LoadedSnapshot::empty(),
+        };
         // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
         let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
         let start = LogOpenOptions {
@@ -191,30 +193,32 @@ impl MetadataDisk {
                 log.modify(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?))
             })?;
         }
-        disk.log =
-            replay(&mut log.shared.lock(), &mut image, &mut disk.control, &mut last_timestamp)?;
+        disk.log = replay(&mut log.shared.lock(), &mut state)?;
+        let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
         // Check only after replay, because a later record may have downgraded a feature.
-        image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
-        disk.snapshot = newest;
+        bootstrap.check_features(&image)?;
+        (disk.snapshot, disk.control) = (newest, control);
         let wal = match disk.wal {
             None => None,
             Some(_) => Some(open_wal(&storage, &root.join(WAL_FILE))?),
         };
-        let files = Self {
+        let mut files = Self {
             storage,
             root: root.to_owned(),
             directory,
             log,
             space,
             image,
+            bootstrap,
             snapshot: newest,
-            oldest_snapshot: snapshots.first().map(|(id, _)| *id),
+            oldest_snapshot: None,
             trigger,
             next_snapshot_time: MonoTime::ZERO,
             retention,
             wal,
             last_timestamp,
         };
+        files.delete_snapshots_before_log()?;
         Ok((files, disk))
     }
 
@@ -286,7 +290,7 @@ impl MetadataDisk {
         self.space.retry_until_shortage_ends(|| self.log.modify(now, &mut change))
     }
 
-    fn load_snapshot(&self, id: SnapshotId) -> Result<snapshot::LoadedSnapshot, MetadataDiskError> {
+    fn load_snapshot(&self, id: SnapshotId) -> Result<LoadedSnapshot, MetadataDiskError> {
         self.space.retry_until_shortage_ends(|| snapshot::load(&self.storage, &self.directory, id))
     }
 
@@ -303,7 +307,7 @@ impl MetadataDisk {
             end => Err(MetadataDiskError::Gap { end, base: committed.base }),
         })?;
         let batch = parse_batch(committed.batch.clone(), committed.base)?;
-        apply_batch(&mut self.image, &batch)?;
+        apply_batch(&mut self.image, &mut self.bootstrap, &batch)?;
         self.last_timestamp = batch.header().max_timestamp;
         let bytes = u64::try_from(committed.batch.len()).unwrap_or_default();
         self.trigger.record_applied_bytes(bytes);
@@ -344,11 +348,7 @@ impl MetadataDisk {
                 return Err(MetadataDiskError::Lost { snapshot, agreed });
             }
             Some(snapshot) => self.load_snapshot(snapshot)?,
-            None => snapshot::LoadedSnapshot {
-                image: ClusterImage::new(),
-                control: ControlState::default(),
-                last_timestamp: Timestamp::NONE,
-            },
+            None => LoadedSnapshot::empty(),
         };
         let replayed = self.modify_log(now, |log| {
             if truncation_offset == Offset::ZERO {
@@ -357,10 +357,11 @@ impl MetadataDisk {
                 log.truncate_to(truncation_offset)?;
             }
             let mut state = start.clone();
-            replay(log, &mut state.image, &mut state.control, &mut state.last_timestamp)?;
+            replay(log, &mut state)?;
             Ok(state)
         })?;
         (self.image, self.last_timestamp) = (replayed.image, replayed.last_timestamp);
+        self.bootstrap = replayed.bootstrap;
         Ok(replayed.control)
     }
 
@@ -369,7 +370,8 @@ impl MetadataDisk {
     }
 
     pub(super) fn is_snapshot_due(&self, now: MonoTime) -> bool {
-        self.next_snapshot_time <= now && self.trigger.is_due(now) && !self.image.in_transaction()
+        let is_needed = self.trigger.is_due(now) || self.bootstrap.is_applied();
+        self.next_snapshot_time <= now && is_needed && !self.image.in_transaction()
     }
 
     /// Writes a snapshot of the committed metadata. Returns `None` if nothing has changed or a metadata transaction is
@@ -391,6 +393,7 @@ impl MetadataDisk {
             .inspect_err(|_| self.next_snapshot_time = now.mono.after(SNAPSHOT_BACKOFF))?;
         self.snapshot = Some(id);
         self.oldest_snapshot.get_or_insert(id);
+        self.bootstrap = BootstrapImage::default();
         self.trigger.record_snapshot(now.mono);
         Ok(Some(id))
     }
@@ -399,11 +402,10 @@ impl MetadataDisk {
     pub(super) fn install_snapshot(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
         let (loaded, now) = (self.load_snapshot(id)?, WallTime::default());
         self.modify_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
-        self.image = loaded.image;
+        (self.image, self.bootstrap) = (loaded.image, loaded.bootstrap);
         self.snapshot = Some(id);
-        self.oldest_snapshot.get_or_insert(id);
         self.last_timestamp = loaded.last_timestamp;
-        Ok(())
+        self.delete_snapshots_before_log()
     }
 
     /// Syncs everything before a clean shutdown; returns whether that succeeded.
@@ -453,12 +455,8 @@ fn open_wal(
 }
 
 /// Applies the batches that the image does not contain yet; returns the log's end offset and last epoch.
-fn replay(
-    log: &mut FsLog,
-    image: &mut ClusterImage,
-    control: &mut ControlState,
-    last_timestamp: &mut Timestamp,
-) -> Result<LogEnds, MetadataDiskError> {
+fn replay(log: &mut FsLog, state: &mut LoadedSnapshot) -> Result<LogEnds, MetadataDiskError> {
+    let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
     let end = log.end_offset();
     let mut from = image.end().max(log.log_start_offset());
     while from < end {
@@ -470,7 +468,7 @@ fn replay(
             from = batch.header().next_offset();
             control.observe(&batch)?;
             if batch.header().base_offset >= image.end() {
-                apply_batch(image, &batch)?;
+                apply_batch(image, bootstrap, &batch)?;
             }
             *last_timestamp = batch.header().max_timestamp;
         }
@@ -482,7 +480,11 @@ fn parse_batch(bytes: Bytes, at: Offset) -> Result<Batch, MetadataDiskError> {
     Batch::parse(bytes).map_err(|source| MetadataDiskError::Batch { at, source })
 }
 
-fn apply_batch(image: &mut ClusterImage, batch: &Batch) -> Result<(), MetadataDiskError> {
+fn apply_batch(
+    image: &mut ClusterImage,
+    bootstrap: &mut BootstrapImage,
+    batch: &Batch,
+) -> Result<(), MetadataDiskError> {
     let header = batch.header();
     let epoch = header.leader_epoch.unwrap_or_default();
     if header.attributes.is_control() {
@@ -490,6 +492,7 @@ fn apply_batch(image: &mut ClusterImage, batch: &Batch) -> Result<(), MetadataDi
         return Ok(());
     }
     let records = batch_records(batch)?;
+    bootstrap.apply_if_not_logged(image, &records);
     Ok(image.apply_batch(header.base_offset, epoch, &records)?)
 }
 

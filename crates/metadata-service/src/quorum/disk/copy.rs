@@ -4,11 +4,11 @@ use std::path::Path;
 
 use ottla_log::FsStorage;
 use ottla_metadata::ClusterImage;
-use ottla_metadata::features::check_supported;
 use ottla_quorum::{DiskContents, LogEnds, OpenError, QuorumState, SnapshotId};
 use ottla_record::Batch;
 use ottla_types::{Offset, Timestamp};
 
+use super::bootstrap::BootstrapImage;
 use super::{
     MetadataDiskError, REPLAY_BYTES, apply_batch, log_path, parse_batch, read_quorum_files,
     snapshot,
@@ -27,6 +27,7 @@ pub struct MetadataCopy {
     pub has_unreadable_tail: bool,
     /// The end and the checksum of each batch after the snapshot.
     batches: Vec<(SnapshotId, u32)>,
+    bootstrap: BootstrapImage,
 }
 
 impl MetadataCopy {
@@ -42,14 +43,16 @@ impl MetadataCopy {
             last_timestamp: Timestamp::NONE,
             has_unreadable_tail: false,
             batches: Vec::new(),
+            bootstrap: BootstrapImage::default(),
         };
         if let Some((id, _)) = snapshot::list(&storage, &directory)?.pop() {
             let loaded = snapshot::load(&storage, &directory, id)?;
             (copy.image, copy.last_timestamp) = (loaded.image, loaded.last_timestamp);
             (copy.contents.snapshot, copy.contents.control) = (Some(id), loaded.control);
+            copy.bootstrap = loaded.bootstrap;
         }
         copy.replay_segments(&storage, &directory)?;
-        copy.image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
+        copy.bootstrap.check_features(&copy.image)?;
         let end = copy.image.end();
         let log = LogEnds { end, last_epoch: (end > Offset::ZERO).then(|| copy.image.epoch()) };
         // Read last: on a running node, the write-ahead log must not be older than the metadata log.
@@ -143,7 +146,7 @@ impl MetadataCopy {
     fn apply(&mut self, batch: &Batch) -> Result<(), MetadataDiskError> {
         self.contents.control.observe(batch)?;
         self.last_timestamp = batch.header().max_timestamp;
-        apply_batch(&mut self.image, batch)?;
+        apply_batch(&mut self.image, &mut self.bootstrap, batch)?;
         self.batches.push((self.end(), batch.header().crc));
         Ok(())
     }

@@ -39,8 +39,28 @@ impl MetadataDisk {
             let path = self.directory.join(oldest.file_name());
             self.storage.remove_file(&path).map_err(|source| io_error(&path, source))?;
             tracing::info!(snapshot = %oldest, "deleted old metadata snapshot and log segments");
-            self.oldest_snapshot = Some(*next);
+            self.oldest_snapshot = self.oldest_snapshot.max(Some(*next));
             total -= bytes;
+        }
+        Ok(())
+    }
+
+    /// Deletes the snapshots that the log no longer follows after a full truncation. Fetch positions are validated
+    /// against the oldest snapshot, so that must not end before the log start offset.
+    pub(super) fn delete_snapshots_before_log(&mut self) -> Result<(), MetadataDiskError> {
+        let start = self.log.shared.lock().log_start_offset();
+        let list = || snapshot::list(&self.storage, &self.directory);
+        let snapshots = self.space.retry_until_shortage_ends(list)?;
+        let (stale, kept): (Vec<_>, Vec<_>) = snapshots
+            .into_iter()
+            .map(|(id, _)| id)
+            .partition(|id| id.end < start && Some(*id) < self.snapshot);
+        self.oldest_snapshot = kept.first().copied();
+        for id in stale {
+            // The file only takes up space, and the next start tries again.
+            if let Err(error) = self.storage.remove_file(&self.directory.join(id.file_name())) {
+                tracing::warn!(snapshot = %id, %error, "failed to delete an old metadata snapshot");
+            }
         }
         Ok(())
     }
@@ -80,45 +100,19 @@ impl MetadataDisk {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use bytes::Bytes;
-    use ottla_log::{FsStorage, LogConfig, LogDirectory};
-    use ottla_metadata::controller::SnapshotTrigger;
-    use ottla_metadata::{MetadataRecord, Record};
-    use ottla_quorum::{CommittedBatch, ControlState, Now};
-    use ottla_record::{BatchBuilder, Compression};
+    use ottla_metadata::{ClusterImage, MetadataRecord, Record};
+    use ottla_quorum::ControlState;
     use ottla_testkit::TempDir;
-    use ottla_types::{LeaderEpoch, MonoTime, Offset};
+    use ottla_types::{LeaderEpoch, Offset};
 
+    use super::super::testing::{append, now, open, write_snapshot_file};
     use super::*;
-
-    fn open(root: &std::path::Path, retention: Retention) -> MetadataDisk {
-        let config = LogConfig { segment_bytes: 1, ..LogConfig::default() };
-        let trigger = SnapshotTrigger::new(u64::MAX, None, MonoTime::default());
-        let now = Now { mono: MonoTime::default(), wall: WallTime::from_millis(0) };
-        let root = LogDirectory::open(Arc::new(FsStorage::default()), root).unwrap();
-        MetadataDisk::open(&root, true, config, now, trigger, retention).unwrap().0
-    }
 
     /// Appends a single-record batch at each of `times`, and writes a snapshot after each.
     fn append_and_snapshot(disk: &mut MetadataDisk, times: &[i64]) {
         for &time in times {
-            let wall = WallTime::from_millis(time);
-            let base = disk.image.end();
-            let record = Record::new(MetadataRecord::NoOp(Default::default()));
-            let mut batch = BatchBuilder::new(Compression::None).base_offset(base);
-            batch = batch.leader_epoch(LeaderEpoch(1));
-            batch.push_pair(Timestamp(time), None, Some(&record.encode().unwrap()));
-            let batch: Bytes = batch.build().unwrap();
-            let end = base.next();
-            disk.append(
-                &CommittedBatch { base, end, epoch: LeaderEpoch(1), control: false, batch },
-                wall,
-            )
-            .unwrap();
-            let now = Now { mono: MonoTime::default(), wall };
-            disk.write_snapshot(now, &ControlState::default()).unwrap().unwrap();
+            append(disk, &Record::new(MetadataRecord::NoOp(Default::default())), time);
+            disk.write_snapshot(now(time), &ControlState::default()).unwrap().unwrap();
         }
     }
 
@@ -144,6 +138,29 @@ mod tests {
         drop(disk);
         let disk = open(dir.path(), retention);
         assert_eq!(disk.image.end(), Offset(4));
+    }
+
+    #[test]
+    fn installed_snapshot_becomes_the_oldest() {
+        let id = SnapshotId { end: Offset(50), epoch: LeaderEpoch(4) };
+        for crash_at in ["never", "before the truncation", "before the deletion"] {
+            let dir = TempDir::new("metadata-retention").unwrap();
+            let mut disk = open(dir.path(), Retention::default());
+            append_and_snapshot(&mut disk, &[1_000, 2_000]);
+            write_snapshot_file(dir.path(), id, &ClusterImage::new());
+            if crash_at != "before the truncation" {
+                disk.install_snapshot(id).unwrap();
+            }
+            if crash_at == "before the deletion" {
+                write_snapshot_file(dir.path(), SnapshotId::BOOTSTRAP, &ClusterImage::new());
+            }
+            if crash_at != "never" {
+                drop(disk);
+                disk = open(dir.path(), Retention::default());
+            }
+            assert_eq!(disk.oldest_snapshot(), Some(id), "{crash_at}");
+            assert_eq!(snapshot_ends_and_log_start(&disk), (vec![50], 50), "{crash_at}");
+        }
     }
 
     #[test]

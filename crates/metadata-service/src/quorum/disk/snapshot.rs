@@ -14,6 +14,7 @@ use ottla_quorum::{ControlState, SnapshotBuilder, SnapshotError, SnapshotId, Sna
 use ottla_record::{Batch, Batches, batch_len};
 use ottla_types::Timestamp;
 
+use super::bootstrap::BootstrapImage;
 use super::{MetadataDiskError, batch_records, io_error};
 
 /// Number of bytes read or written at a time. A larger batch is read in full.
@@ -24,11 +25,25 @@ const BATCH_BYTES: usize = 1 << 20;
 
 #[derive(Clone)]
 pub(super) struct LoadedSnapshot {
+    /// The committed metadata, which is empty for the `0-0` checkpoint.
     pub(super) image: ClusterImage,
+    pub(super) bootstrap: BootstrapImage,
     /// `kraft.version` and voters.
     pub(super) control: ControlState,
     /// Append time of the newest record in the snapshot.
     pub(super) last_timestamp: Timestamp,
+}
+
+impl LoadedSnapshot {
+    /// What a log without a snapshot starts from.
+    pub(super) fn empty() -> Self {
+        Self {
+            image: ClusterImage::new(),
+            bootstrap: BootstrapImage::default(),
+            control: ControlState::default(),
+            last_timestamp: Timestamp::NONE,
+        }
+    }
 }
 
 /// Lists a directory; a missing directory is treated as empty.
@@ -83,7 +98,11 @@ fn load_in_chunks(
         return Err(corrupt(SnapshotError::NoFooter));
     }
     let (last_timestamp, control) = reader.finish().map_err(corrupt)?;
-    Ok(LoadedSnapshot { image: loader.finish(), control, last_timestamp })
+    let (image, bootstrap) = match id == SnapshotId::BOOTSTRAP {
+        true => (ClusterImage::new(), BootstrapImage::new(loader.finish())),
+        false => (loader.finish(), BootstrapImage::default()),
+    };
+    Ok(LoadedSnapshot { image, bootstrap, control, last_timestamp })
 }
 
 /// Returns the append time of a snapshot's newest record. Reads only the snapshot's header.
