@@ -12,6 +12,8 @@ use crate::record::Record;
 
 /// More than the changes that one partition can have had in the lost metadata.
 const PARTITION_EPOCH_GAP: i32 = 1_000_000;
+/// What a recovery adds to the quorum's epoch; must match `SnapshotId::after_recovery` in `ottla_quorum`.
+const QUORUM_EPOCH_GAP: u32 = 10_000_000;
 /// Ten million producer id blocks.
 const PRODUCER_ID_GAP: i64 = 10_000_000_000;
 
@@ -61,6 +63,14 @@ impl ClusterImage {
             next_producer_id,
         }))?;
         Ok(loader.finish())
+    }
+
+    /// The leader epoch and partition epoch of a new partition; 0 unless the quorum has been recovered.
+    ///
+    /// The lost metadata may have had the same partition. A replica that still has its log finds the divergence only if
+    /// the new records have a higher epoch.
+    pub(crate) fn initial_partition_epoch(&self) -> u32 {
+        self.epoch().0 / QUORUM_EPOCH_GAP * PARTITION_EPOCH_GAP.unsigned_abs()
     }
 }
 
@@ -151,6 +161,20 @@ mod tests {
             );
             assert_eq!(image.next_producer_id().unwrap().to_wire(), 10_000_002_000);
             assert!(image.broker(NodeId(1)).unwrap().fenced);
+        }
+    }
+
+    #[test]
+    fn new_partitions_skip_one_epoch_gap_per_recovery() {
+        for (quorum_epoch, expected) in [
+            (1, 0),
+            (9_999_999, 0),
+            (10_000_001, 1_000_000),
+            (20_000_007, 2_000_000),
+            (i32::MAX.unsigned_abs(), 214_000_000),
+        ] {
+            let image = SnapshotLoader::new(Offset(1), LeaderEpoch(quorum_epoch)).finish();
+            assert_eq!(image.initial_partition_epoch(), expected);
         }
     }
 

@@ -186,6 +186,7 @@ impl ControllerOperation<'_> {
             }
             self.image.broker(*node).map_or(DirectoryId::UNASSIGNED, |b| b.default_dir())
         };
+        let epoch = self.image.initial_partition_epoch();
         Some(PartitionState {
             directories: replicas.iter().map(default_dir).collect(),
             replicas,
@@ -196,8 +197,8 @@ impl ControllerOperation<'_> {
             last_known_elr: Vec::new(),
             leader: Some(leader),
             recovery: LeaderRecovery::Recovered,
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: PartitionEpoch(epoch),
         })
     }
 

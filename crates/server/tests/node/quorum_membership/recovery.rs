@@ -13,7 +13,7 @@ use super::TIMEOUT;
 use super::support::{
     BOOTSTRAP_SERVERS, format, format_quorum, launch, prepare, run_on, set, wait_for_output,
 };
-use crate::brokers::{create_topic, quorum_leader, start_all};
+use crate::brokers::{create_topic, quorum_leader, quorum_voters_config, start_all};
 use crate::controllers::{corrupt_file, wait_for_voters};
 use crate::support::{check_failure, properties_path, run_ottla};
 
@@ -96,7 +96,7 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
 #[test]
 fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
     let mut nodes = prepare(&["broker,controller"; 3], 3)?;
-    let voters = crate::brokers::quorum_voters_config(&nodes);
+    let voters = quorum_voters_config(&nodes);
     for node in &nodes {
         set(node, "controller.quorum.voters", &voters)?;
         format(node, &[])?;
@@ -198,6 +198,61 @@ fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
     wait_for_records(&nodes[1], "orders", "a\n")?;
     nodes.iter_mut().try_for_each(Node::kill9)?;
     check_failure("used", &repair(&nodes[0], &recover)?, 1, &["predates the recovered quorum"])
+}
+
+#[test]
+fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<()> {
+    let mut nodes = prepare(&["controller", "broker", "broker"], 1)?;
+    format_quorum(&nodes, 1)?;
+    start_all(&mut nodes)?;
+    run_on(&nodes[1], "topic create orders -p 1 -r 2", "")?;
+    let (log, copy) = ("__cluster_metadata-0", nodes[0].dir().join("copy"));
+    fs::create_dir_all(copy.join(log))?;
+    for file in ["meta.properties", &format!("{log}/00000000000000000000.log")] {
+        fs::copy(nodes[0].data_dir().join(file), copy.join(file))?;
+    }
+    let add_partition = |node: &Node, records: &str| {
+        run_on(node, "topic alter orders --partitions 2", "")?;
+        wait_until("the partition", TIMEOUT, || node.data_dir().join("orders-1").exists())?;
+        run_on(node, "produce orders --partition 1", records)
+    };
+    let segment = |node: &Node| node.data_dir().join("orders-1/00000000000000000000.log");
+    add_partition(&nodes[1], "lost-record\n")?;
+    ensure!(contains(&segment(&nodes[2]), "lost-record"));
+    nodes.iter_mut().try_for_each(Node::kill9)?;
+
+    let copy = copy.display().to_string();
+    repair_json(&nodes[0], &["recover", "--yes", "--ignore-local", "--from", &copy])?;
+    start_all(&mut nodes[..2])?;
+    // The same offset is written again while the second replica is down.
+    add_partition(&nodes[1], "new-record\n")?;
+    nodes[2].restart()?;
+    wait_until("the new record", TIMEOUT, || contains(&segment(&nodes[2]), "new-record"))
+        .with_context(|| nodes[2].output_tail())?;
+    ensure!(!contains(&segment(&nodes[2]), "lost-record"));
+    Ok(())
+}
+
+#[test]
+fn bootstrap_records_in_the_zero_checkpoint_are_not_metadata_until_they_are_logged() -> Result<()> {
+    let mut nodes = prepare(&["controller", "broker"], 1)?;
+    let voters = quorum_voters_config(&nodes[..1]);
+    nodes.iter().try_for_each(|node| set(node, "controller.quorum.voters", &voters))?;
+    format(&nodes[0], &["--add-scram", "SCRAM-SHA-256=[name=alice,password=secret]"])?;
+    format(&nodes[1], &[])?;
+    // The layout of Kafka 4.4.
+    let log = nodes[0].data_dir().join("__cluster_metadata-0");
+    fs::create_dir(&log)?;
+    let checkpoint = log.join("00000000000000000000-0000000000.checkpoint");
+    fs::rename(nodes[0].data_dir().join("bootstrap.checkpoint"), checkpoint)?;
+
+    set(&nodes[0], "controller.quorum.voters", "")?;
+    check_failure("unused", &repair(&nodes[0], &["recover", "--yes"])?, 1, &["no metadata"])?;
+    set(&nodes[0], "controller.quorum.voters", &voters)?;
+    start_all(&mut nodes)?;
+    let replicated = nodes[1].data_dir().join("__cluster_metadata-0/00000000000000000000.log");
+    ensure!(contains(&replicated, "metadata.version") && contains(&replicated, "alice"));
+    Ok(())
 }
 
 fn grow_to_three_voters(nodes: &mut [Node]) -> Result<()> {
