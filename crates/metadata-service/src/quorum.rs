@@ -34,6 +34,7 @@ mod disk;
 mod fetch_snapshot;
 mod follow_recovery;
 mod handle;
+mod leader_hint;
 mod log_fetcher;
 mod membership;
 mod observer;
@@ -50,9 +51,10 @@ pub use disk::{
 use handle::BusyFlag;
 pub(crate) use handle::Command;
 pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
+pub use leader_hint::LeaderHint;
 pub use membership::{MembershipArgs, spawn_membership_task};
 pub use observer::{ObserverArgs, start_observer};
-pub use probe::{ControllerReport, probe_controllers};
+pub use probe::{ControllerReport, check_controller_address, probe_controllers};
 use quorum_metrics::MetricsRecorder;
 pub use quorum_metrics::{ChannelMetrics, QuorumMetrics, RequestTimes};
 pub use raft_logger::TracingRaftLogger;
@@ -185,7 +187,12 @@ impl QuorumDriver {
                     self.handle_command(command);
                     // Commands that arrived in the meantime share one batch, write and fsync.
                     let queued = inbox.try_iter().take(MAX_COMMANDS_PER_BATCH);
-                    queued.for_each(|command| self.handle_command(command));
+                    let count = queued.map(|command| self.handle_command(command)).count();
+                    // More commands may arrive during every fsync, so timers cannot wait for an idle moment. They do
+                    // wait for a backlog, which may hold heartbeats.
+                    if count < MAX_COMMANDS_PER_BATCH {
+                        self.handle_timeouts();
+                    }
                 }
             }
             self.drain_outputs();
@@ -507,6 +514,7 @@ fn build_status(
     QuorumStatus {
         epoch: quorum.epoch(),
         leader: quorum.leader().map(|key| key.node),
+        has_epoch_start: disk.image.epoch() == quorum.epoch(),
         active: controller.is_some_and(Controller::is_active),
         high_watermark: quorum.high_watermark(),
         kraft_version: quorum.control().kraft_version,

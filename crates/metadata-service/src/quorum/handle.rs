@@ -34,6 +34,8 @@ pub struct QuorumStatus {
     pub epoch: LeaderEpoch,
     /// Leader of the current epoch.
     pub leader: Option<NodeId>,
+    /// Whether this node has applied the first batch of the current epoch.
+    pub(crate) has_epoch_start: bool,
     /// Whether this node is the active controller.
     pub active: bool,
     /// Offset after the last committed record.

@@ -37,6 +37,9 @@ const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
 /// How many periodic checks a voter without a leader waits for an election before it asks other controllers who the
 /// leader is.
 const ELECTION_WAIT_CHECKS: usize = 16;
+/// After this many failed attempts, UpdateRaftVoter is sent only on every such attempt. The leader logs each rejected
+/// address, and a quorum can run with one indefinitely.
+const UPDATE_RETRY_PERIOD: usize = 8;
 /// How long the quorum may have no leader before the first warning, and the additional delay before each later one.
 const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(5);
 const NO_LEADER_WARNING_BACKOFF: Duration = Duration::from_secs(25);
@@ -91,6 +94,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         discovery_attempts: 0,
         leaderless_checks: 0,
         update_accepted_in_epoch: None,
+        failed_updates: 0,
     };
     tokio::spawn(async move {
         tokio::join!(
@@ -169,6 +173,8 @@ struct MembershipTask {
     leaderless_checks: usize,
     /// In a static quorum, the epoch whose leader has accepted this voter's UpdateRaftVoter request.
     update_accepted_in_epoch: Option<LeaderEpoch>,
+    /// Consecutive attempts to update this voter's entry that failed or were skipped.
+    failed_updates: usize,
 }
 
 impl MembershipTask {
@@ -256,7 +262,11 @@ impl MembershipTask {
             Some(_) if !dynamic && self.update_accepted_in_epoch == Some(status.epoch) => true,
             Some(_) => {
                 let request = self.build_update_voter_request(status.epoch);
-                let accepted = self.send_to_leader(&request, |response| response.error_code).await;
+                let is_due = self.failed_updates < UPDATE_RETRY_PERIOD
+                    || self.failed_updates.is_multiple_of(UPDATE_RETRY_PERIOD);
+                let accepted =
+                    is_due && self.send_to_leader(&request, |response| response.error_code).await;
+                self.failed_updates = if accepted { 0 } else { self.failed_updates + 1 };
                 self.update_accepted_in_epoch = accepted.then_some(status.epoch);
                 accepted
             }

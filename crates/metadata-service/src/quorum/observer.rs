@@ -343,6 +343,7 @@ fn build_status(observer: &Observer, args: &ObserverArgs) -> QuorumStatus {
     QuorumStatus {
         epoch: observer.epoch(),
         leader,
+        has_epoch_start: args.disk.image.epoch() == observer.epoch(),
         active: false,
         high_watermark: args.disk.image.end(),
         kraft_version: args.control.kraft_version,

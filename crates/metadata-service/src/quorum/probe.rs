@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_client::{ClientError, HostPort, Security};
 use ottla_codec::Str;
 use ottla_net::ConnectError;
-use ottla_node_context::{Link, LinkTimeouts, send_downgraded};
+use ottla_node_context::{Link, LinkTimeouts, NodeContext, send_downgraded};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Uuid, format_with_causes};
 use tokio::task::JoinSet;
@@ -56,6 +56,19 @@ pub async fn probe_controllers(
         }
     }
     (reports, failures)
+}
+
+/// Checks that a controller of this node's cluster responds at `address`.
+///
+/// # Errors
+/// The reason why none does.
+pub async fn check_controller_address(
+    node: &NodeContext,
+    address: &HostPort,
+) -> Result<(), String> {
+    let outgoing = node.outgoing.load_full();
+    let report = probe(address, Str::from(node.cluster_id()), &outgoing.controllers).await;
+    report.map(drop).map_err(|error| format_with_causes(&error))
 }
 
 fn proves_absence(error: &FetchError) -> bool {

@@ -26,9 +26,9 @@ use ottla_protocol::fetch_snapshot_response::{
     PartitionSnapshot, SnapshotId as ResponseSnapshotId, TopicSnapshot,
 };
 use ottla_quorum::{ReplicaKey, SnapshotId};
-use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
+use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, Offset, Uuid};
 
-use super::{authorize_cluster, leader_endpoint};
+use super::{authorize_cluster, leader_fields};
 use crate::api::fetch::replica_id;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
@@ -61,19 +61,20 @@ pub(crate) fn fetch(
         observer: observer_key(&request, requested, ctx.version),
         version: ctx.version,
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
-        leader: leader_endpoint(&parts.node, &parts.quorum, &ctx.listener)
-            .filter(|_| ctx.version >= 17),
+        listener: ctx.listener.clone(),
     };
+    let status = fetch.quorum.status();
     let wait = u64::try_from(request.max_wait_ms).map(Duration::from_millis);
     let (Ok(wait), true) = (wait, is_valid_position(requested)) else {
         let mut data = fetch.empty_partition();
         data.error_code = ErrorCode::InvalidRequest.code();
-        return Reply::Now(fetch.build_response(data));
+        return Reply::Now(fetch.build_response(&status, data));
     };
-    match fetch.try_read() {
-        FetchAttempt::Empty(data) if wait.is_zero() => Reply::Now(fetch.build_response(data)),
-        FetchAttempt::Empty(_) => Reply::later(fetch.wait_and_respond(wait)),
-        FetchAttempt::Ready(data) => Reply::Now(fetch.build_response(data)),
+    match fetch.try_read(&status) {
+        FetchAttempt::Empty(_) if !wait.is_zero() => Reply::later(fetch.wait_and_respond(wait)),
+        FetchAttempt::Empty(data) | FetchAttempt::Ready(data) => {
+            Reply::Now(fetch.build_response(&status, data))
+        }
     }
 }
 
@@ -108,8 +109,7 @@ struct ObserverFetch {
     observer: Option<ReplicaKey>,
     version: i16,
     limit: usize,
-    /// The quorum leader's node id, host and port, if they are known and the response version includes them.
-    leader: Option<(i32, Str, u16)>,
+    listener: Arc<str>,
 }
 
 enum FetchAttempt {
@@ -121,23 +121,17 @@ enum FetchAttempt {
 impl ObserverFetch {
     /// A partition response with no records, high watermark or error.
     fn empty_partition(&self) -> PartitionData {
-        let status = self.quorum.status();
         PartitionData {
             high_watermark: -1,
             log_start_offset: self.quorum.log().lock().log_start_offset().to_wire(),
-            current_leader: LeaderIdAndEpoch {
-                leader_id: NodeId::option_to_wire(status.leader),
-                leader_epoch: status.epoch.to_wire(),
-            },
             records: Some(RecordData::default()),
             ..Default::default()
         }
     }
 
-    fn try_read(&self) -> FetchAttempt {
+    fn try_read(&self, status: &QuorumStatus) -> FetchAttempt {
         let mut data = self.empty_partition();
-        let status = self.quorum.status();
-        if let Err(code) = check_epoch(&status, self.requested.current_leader_epoch) {
+        if let Err(code) = check_epoch(status, self.requested.current_leader_epoch) {
             data.error_code = code.code();
             return FetchAttempt::Ready(data);
         }
@@ -146,7 +140,7 @@ impl ObserverFetch {
         let last_epoch =
             LeaderEpoch::from_wire(self.requested.last_fetched_epoch).unwrap_or_default();
         let mut log = self.quorum.log().lock();
-        match validate_position(&log, &status, offset, last_epoch) {
+        match validate_position(&log, status, offset, last_epoch) {
             PositionStatus::Valid => {}
             PositionStatus::Snapshot(id) => {
                 let (end_offset, epoch) = (id.end.to_wire(), id.epoch.to_wire());
@@ -188,23 +182,31 @@ impl ObserverFetch {
             _ = advanced => {}
             () = self.parts.wait_for_shutdown() => {}
         }
-        let (FetchAttempt::Empty(data) | FetchAttempt::Ready(data)) = self.try_read();
-        self.build_response(data)
+        let status = self.quorum.status();
+        let (FetchAttempt::Empty(data) | FetchAttempt::Ready(data)) = self.try_read(&status);
+        self.build_response(&status, data)
     }
 
-    fn build_response(&self, data: PartitionData) -> FetchResponse {
+    /// `status` must be the one that `data` was read with, so that the error code, epoch, leader and endpoint agree.
+    fn build_response(&self, status: &QuorumStatus, mut data: PartitionData) -> FetchResponse {
+        let (leader_id, endpoint) =
+            leader_fields(self.quorum.leader_hint(&self.parts.node, status, &self.listener));
+        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch: status.epoch.to_wire() };
         let (topic, topic_id) = match self.version {
             13.. => (Str::default(), Uuid::ONE),
             _ => (Str::from_static(METADATA_TOPIC), Uuid::ZERO),
         };
         let responses = vec![FetchableTopicResponse { topic, topic_id, partitions: [data].into() }];
-        let node_endpoints = self.leader.iter().map(|(node_id, host, port)| NodeEndpoint {
-            node_id: *node_id,
-            host: host.clone(),
-            port: (*port).into(),
-            rack: None,
-        });
-        let node_endpoints = node_endpoints.collect();
+        let node_endpoints = endpoint
+            .filter(|_| self.version >= 17)
+            .map(|(host, port)| NodeEndpoint {
+                node_id: leader_id,
+                host,
+                port: port.into(),
+                rack: None,
+            })
+            .into_iter()
+            .collect();
         FetchResponse { responses: responses.into(), node_endpoints, ..Default::default() }
     }
 }
@@ -281,7 +283,9 @@ pub(crate) fn fetch_snapshot(
     let [requested] = topic.partitions.as_slice() else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
-    let leader = leader_endpoint(node, quorum, &ctx.listener).filter(|_| ctx.version >= 1);
+    let status = quorum.status();
+    let (leader_id, endpoint) = leader_fields(quorum.leader_hint(node, &status, &ctx.listener));
+    let leader = endpoint.filter(|_| ctx.version >= 1).map(|(host, port)| (leader_id, host, port));
     let respond = snapshot_responder(topic.name.detached(), leader);
     if topic.name != METADATA_TOPIC || requested.partition != 0 {
         return Reply::Now(respond(PartitionSnapshot {
@@ -295,7 +299,9 @@ pub(crate) fn fetch_snapshot(
     let configured_max = node.config.load().quorum.fetch_snapshot_bytes_max;
     let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured_max);
     Reply::later(async move {
-        let read = tokio::task::spawn_blocking(move || read_snapshot(&quorum, &requested, limit));
+        let read = tokio::task::spawn_blocking(move || {
+            read_snapshot(&quorum, &status, leader_id, &requested, limit)
+        });
         match read.await {
             Ok(partition) => respond(partition),
             Err(_) => error_response(ErrorCode::UnknownServerError),
@@ -320,23 +326,21 @@ fn snapshot_responder(
 
 fn read_snapshot(
     quorum: &QuorumHandle,
+    status: &QuorumStatus,
+    leader_id: i32,
     requested: &SnapshotRequest,
     limit: u64,
 ) -> PartitionSnapshot {
-    let status = quorum.status();
     let mut response = PartitionSnapshot {
         snapshot_id: ResponseSnapshotId {
             end_offset: requested.snapshot_id.end_offset,
             epoch: requested.snapshot_id.epoch,
         },
-        current_leader: SnapshotLeader {
-            leader_id: NodeId::option_to_wire(status.leader),
-            leader_epoch: status.epoch.to_wire(),
-        },
+        current_leader: SnapshotLeader { leader_id, leader_epoch: status.epoch.to_wire() },
         position: requested.position,
         ..Default::default()
     };
-    let leader_check = check_epoch(&status, requested.current_leader_epoch);
+    let leader_check = check_epoch(status, requested.current_leader_epoch);
     match leader_check.and_then(|()| read_chunk(quorum, requested, limit)) {
         Ok((size, bytes)) => {
             response.size = i64::try_from(size).unwrap_or(i64::MAX);

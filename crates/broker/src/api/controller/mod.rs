@@ -22,9 +22,9 @@ use std::sync::Arc;
 use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
 use ottla_metadata::controller::{ApiError, Outcome, Request, Response};
-use ottla_metadata_service::quorum::{ControllerHandle, MutationQuota, QuorumHandle};
+use ottla_metadata_service::quorum::{ControllerHandle, LeaderHint, MutationQuota};
 use ottla_node_context::NodeContext;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, NodeId};
 
 use crate::quotas::{ClientMutationQuota, Quotas};
 use crate::request::{Reply, RequestContext};
@@ -109,41 +109,25 @@ fn call_controller_within_quota(
     let controller = controller.cloned();
     async move {
         let Some(controller) = controller else { return Err(ErrorCode::NotController.into()) };
-        match controller
-            .send_request(request, quota.map(|quota| quota as Arc<dyn MutationQuota>))
-            .await
-        {
-            Response::Refused(error) => Err(error),
-            response => Ok(response),
-        }
+        let quota = quota.map(|quota| quota as Arc<dyn MutationQuota>);
+        into_result(controller.send_request(request, quota).await)
     }
 }
 
-/// The quorum leader's id and its endpoint for the given listener.
-pub(crate) fn leader_endpoint(
-    node: &NodeContext,
-    quorum: &QuorumHandle,
-    listener: &str,
-) -> Option<(i32, Str, u16)> {
-    let status = quorum.status();
-    let leader = status.leader?;
-    let voter = status.voters.iter().find(|voter| voter.key.node == leader);
-    let voter_endpoint =
-        voter.and_then(|voter| voter.endpoints.iter().find(|e| e.name == listener));
-    if let Some(endpoint) = voter_endpoint {
-        return Some((leader.to_wire(), Str::from(endpoint.host.as_str()), endpoint.port));
+/// Separates the controller's rejections from its other responses.
+pub(super) fn into_result(response: Response) -> Result<Response, ApiError> {
+    let Response::Refused(error) = response else { return Ok(response) };
+    if error.code == ErrorCode::NotController {
+        super::envelope::report_not_controller();
     }
-    // The voter set has no endpoints for static voters, so fall back to their controller registrations.
-    let image = node.image.load();
-    let registered = image.controllers().get(&leader).map(|controller| controller.listeners.iter());
-    let mut registered = registered.into_iter().flatten();
-    if let Some(endpoint) = registered.find(|endpoint| endpoint.name == listener) {
-        return Some((leader.to_wire(), Str::from(endpoint.host.as_str()), endpoint.port));
-    }
-    let config = node.config.load();
-    config.listeners.controller_names.first().filter(|first| *first == listener)?;
-    let address = &config.quorum.voters.iter().find(|voter| voter.id == leader)?.address;
-    Some((leader.to_wire(), Str::from(address.host.as_str()), address.port))
+    Err(error)
+}
+
+/// A leader's id and endpoint, as response fields.
+pub(crate) fn leader_fields(leader: Option<LeaderHint>) -> (i32, Option<(Str, u16)>) {
+    let id = NodeId::option_to_wire(leader.as_ref().map(|leader| leader.id));
+    let address = leader.and_then(|leader| leader.address);
+    (id, address.map(|address| (Str::from(address.host.as_str()), address.port)))
 }
 
 /// Converts an error to the error code and message fields of a response.

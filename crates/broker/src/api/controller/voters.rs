@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_metadata_service::quorum::{QuorumHandle, VoterRequest};
+use ottla_metadata_service::quorum::{QuorumHandle, VoterRequest, check_controller_address};
 use ottla_node_context::NodeContext;
 use ottla_protocol::update_raft_voter_response::CurrentLeader;
 use ottla_protocol::{
@@ -13,10 +13,10 @@ use ottla_protocol::{
     UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use ottla_quorum::{Endpoint, ReplicaKey, Voter, VoterChangeError};
-use ottla_types::{DirectoryId, ErrorCode, NodeId, Uuid};
+use ottla_types::{DirectoryId, ErrorCode, HostPort, NodeId, Uuid};
 
 use super::fetch::check_epoch;
-use super::{authorize_cluster, leader_endpoint};
+use super::{authorize_cluster, leader_fields};
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
@@ -133,8 +133,9 @@ pub(crate) fn update(
         let mut current_leader = CurrentLeader::default();
         let status = quorum.status();
         current_leader.leader_epoch = status.epoch.to_wire();
-        current_leader.leader_id = NodeId::option_to_wire(status.leader);
-        if let Some((_, host, port)) = leader_endpoint(&node, &quorum, &listener) {
+        let (leader_id, endpoint) = leader_fields(quorum.leader_hint(&node, &status, &listener));
+        current_leader.leader_id = leader_id;
+        if let Some((host, port)) = endpoint {
             (current_leader.host, current_leader.port) = (host, port.into());
         }
         let error_code = outcome.err().unwrap_or(ErrorCode::None).code();
@@ -159,11 +160,26 @@ async fn update_voter(
         .map(|l| Endpoint { name: l.name.to_string(), host: l.host.to_string(), port: l.port })
         .collect();
     let default_name = default_listener(node);
-    let reachable = voter.endpoints.iter().any(|endpoint| endpoint.name == default_name);
+    let endpoint = voter.endpoints.iter().find(|endpoint| endpoint.name == default_name);
+    let endpoint = endpoint.ok_or(ErrorCode::InvalidRequest)?;
     let (low, high) = voter.kraft_versions;
-    if !reachable || low < 0 || high < low {
+    if low < 0 || high < low {
         return Err(ErrorCode::InvalidRequest);
     }
+    if !quorum.status().voters.is_voter(voter.key) {
+        return Err(ErrorCode::VoterNotFound);
+    }
+    // Committing an address that does not work would cut the voter off, and enough of those would lose the majority.
+    let address = HostPort::new(endpoint.host.clone(), endpoint.port);
+    if let Err(error) = check_controller_address(node, &address).await {
+        tracing::warn!(
+            voter = %voter.key.node, %address, error,
+            "rejected a voter's unreachable address; check its advertised.listeners"
+        );
+        return Err(ErrorCode::RequestTimedOut);
+    }
+    // The leader may have changed during the check.
+    check_epoch(&quorum.status(), request.current_leader_epoch)?;
     let outcome = quorum.change_voters(VoterRequest::Describe(voter)).await;
     outcome.map_err(|error| voter_change_error(&error))
 }

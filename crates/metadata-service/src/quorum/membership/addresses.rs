@@ -2,7 +2,8 @@
 //!
 //! Correcting those endpoints needs a leader, and an election needs correct endpoints. So a voter that is out of
 //! contact sends its hello message to every address that it knows, including those in its config. The receivers use the
-//! endpoint in the message. Safety does not depend on addresses, because every Raft message names its receiver.
+//! endpoint in the message once it responds. Safety does not depend on addresses, because every Raft message names its
+//! receiver.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +12,12 @@ use bytes::Bytes;
 use ottla_client::HostPort;
 use ottla_node_context::NodeContext;
 use ottla_quorum::{KRaftVersion, PeerHello};
+use ottla_types::NodeId;
 use tokio::task::JoinSet;
 
 use super::MembershipArgs;
 use crate::peers::send_hello;
-use crate::quorum::QuorumDriver;
+use crate::quorum::{QuorumDriver, check_controller_address};
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,7 +49,7 @@ impl QuorumDriver {
     /// Handles the hello message of a controller that has no contact with a leader. If this node is the leader, it
     /// starts replicating the log to that controller.
     pub(in crate::quorum) fn handle_hello(&mut self, hello: Bytes) {
-        self.learn_voter_address(&hello);
+        let is_voter = self.learn_voter_address(&hello);
         let now = self.now();
         let follower = match self.quorum.handle_hello(now, hello) {
             Ok(follower) => follower,
@@ -57,25 +59,42 @@ impl QuorumDriver {
         };
         let Some(follower) = follower else { return };
         tracing::info!(follower = %follower.key, "started replicating to a controller that had no leader");
-        if let Some(endpoint) = follower.endpoints.first() {
+        if let Some(endpoint) = follower.endpoints.first().filter(|_| !is_voter) {
             let address = HostPort::new(endpoint.host.clone(), endpoint.port);
-            self.controllers.learn_address(follower.key.node, address);
+            self.learn_address_if_reachable(follower.key.node, address);
         }
     }
 
-    /// Learns another voter's address from its hello message. The leader sends its own address in return.
-    fn learn_voter_address(&self, hello: &Bytes) {
-        let Some(voter) = self.quorum.voter_of_hello(hello.clone()) else { return };
-        let Some(endpoint) = voter.endpoints.first() else { return };
-        let (voter, address) =
-            (voter.key.node, HostPort::new(endpoint.host.clone(), endpoint.port));
-        if self.controllers.remote_address(&self.node, voter).as_ref() != Some(&address) {
-            tracing::info!(%voter, %address, "a voter announced a new address");
-            self.controllers.learn_address(voter, address.clone());
-        }
+    /// Learns another voter's address from its hello message. The leader sends its own address in return. Returns
+    /// whether the message is from a voter of a dynamic quorum.
+    fn learn_voter_address(&self, hello: &Bytes) -> bool {
+        let Some(voter) = self.quorum.voter_of_hello(hello.clone()) else { return false };
+        let Some(endpoint) = voter.endpoints.first() else { return true };
+        let address = HostPort::new(endpoint.host.clone(), endpoint.port);
+        self.learn_address_if_reachable(voter.key.node, address.clone());
         if self.quorum.next_offset().is_some() {
             let hello = PeerHello::new(self.node.cluster_id(), &self.quorum.own_voter());
             self.peers.spawn(announce(self.node.clone(), address, hello.encode()));
         }
+        true
+    }
+
+    /// A learned address takes precedence over all others, so a mistyped one must not replace one that works.
+    fn learn_address_if_reachable(&self, controller: NodeId, address: HostPort) {
+        if self.controllers.remote_address(&self.node, controller).as_ref() == Some(&address) {
+            return;
+        }
+        let (node, controllers) = (self.node.clone(), self.controllers.clone());
+        self.peers.spawn(async move {
+            match check_controller_address(&node, &address).await {
+                Ok(()) => {
+                    tracing::info!(%controller, %address, "a controller announced a new address");
+                    controllers.learn_address(controller, address);
+                }
+                Err(error) => {
+                    tracing::info!(%controller, %address, error, "ignored a controller's unreachable address");
+                }
+            }
+        });
     }
 }

@@ -1,11 +1,16 @@
 //! A dynamic quorum whose recorded endpoints are wrong.
 
-use anyhow::{Context as _, Result};
+use std::net::TcpListener;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_client::{Connection, ConnectionOptions};
+use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_testkit::{Node, free_port, wait_until};
+use ottla_types::Uuid;
 
 use super::TIMEOUT;
 use super::support::{BOOTSTRAP_SERVERS, format_quorum, launch, prepare, set, wait_for_output};
-use crate::brokers::describe_quorum;
+use crate::brokers::{create_topic, describe_quorum, quorum_leader, start_all};
 use crate::support::run_ok;
 
 const ROLES: [&str; 4] = ["controller", "controller", "controller", "broker"];
@@ -41,6 +46,71 @@ fn secured_quorum_returns_after_all_controllers_move() -> Result<()> {
     format_quorum(&nodes, 3)?;
     run_at(&nodes, "formatted", [0, 1, 2].map(|index| nodes[index].controller_address()))?;
     run_at(&nodes, "moved", [&new_address()?, &new_address()?, &new_address()?])
+}
+
+#[test]
+fn moved_leader_is_named_only_with_its_new_address() -> Result<()> {
+    let nodes = prepare(&ROLES[..3], 3)?;
+    format_quorum(&nodes, 3)?;
+    let addresses = [new_address()?, new_address()?, new_address()?];
+    for (node, address) in nodes.iter().zip(&addresses) {
+        set(node, "listeners", &format!("CONTROLLER://{address}"))?;
+        set(node, BOOTSTRAP_SERVERS, &addresses.join(","))?;
+    }
+    let runtime = tokio::runtime::Runtime::new()?;
+    let _processes = nodes.iter().map(|node| launch(node, "log")).collect::<Result<Vec<_>>>()?;
+    let mut named = Vec::new();
+    wait_until("a leader on every controller", TIMEOUT, || {
+        let before = named.len();
+        named.extend(addresses.iter().filter_map(|at| runtime.block_on(fetch_leader(at))));
+        named.len() == before + addresses.len()
+    })?;
+    for (leader, address) in named {
+        ensure!(address.as_ref() == Some(&addresses[leader - 1]), "{leader} at {address:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn unreachable_advertised_address_is_not_committed() -> Result<()> {
+    let mut nodes = prepare(&ROLES, 3)?;
+    format_quorum(&nodes, 3)?;
+    start_all(&mut nodes)?;
+    let leader = quorum_leader(&nodes[3]).context("no leader")? - 1;
+    let (mistyped, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    nodes[mistyped].stop()?;
+    set(
+        &nodes[mistyped],
+        "advertised.listeners",
+        &format!("CONTROLLER://{}", silent.local_addr()?),
+    )?;
+    nodes[mistyped].restart()?;
+    wait_for_output(nodes[leader].process()?, "rejected a voter's unreachable address")?;
+    // The leader needs the voter with the mistyped address for a majority.
+    nodes[other].kill9()?;
+    create_topic(&nodes[3], "orders", "1")?;
+    let quorum = describe_quorum(&nodes[3])?;
+    ensure!(
+        quorum["endpoints"][mistyped]["address"] == nodes[mistyped].controller_address(),
+        "{quorum}"
+    );
+    Ok(())
+}
+
+/// The leader that a controller names in a Fetch response, and the address that it gives.
+async fn fetch_leader(address: &str) -> Option<(usize, Option<String>)> {
+    let connection =
+        Connection::open(address.parse().ok()?, &ConnectionOptions::default()).await.ok()?;
+    let partition =
+        FetchPartition { current_leader_epoch: 0, last_fetched_epoch: 0, ..Default::default() };
+    let topic =
+        FetchTopic { topic_id: Uuid::ONE, partitions: [partition].into(), ..Default::default() };
+    let request = FetchRequest { topics: [topic].into(), ..Default::default() };
+    let response = connection.send(&request).await.ok()?;
+    let leader = response.responses.first()?.partitions.first()?.current_leader.leader_id;
+    let address = response.node_endpoints.first().map(|it| format!("{}:{}", it.host, it.port));
+    Some((usize::try_from(leader).ok()?, address))
 }
 
 fn new_address() -> Result<String> {
