@@ -3,6 +3,7 @@
 //! The inner request is handled as if the client had sent it directly, and its encoded response is embedded in the
 //! Envelope response. Only forwardable APIs are accepted.
 
+use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -76,8 +77,31 @@ pub(crate) fn handle(
     };
     match api::route(parts, inner, body) {
         Handled::Now(response) => Reply::Now(wrap_response(response)),
-        Handled::Later(wait) => Reply::later(async move { wrap_response(wait.await) }),
+        Handled::Later(wait) => Reply::later(wrap_later(wait)),
     }
+}
+
+tokio::task_local! {
+    /// Whether the inner request was rejected because this node is no longer the active controller.
+    static IS_NOT_CONTROLLER: Cell<bool>;
+}
+
+/// If the current request was forwarded, makes NOT_CONTROLLER the error of its envelope. The broker then retries with
+/// the next controller, whereas clients treat that error as final for several APIs.
+pub(crate) fn report_not_controller() {
+    // The variable is not set for a request that was sent directly.
+    let _ = IS_NOT_CONTROLLER.try_with(|flag| flag.set(true));
+}
+
+async fn wrap_later(wait: impl Future<Output = ServiceResponse>) -> EnvelopeResponse {
+    let wrapped = async {
+        let response = wait.await;
+        match IS_NOT_CONTROLLER.with(Cell::get) {
+            true => error_response(ErrorCode::NotController),
+            false => wrap_response(response),
+        }
+    };
+    IS_NOT_CONTROLLER.scope(Cell::new(false), wrapped).await
 }
 
 fn inner_request(
@@ -161,4 +185,26 @@ fn wrap_response(response: ServiceResponse) -> EnvelopeResponse {
 
 fn error_response(code: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse { response_data: None, error_code: code.code() }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::controller::Response;
+
+    use super::*;
+    use crate::api::controller::into_result;
+
+    #[tokio::test]
+    async fn only_not_controller_becomes_the_error_of_the_envelope() {
+        for (inner, outer) in [
+            (ErrorCode::NotController, ErrorCode::NotController),
+            (ErrorCode::InvalidRequest, ErrorCode::None),
+        ] {
+            let handler = async {
+                assert!(into_result(Response::Refused(inner.into())).is_err());
+                ServiceResponse::Nothing
+            };
+            assert_eq!(wrap_later(handler).await.error_code, outer.code());
+        }
+    }
 }

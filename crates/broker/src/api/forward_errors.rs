@@ -32,7 +32,6 @@ macro_rules! top_level_error {
 
 top_level_error! {
     AddRaftVoterRequest => AddRaftVoterResponse, error_message;
-    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, error_message;
     CreateDelegationTokenRequest => CreateDelegationTokenResponse;
     DescribeQuorumRequest => DescribeQuorumResponse, error_message;
     ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
@@ -84,6 +83,28 @@ impl ForwardedRequest for CreatePartitionsRequest {
         let result = |name| TopicResult { name, error_code, error_message: message.clone() };
         let results = self.topics.into_iter().map(|topic| result(topic.name)).collect();
         CreatePartitionsResponse { results, ..Default::default() }
+    }
+}
+
+impl ForwardedRequest for AlterPartitionReassignmentsRequest {
+    type Response = AlterPartitionReassignmentsResponse;
+
+    // The Java client applies the top-level error only to the partitions that the response lists.
+    fn into_error_response(self, error_code: i16, error_message: Option<Str>) -> Self::Response {
+        use alter_partition_reassignments_response::{
+            ReassignablePartitionResponse, ReassignableTopicResponse,
+        };
+        let result = |partition_index| ReassignablePartitionResponse {
+            partition_index,
+            error_code,
+            error_message: error_message.clone(),
+        };
+        let responses = self.topics.into_iter().map(|topic| ReassignableTopicResponse {
+            name: topic.name,
+            partitions: topic.partitions.iter().map(|it| result(it.partition_index)).collect(),
+        });
+        let responses = responses.collect();
+        Self::Response { error_code, error_message, responses, ..Default::default() }
     }
 }
 
@@ -189,6 +210,24 @@ mod tests {
 
     fn one<T: Default>() -> Vec<T> {
         vec![T::default()]
+    }
+
+    #[test]
+    fn reassignment_error_lists_every_partition() {
+        use alter_partition_reassignments_request::ReassignableTopic;
+        let topics = vec![ReassignableTopic { partitions: one(), ..Default::default() }; 2];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let topics = request.into_error_response(7, None).responses;
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        assert_eq!(Vec::from_iter(partitions.map(|it| it.error_code)), [7, 7]);
+    }
+
+    #[test]
+    fn election_of_all_partitions_has_no_error_field_in_version_0() {
+        let request = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
+        let mut response = request.into_error_response(7, None);
+        assert!(ElectLeadersRequest::fit_to_version(&mut response, 1));
+        assert!(!ElectLeadersRequest::fit_to_version(&mut response, 0));
     }
 
     #[test]

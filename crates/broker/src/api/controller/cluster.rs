@@ -107,7 +107,10 @@ fn is_kraft_upgrade(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> boo
 async fn upgrade_kraft(quorum: &QuorumHandle, validate_only: bool) -> Outcome {
     let outcome = quorum.change_voters(VoterRequest::Upgrade { validate_only }).await;
     outcome.map_err(|error| match &error {
-        VoterChangeError::NotLeader => ErrorCode::NotController.into(),
+        VoterChangeError::NotLeader => {
+            api::envelope::report_not_controller();
+            ErrorCode::NotController.into()
+        }
         VoterChangeError::NotFound(voter) => ApiError::new(
             ErrorCode::InvalidUpdateVersion,
             format!(

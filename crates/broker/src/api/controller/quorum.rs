@@ -42,6 +42,7 @@ pub(crate) fn describe(
         match quorum.describe().await {
             Some(view) => quorum_response(&node, &quorum, &view, version),
             None => {
+                crate::api::envelope::report_not_controller();
                 let data = PartitionData {
                     error_code: ErrorCode::NotLeaderOrFollower.code(),
                     ..Default::default()

@@ -1,6 +1,6 @@
 //! UnregisterController (94): removes the registration of a retired controller (KIP-1312).
 
-use ottla_metadata::controller::{Outcome, Response};
+use ottla_metadata::controller::Outcome;
 use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_protocol::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_types::{ErrorCode, NodeId};
@@ -24,8 +24,6 @@ pub(crate) fn handle(
 async fn unregister(authorized: Outcome, controller: Option<ControllerHandle>, id: i32) -> Outcome {
     authorized?;
     let node = NodeId::from_wire(id).ok_or(ErrorCode::ControllerIdNotRegistered)?;
-    match controller.ok_or(ErrorCode::NotController)?.unregister_controller(node).await {
-        Response::Refused(error) => Err(error),
-        _ => Ok(()),
-    }
+    let controller = controller.ok_or(ErrorCode::NotController)?;
+    super::into_result(controller.unregister_controller(node).await).map(drop)
 }
