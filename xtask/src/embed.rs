@@ -24,6 +24,10 @@ const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The crate that is also tested as a git dependency.
 const GIT_CRATE: &str = "log";
 
+/// Gives `cc` the features that it has in our workspace. Otherwise cargo would compile OpenSSL a second time.
+const BUILD_DEPENDENCIES: &str =
+    "[build-dependencies]\ncc = { version = \"1\", features = [\"parallel\"] }\n";
+
 /// Options of `cargo xtask embed`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -32,12 +36,16 @@ pub(crate) struct Arguments {
     /// Check every publishable crate; those in layers above the client are only packaged.
     #[arg(long)]
     all: bool,
+    /// Type-check the examples instead of building and running them.
+    #[arg(long)]
+    check: bool,
 }
 
 impl Arguments {
-    /// Returns the equivalent of `--all`.
-    pub(crate) fn all_crates() -> Self {
-        Self { crates: Vec::new(), all: true }
+    /// Returns the equivalent of `--all --check`. It suffices for `cargo xtask test`, which runs the same examples as
+    /// doc tests.
+    pub(crate) fn check_all_crates() -> Self {
+        Self { crates: Vec::new(), all: true, check: true }
     }
 }
 
@@ -82,9 +90,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     copy_lock_file(&workspace, &programs)?;
     for (package, name, readme) in &members {
         eprintln!("embedding {}", package.name);
-        build_and_run(&workspace, &programs, name, readme)
-            .with_context(|| format!("{} does not work standalone", package.name))?;
-        println!("{} works standalone", package.name);
+        let (result, verdict) = if arguments.check {
+            (compile(&workspace, &programs, name, "check"), "compiles")
+        } else {
+            (build_and_run(&workspace, &programs, name, readme), "works")
+        };
+        result.with_context(|| format!("{} does not work standalone", package.name))?;
+        println!("{} {verdict} standalone", package.name);
     }
     if selected.iter().any(|package| package.short_name == GIT_CRATE) {
         check_git_dependency(&workspace, &dir.join("git"), &profile)?;
@@ -99,7 +111,10 @@ fn is_library(package: &Package) -> bool {
 fn write_program(dir: &Path, name: &str, readme: &Readme) -> Result<()> {
     std::fs::create_dir_all(dir.join("src"))?;
     let head = "version = \"0.0.0\"\nedition = \"2024\"\npublish = false\n";
-    let manifest = format!("[package]\nname = \"{name}\"\n{head}\n{}\n", readme.dependencies);
+    let manifest = format!(
+        "[package]\nname = \"{name}\"\n{head}\n{BUILD_DEPENDENCIES}\n{}\n",
+        readme.dependencies
+    );
     write_if_changed(&dir.join("Cargo.toml"), manifest.as_bytes())?;
     write_if_changed(&dir.join("src/main.rs"), readme.program.as_bytes())
 }
@@ -110,11 +125,16 @@ fn copy_lock_file(workspace: &Workspace, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Builds one program with only the features that it enables, and runs it unless the example is `no_run`.
-fn build_and_run(workspace: &Workspace, dir: &Path, name: &str, readme: &Readme) -> Result<()> {
-    let mut command = process::cargo(dir, &["build", "--quiet", "--package", name]);
+/// Runs `cargo build` or `cargo check` on one program, with only the features that it enables.
+fn compile(workspace: &Workspace, dir: &Path, name: &str, subcommand: &str) -> Result<()> {
+    let mut command = process::cargo(dir, &[subcommand, "--quiet", "--package", name]);
     process::run(command.env("CARGO_TARGET_DIR", &workspace.target))
-        .context("the README's [dependencies] must list every crate that its example uses")?;
+        .context("the README's [dependencies] must list every crate that its example uses")
+}
+
+/// Builds one program, and runs it unless the example is `no_run`.
+fn build_and_run(workspace: &Workspace, dir: &Path, name: &str, readme: &Readme) -> Result<()> {
+    compile(workspace, dir, name, "build")?;
     if !readme.is_runnable {
         return Ok(());
     }

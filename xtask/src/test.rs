@@ -189,7 +189,8 @@ fn run_compile_checks(workspace: &Workspace, arguments: &Arguments) -> Summary {
     let mut summary = Summary::default();
     run_doc_tests(workspace, &mut summary);
     if !arguments.no_embed {
-        summary.run_check("embed --all", || embed::run(&embed::Arguments::all_crates()));
+        let arguments = embed::Arguments::check_all_crates();
+        summary.run_check("embed --all --check", || embed::run(&arguments));
     }
     summary
 }
