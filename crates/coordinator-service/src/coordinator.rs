@@ -70,7 +70,7 @@ impl<K: CoordinatorKind> ShardEnv<K> {
 
 /// A coordinator's response to one request, available immediately or later.
 pub enum CoordinatorResponse<R> {
-    /// The response is ready.
+    /// The response is ready, and nothing was appended for it.
     Ready(R),
     /// The response is sent later.
     Pending(oneshot::Receiver<R>),

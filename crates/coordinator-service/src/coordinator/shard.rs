@@ -129,10 +129,14 @@ impl<K: CoordinatorKind> Shard<K> {
         }
         let (sender, mut receiver) = oneshot::channel();
         // Checked under the lock, for which the request may have waited during the whole hang.
-        self.apply_event_and_poll(admission, |state, now| match self.has_resigned() {
-            true => drop(sender.send(K::not_coordinator_response(request))),
-            false => state.driver.handle(now, request, sender),
-        });
+        let has_appended =
+            self.apply_event_and_poll(admission, |state, now| match self.has_resigned() {
+                true => drop(sender.send(K::not_coordinator_response(request))),
+                false => state.driver.handle(now, request, sender),
+            });
+        if has_appended {
+            return CoordinatorResponse::Pending(receiver);
+        }
         match receiver.try_recv() {
             Ok(response) => CoordinatorResponse::Ready(response),
             Err(_) => CoordinatorResponse::Pending(receiver),
@@ -175,15 +179,16 @@ impl<K: CoordinatorKind> Shard<K> {
         self.state.lock().driver.phase() == Phase::Closed
     }
 
+    /// Returns whether records were appended.
     fn apply_event_and_poll(
         self: &Arc<Self>,
         admission: Admission,
         event: impl FnOnce(&mut State<K>, Now),
-    ) {
+    ) -> bool {
         let mut state = self.state.lock();
         let now = self.env.now();
         event(&mut state, now);
-        let mut log = ShardLog { shard: self, admission };
+        let mut log = ShardLog { shard: self, admission, has_appended: false };
         while let Some(output) = state.driver.poll(now, &mut log) {
             match output {
                 Output::Reply { caller, response } => {
@@ -199,6 +204,7 @@ impl<K: CoordinatorKind> Shard<K> {
             self.env.timers.rearm(self.index(), state.deadline, next);
             state.deadline = next;
         }
+        log.has_appended
     }
 
     /// Keeps one task waiting for the high watermark while any append is uncommitted.
@@ -230,6 +236,7 @@ struct ShardLog<'a, K: CoordinatorKind> {
     shard: &'a Shard<K>,
     /// The transaction verification result that is passed to the log with each append.
     admission: Admission,
+    has_appended: bool,
 }
 
 impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
@@ -252,7 +259,10 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
         };
         let batch = CoordinatorBatch { records, origin, admission: self.admission };
         match log.append_from_coordinator(batch, now.wall) {
-            Ok(appended) => Ok(appended.last_offset.next()),
+            Ok(appended) => {
+                self.has_appended = true;
+                Ok(appended.last_offset.next())
+            }
             Err(rejection) => {
                 let (code, text) = (rejection.code, rejection.message());
                 // The log directory has already logged why it rejects appends, and clients retry.

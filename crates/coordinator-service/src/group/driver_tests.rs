@@ -156,12 +156,12 @@ fn os_durability_responds_without_waiting_for_fsync() {
     with_partition(Durability::Os, async |groups, partition| {
         groups.shards.on_election(partition, LeaderEpoch(0));
         assert_eq!(committed_offset(&groups).await, None);
-        let CoordinatorResponse::Ready(response) =
+        let CoordinatorResponse::Pending(mut receiver) =
             groups.submit_to_partition(INDEX, commit_request(5))
         else {
-            panic!("the response should be immediate");
+            panic!("a response to a write is never ready");
         };
-        assert!(is_ok(&response));
+        assert!(is_ok(&receiver.try_recv().expect("the response should be immediate")));
     });
 }
 

@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_client::{Connection, ConnectionOptions};
+use ottla_client::{
+    Client, ClientOptions, Connection, ConnectionOptions, HostPort, OutgoingRecord, Producer,
+    ProducerOptions,
+};
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_protocol::{EndTxnRequest, FindCoordinatorRequest};
 use ottla_testkit::{Cluster, Node, NodeKind, NodeOptions, Signal, wait_until};
@@ -110,6 +113,8 @@ fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
 #[test]
 fn stable_offsets_and_fatal_transaction_errors_need_a_fresh_heartbeat() -> Result<()> {
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
+    // Without fsync and followers, a coordinator's write commits at once.
+    let options = options.with_property("ottla.durability", "os");
     let mut controllers = start_controllers(1, &options)?;
     let mut broker = formatted_broker(11, &controllers, options)?;
     broker.start_as(NodeKind::Ottla)?;
@@ -137,11 +142,20 @@ fn stable_offsets_and_fatal_transaction_errors_need_a_fresh_heartbeat() -> Resul
     wait_until("the transaction coordinator", TIMEOUT, || {
         commit_unknown_transaction() == Some(ErrorCode::InvalidProducerIdMapping)
     })?;
+    let mut transactional = ProducerOptions::default();
+    transactional.transactional_id = Some("valid".to_owned());
+    let mut producer = runtime.block_on(async {
+        let client = Client::new(ClientOptions::new(HostPort::parse_list(broker.bootstrap())?));
+        let mut producer = Producer::new(client, transactional);
+        producer.send("t", OutgoingRecord::default()).await?.await??;
+        anyhow::Ok(producer)
+    })?;
     ensure!(fetch(true) == Some(ErrorCode::None));
     controllers[0].process()?.signal(Signal::STOP)?;
     wait_until("the lease to expire", TIMEOUT, || fetch(true) == Some(ErrorCode::NotCoordinator))?;
     ensure!(fetch(false) == Some(ErrorCode::None));
     ensure!(commit_unknown_transaction() == Some(ErrorCode::NotCoordinator));
+    runtime.block_on(producer.commit())?;
     controllers[0].process()?.signal(Signal::CONT)?;
     wait_until("a new lease", TIMEOUT, || fetch(true) == Some(ErrorCode::None))
 }
