@@ -156,6 +156,11 @@ impl Layers {
             .list("ottla.coordinator.skip.undecodable.partitions")
     }
 
+    /// `ottla.client.telemetry.enable`.
+    pub fn is_client_telemetry_enabled(&self) -> bool {
+        crate::reader::Reader::new(&self.merged).flag("ottla.client.telemetry.enable")
+    }
+
     /// The effective configuration.
     ///
     /// # Errors

@@ -90,10 +90,15 @@ fn versions_response(
     kind: ListenerKind,
     version: i16,
 ) -> ApiVersionsResponse {
-    let local =
-        api::advertised_versions(kind).into_iter().map(|(api, min_version, max_version)| {
-            (api, ApiVersion { api_key: api.key(), min_version, max_version })
+    let mut advertised = api::advertised_versions(kind);
+    if !node.layers.load().is_client_telemetry_enabled() {
+        advertised.retain(|(api, ..)| {
+            !matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
         });
+    }
+    let local = advertised.into_iter().map(|(api, min_version, max_version)| {
+        (api, ApiVersion { api_key: api.key(), min_version, max_version })
+    });
     let controller = (kind == ListenerKind::Broker).then_some(forwarder);
     let api_keys = match controller.and_then(Forwarder::api_versions) {
         Some(controller) => {

@@ -33,6 +33,8 @@ pub(super) const KEYS: &[Key] = &[
     long("ottla.log.dir.hang.timeout.ms").default_to("10000").at_least(2000)
         .doc("How long a write or fsync may block before its log directory counts as hung, and other replicas take \
              over its partitions."),
+    boolean("ottla.client.telemetry.enable").default_to("true").cluster_wide()
+        .doc("Whether brokers advertise the client telemetry APIs (KIP-714). A change applies to new connections."),
     string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
         .doc("The address for metrics and health checks; none disables HTTP. If unset and the port is in use, the \
              node starts without HTTP."),

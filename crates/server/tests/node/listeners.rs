@@ -1,8 +1,29 @@
-//! Multiple listeners: a response contains the endpoints of the listener that received the request.
+//! What a listener advertises: its own endpoints, and its APIs.
 
-use ottla_testkit::{NodeOptions, free_port};
+use std::time::Duration;
 
-use crate::support::{check_failure, run_json, run_ottla, running_node};
+use ottla_client::{Connection, ConnectionOptions};
+use ottla_testkit::{NodeOptions, free_port, wait_until};
+
+use crate::support::{check_failure, run_json, run_ok, run_ottla, running_node};
+
+#[test]
+fn client_telemetry_apis_can_be_turned_off_and_on() {
+    let key = "ottla.client.telemetry.enable";
+    let node = running_node(NodeOptions::default().with_property(key, "false")).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let telemetry_apis = || {
+        let (address, options) = (node.bootstrap().parse().unwrap(), ConnectionOptions::default());
+        let connection = runtime.block_on(Connection::open(address, &options)).unwrap();
+        let apis = &connection.api_versions().api_keys;
+        apis.iter().filter(|api| matches!(api.api_key, 71 | 72)).count()
+    };
+    assert_eq!(telemetry_apis(), 0);
+    let enable = format!("{key}=true");
+    run_ok(&["-b", node.bootstrap(), "config", "alter", "broker", "1", "--set", &enable], "")
+        .unwrap();
+    wait_until("the telemetry APIs", Duration::from_secs(30), || telemetry_apis() == 2).unwrap();
+}
 
 #[test]
 fn response_contains_the_endpoint_of_the_receiving_listener() {
@@ -27,11 +48,8 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
     let mut command = crate::support::command(&arguments);
     let log = node.dir().join("own.log");
     let process = ottla_testkit::Process::start(&mut command, &log).unwrap();
-    let timeout = std::time::Duration::from_secs(30);
-    ottla_testkit::wait_until("the node to be ready", timeout, || {
-        process.output().contains(" ready")
-    })
-    .unwrap();
+    let timeout = Duration::from_secs(30);
+    wait_until("the node to be ready", timeout, || process.output().contains(" ready")).unwrap();
     let cases = [
         (inner, format!("127.0.0.1:{inner}")),
         (outer, format!("localhost:{outer}")),

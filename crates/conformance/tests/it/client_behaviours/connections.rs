@@ -96,8 +96,8 @@ fn a_client_that_does_not_negotiate_is_served() -> Result<()> {
     Ok(())
 }
 
-/// Clients push metrics to brokers that advertise the telemetry APIs, keys 71 and 72 (KIP-714). Ottla always advertises
-/// them, Kafka only with a receiver plugin.
+/// Clients push metrics to brokers that advertise the telemetry APIs, keys 71 and 72 (KIP-714). Ottla advertises them
+/// by default, Kafka only with a receiver plugin.
 #[test]
 fn telemetry_is_advertised_only_with_a_receiver() -> Result<()> {
     let mut fixture = Fixture::start()?;
