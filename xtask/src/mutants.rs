@@ -41,7 +41,7 @@ impl Suite {
     }
 }
 
-const SUITES: [Suite; 7] = [
+const SUITES: [Suite; 8] = [
     Suite {
         title: "Segment log",
         mutants: &MUTANTS,
@@ -55,6 +55,13 @@ const SUITES: [Suite; 7] = [
         sources: "crates",
         package: "ottla-sim",
         filters: &["cluster::", "raft_kafka_differences::"],
+    },
+    Suite {
+        title: "Crash detection",
+        mutants: &cluster::FAILOVER,
+        sources: "crates",
+        package: "ottla-sim",
+        filters: &[],
     },
     Suite {
         title: "Rare cluster bugs",

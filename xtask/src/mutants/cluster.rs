@@ -110,6 +110,31 @@ pub(crate) const MUTANTS: [Mutant; 15] = [
     },
 ];
 
+/// Mutants that make crash detection wrong or slow.
+pub(crate) const FAILOVER: [Mutant; 3] = [
+    Mutant {
+        name: "a probe that times out counts as a crash",
+        file: "metadata/src/controller/crash_detector.rs",
+        find: "ProbeOutcome::Refused if is_suspect",
+        replace: "ProbeOutcome::Refused | ProbeOutcome::Inconclusive if is_suspect",
+        test: "failover",
+    },
+    Mutant {
+        name: "a wrongly fenced broker can be fenced again at once",
+        file: "metadata/src/controller/crash_detector.rs",
+        find: "now.after(DISTRUST_PERIOD);\n            self.events",
+        replace: "now.after(DISTRUST_PERIOD * 0);\n            self.events",
+        test: "failover",
+    },
+    Mutant {
+        name: "a new active controller suspects no broker",
+        file: "metadata/src/controller/core/crashes.rs",
+        find: "crashes.on_activation(now, self.config.idle_interval);",
+        replace: "crashes.on_activation(now, None);",
+        test: "failover",
+    },
+];
+
 /// Mutants left to unit tests, because the simulation detects them only about once in 2,000 simulated hours.
 pub(crate) const RARE: [Mutant; 1] = [Mutant {
     name: "a follower keeps old-epoch records below the leader's log start",
