@@ -1,10 +1,11 @@
-//! Broker bugs that a [`Proxy`](crate::Proxy) simulates. The client still receives a successful Produce response.
+//! Broker bugs that a [`Proxy`](crate::Proxy) simulates.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, RecordData, encode_to_bytes};
 use ottla_protocol::{ApiKey, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader};
-use ottla_record::BatchHeader;
+use ottla_record::{Batch, BatchBuilder, BatchHeader, Compression, DecompressLimits, NewRecord};
+use ottla_types::{ErrorCode, Timestamp};
 
 use crate::RawClient;
 
@@ -17,6 +18,18 @@ pub enum Bug {
     Doubles,
     /// The batch is written after the next batch.
     Swaps,
+    /// The batch is written with other keys.
+    AltersKey,
+    /// The batch is written with other values.
+    AltersValue,
+    /// The batch is written with other timestamps.
+    AltersTimestamp,
+    /// The batch is rejected with an error that is not retriable.
+    Rejects,
+    /// Neither this batch nor any later one is written or gets a response.
+    Stalls,
+    /// This and every later Produce request closes its connection instead of being written.
+    Disconnects,
 }
 
 #[derive(Debug)]
@@ -40,7 +53,8 @@ impl BugInjector {
     }
 
     /// Forwards a Produce request and returns the response, injecting the bug when the countdown reaches zero. `frame`
-    /// and the response both include the length prefix.
+    /// and the response both include the length prefix. An empty response means none, and an error closes the
+    /// connection.
     pub(crate) fn forward_produce(
         &mut self,
         broker: &str,
@@ -51,11 +65,12 @@ impl BugInjector {
         let correlation_id =
             RequestHeader::decode(&mut reader, ApiKey::Produce.request_header_version(version))?
                 .correlation_id;
-        let request = ProduceRequest::decode(&mut reader, version)?;
+        let mut request = ProduceRequest::decode(&mut reader, version)?;
         ensure!(request.topic_data[0].partition_data.len() == 1, "more than one partition");
         let batch =
             request.topic_data[0].partition_data[0].records.as_ref().and_then(RecordData::as_bytes);
-        let record_count = BatchHeader::parse(batch.context("no batch")?)?.record_count;
+        let batch = Bytes::copy_from_slice(batch.context("no batch")?);
+        let record_count = BatchHeader::parse(&batch)?.record_count;
         let mut client = RawClient::connect(broker)?;
         let mut write = |request: &ProduceRequest| {
             client.call::<_, ProduceResponse>(ApiKey::Produce, version, request)
@@ -64,6 +79,17 @@ impl BugInjector {
             (0, Bug::Drops) => {}
             (0, Bug::Doubles) => drop([write(&request)?, write(&request)?]),
             (0, Bug::Swaps) => self.held = Some(request),
+            (0, Bug::AltersKey | Bug::AltersValue | Bug::AltersTimestamp) => {
+                request.topic_data[0].partition_data[0].records =
+                    Some(alter(batch, self.bug)?.into());
+                self.expected = write(&request)?;
+            }
+            (0, Bug::Rejects) => {
+                self.expected.responses[0].partition_responses[0].error_code =
+                    ErrorCode::InvalidRecord.code()
+            }
+            (0, Bug::Stalls) => return Ok(Vec::new()),
+            (0, Bug::Disconnects) => bail!("the simulated broker closed the connection"),
             _ => {
                 self.expected = write(&request)?;
                 self.held.take().map(|held| write(&held)).transpose()?;
@@ -78,4 +104,21 @@ impl BugInjector {
         self.expected.responses[0].partition_responses[0].base_offset += i64::from(record_count);
         Ok([&i32::try_from(header.len() + body.len())?.to_be_bytes(), &header[..], &body].concat())
     }
+}
+
+/// Rebuilds a batch with one field of every record changed, and with a valid checksum.
+fn alter(batch: Bytes, bug: Bug) -> Result<Bytes> {
+    let mut builder = BatchBuilder::new(Compression::None);
+    for record in Batch::parse(batch)?.records(&DecompressLimits::default())? {
+        let record = record?;
+        let headers: Vec<_> =
+            record.headers.iter().map(|it| (&it.key[..], it.value.as_deref())).collect();
+        builder.push(&NewRecord {
+            timestamp: Timestamp(record.timestamp.0 + i64::from(bug == Bug::AltersTimestamp)),
+            key: if bug == Bug::AltersKey { Some(b"altered") } else { record.key.as_deref() },
+            value: if bug == Bug::AltersValue { Some(b"altered") } else { record.value.as_deref() },
+            headers: &headers,
+        });
+    }
+    Ok(builder.build()?)
 }

@@ -98,7 +98,7 @@ impl Proxy {
         lock(&self.shared.dropped_responses).insert(api, (one_in, 0));
     }
 
-    /// Injects a broker bug that triggers once, after `after` Produce requests.
+    /// Injects a broker bug that triggers after `after` Produce requests.
     pub fn inject_bug(&self, bug: Bug, after: u32) {
         *lock(&self.shared.bug) = Some(BugInjector::new(bug, after));
     }

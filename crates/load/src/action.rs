@@ -1,6 +1,7 @@
 //! Workers that execute a scenario's action, one iteration at a time.
 
 mod reader;
+mod share;
 mod transaction;
 mod writer;
 
@@ -25,6 +26,8 @@ use crate::segment::Segment;
 use crate::topics::{self, Offsets, POLL_INTERVAL};
 use reader::Reader;
 pub(crate) use reader::start_readers;
+use share::ShareWorker;
+pub(crate) use share::{AcceptedOffsets, configure_share_group};
 use transaction::TransactionWorker;
 use writer::Writer;
 
@@ -58,6 +61,7 @@ enum WorkerKind {
     /// A consumer group member. In a `churn` scenario, each iteration joins the group and leaves it after the given
     /// duration (the scenario's `stay`).
     Member(Option<Box<Reader>>, Option<Duration>),
+    Share(Box<ShareWorker>),
     Admin(Admin, AdminCall),
 }
 
@@ -69,6 +73,9 @@ impl Worker {
             }
             Action::Transaction { abort_rate, .. } => {
                 WorkerKind::Transaction(Box::new(TransactionWorker::new(runner, index, abort_rate)))
+            }
+            Action::Share { release_rate } => {
+                WorkerKind::Share(Box::new(ShareWorker::new(runner, release_rate)))
             }
             Action::Consume => WorkerKind::Member(None, None),
             Action::Churn { stay } => WorkerKind::Member(None, Some(stay)),
@@ -83,7 +90,7 @@ impl Worker {
             WorkerKind::Produce(writer) => writer.prepare().await,
             WorkerKind::Transaction(transactor) => transactor.writer.prepare().await,
             WorkerKind::Admin(admin, _) => admin.client().connect_to_any_broker().await.map(drop),
-            WorkerKind::Member(..) => Ok(()),
+            WorkerKind::Member(..) | WorkerKind::Share(_) => Ok(()),
         }
     }
 
@@ -101,17 +108,19 @@ impl Worker {
                 result = self.run_iteration(&runner, iteration) => result,
                 _ = inbox.recv() => break,
             };
-            if let Err(error) = result {
-                runner.record_error(&error);
+            if let Err(error) = &result {
+                runner.record_error(error);
                 // Back off, so that immediate errors do not cause a busy loop.
                 sleep(POLL_INTERVAL).await;
             }
-            runner.finish_iterations(&[iteration], runner.now());
+            let has_failed = result.is_err_and(|error| !is_caused_by_rebalance(&error));
+            runner.finish_iterations(&[(iteration, has_failed)], runner.now());
             tokio::task::coop::consume_budget().await;
         }
         let _ = match self.0 {
             WorkerKind::Transaction(transactor) => timeout(CLOSE_TIMEOUT, transactor.close()).await,
             WorkerKind::Member(Some(reader), _) => timeout(CLOSE_TIMEOUT, reader.close()).await,
+            WorkerKind::Share(member) => timeout(CLOSE_TIMEOUT, member.close()).await,
             _ => Ok(()),
         };
     }
@@ -131,17 +140,19 @@ impl Worker {
         match &mut self.0 {
             WorkerKind::Produce(_) => {}
             WorkerKind::Transaction(transactor) => transactor.run_transaction(iteration).await?,
+            WorkerKind::Share(member) => member.run_iteration().await?,
             WorkerKind::Admin(admin, call) => {
                 run_admin_call(admin, *call, runner, iteration).await?;
                 runner.meter.lock().record_latency(Metric::Admin, runner.now(), iteration.due, 1);
             }
             WorkerKind::Member(reader, None) => {
                 let reader = reader.get_or_insert_with(join);
-                let take = |surplus: u64| surplus.checked_sub(runner.scenario.records);
-                while runner.surplus.fetch_update(Relaxed, Relaxed, take).is_err()
-                    && !runner.is_ending()
-                {
-                    runner.surplus.fetch_add(reader.poll().await?.len() as u64, Relaxed);
+                while !take_surplus(runner) && !reader.is_done().await? {
+                    let count = reader.poll().await?.len() as u64;
+                    runner.surplus.fetch_add(count, Relaxed);
+                    if 0 < count && runner.is_ending() {
+                        break;
+                    }
                 }
             }
             WorkerKind::Member(slot, Some(stay)) => {
@@ -151,7 +162,7 @@ impl Worker {
                 }
                 let joined = runner.now();
                 runner.meter.lock().record_latency(Metric::Join, joined, iteration.due, 1);
-                while runner.now() < joined + *stay {
+                while runner.now() < joined + *stay && !runner.is_ending() {
                     reader.poll().await?;
                 }
                 if let Some(reader) = slot.take() {
@@ -161,6 +172,18 @@ impl Worker {
         }
         Ok(())
     }
+}
+
+/// Counts one iteration's worth of the consumed records, if there are enough.
+fn take_surplus(runner: &ScenarioRunner) -> bool {
+    let take = |surplus: u64| surplus.checked_sub(runner.scenario.records);
+    runner.surplus.fetch_update(Relaxed, Relaxed, take).is_ok()
+}
+
+/// Whether a healthy coordinator returns this error to a member that commits offsets during a rebalance.
+fn is_caused_by_rebalance(error: &ClientError) -> bool {
+    use ErrorCode::{IllegalGeneration, RebalanceInProgress, StaleMemberEpoch};
+    matches!(error.code(), Some(IllegalGeneration | RebalanceInProgress | StaleMemberEpoch))
 }
 
 async fn run_admin_call(

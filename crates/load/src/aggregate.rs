@@ -124,6 +124,15 @@ impl Aggregate {
         self.last = last;
     }
 
+    /// For a trend, the number of values that are at most `millis`.
+    pub(crate) fn count_up_to(&self, millis: f64) -> u64 {
+        self.micros.as_ref().map_or(0, |micros| {
+            let limit = micros.highest_equivalent((millis * 1e3) as u64);
+            let recorded = micros.iter_recorded().take_while(|it| it.value_iterated_to() <= limit);
+            recorded.map(|it| it.count_at_value()).sum()
+        })
+    }
+
     /// Computes a statistic over a period of `seconds`. Without values, returns `None`, or 0 for a counter.
     pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
         let is_counter = matches!(self.kind, MetricKind::Counter | MetricKind::Data);

@@ -13,11 +13,13 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use crate::action::{RunContext, Worker, error_tag, start_readers};
+use crate::action::{AcceptedOffsets, RunContext, Worker, error_tag, start_readers};
+use crate::deliveries::Deliveries;
 use crate::measurements::Meter;
 use crate::metric::Metric;
 use crate::pacer::{Iteration, Pacer, PacerCommand};
-use crate::plan::{Action, Scenario};
+use crate::plan::{Action, BacklogPhase, Scenario};
+use crate::verdict::RecordCounts;
 
 /// The progress of a scenario.
 #[derive(Clone, Debug)]
@@ -29,10 +31,16 @@ pub struct Progress {
     pub fraction: f64,
     /// Number of VUs currently running an iteration.
     pub vus: u64,
+    /// Number of iterations that were due. In the end, each is either complete, interrupted or dropped.
+    pub scheduled: u64,
     /// Number of completed iterations.
     pub complete: u64,
+    /// How many of the completed iterations ended with an error.
+    pub failed: u64,
     /// Number of interrupted iterations.
     pub interrupted: u64,
+    /// How many of the interrupted iterations were overdue, and therefore count as failures.
+    pub unfinished: u64,
     /// Number of iterations that were scheduled but never started.
     pub dropped: u64,
 }
@@ -46,6 +54,11 @@ pub(crate) struct ScenarioRunner {
     /// Total lag of the scenario's consumers.
     pub(crate) lag: AtomicI64,
     pub(crate) acknowledged_bytes: AtomicU64,
+    pub(crate) records: Mutex<RecordCounts>,
+    /// `None` unless the scenario's own consumers must receive all of its records.
+    pub(crate) deliveries: Option<Mutex<Deliveries>>,
+    pub(crate) accepted: Mutex<AcceptedOffsets>,
+    pub(crate) backlog_phase: Mutex<BacklogPhase>,
     /// Records consumed but not yet counted toward an iteration. Each `consume` iteration subtracts `scenario.records`.
     pub(crate) surplus: AtomicU64,
     /// All iterations have finished, so the readers only need to drain the remaining records.
@@ -59,10 +72,41 @@ pub(crate) struct ScenarioRunner {
 
 struct DispatchState {
     pacer: Pacer,
+    outcomes: Outcomes,
     /// One inbox per producer or VU. In total, the inboxes hold at most one iteration per VU.
     inboxes: Vec<Option<UnboundedSender<Iteration>>>,
     workers: JoinSet<()>,
     readers: JoinSet<()>,
+}
+
+/// How the started iterations ended. Counted where the metrics are recorded, and checked against the pacer's schedule.
+#[derive(Clone, Copy, Debug, Default)]
+struct Outcomes {
+    succeeded: u64,
+    failed: u64,
+    unfinished: u64,
+    cancelled: u64,
+}
+
+impl Progress {
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.complete - self.failed
+    }
+
+    pub(crate) fn cancelled(&self) -> u64 {
+        self.interrupted - self.unfinished
+    }
+
+    /// The number of iterations with each outcome.
+    pub(crate) fn outcomes(&self) -> [(&'static str, u64); 5] {
+        [
+            ("succeeded", self.succeeded()),
+            ("failed", self.failed),
+            ("unfinished", self.unfinished),
+            ("cancelled", self.cancelled()),
+            ("dropped", self.dropped),
+        ]
+    }
 }
 
 impl ScenarioRunner {
@@ -74,7 +118,14 @@ impl ScenarioRunner {
         samples: bool,
     ) -> Arc<Self> {
         let pacer = Pacer::new(scenario.executor.clone(), scenario.grace, shared.segment);
+        // Other machines, or other scenarios in the same group, receive some of the records.
+        let readers =
+            scenario.readers().filter(|_| shared.segment.is_full() && !scenario.shares_group);
         Arc::new(Self {
+            records: Mutex::default(),
+            deliveries: readers.map(|it| Mutex::new(Deliveries::new(it.subscriptions))),
+            accepted: Mutex::default(),
+            backlog_phase: Mutex::default(),
             index,
             scenario,
             settings,
@@ -87,6 +138,7 @@ impl ScenarioRunner {
             is_stopped: AtomicBool::new(false),
             state: Mutex::new(DispatchState {
                 pacer,
+                outcomes: Outcomes::default(),
                 inboxes: Vec::new(),
                 workers: JoinSet::new(),
                 readers: JoinSet::new(),
@@ -153,10 +205,47 @@ impl ScenarioRunner {
         let _ = ended.await;
         let end = self.now();
         let (mut workers, mut readers) = self.shut_down();
-        while workers.join_next().await.is_some() {}
+        while let Some(joined) = workers.join_next().await {
+            joined.expect("a worker panicked");
+        }
         self.is_finished.store(true, Relaxed);
-        while readers.join_next().await.is_some() {}
+        while let Some(joined) = readers.join_next().await {
+            joined.expect("a consumer panicked");
+        }
+        self.record_missing_deliveries();
+        self.assert_everything_is_counted();
         end
+    }
+
+    fn assert_everything_is_counted(&self) {
+        let progress = self.progress();
+        let counted: u64 = progress.outcomes().iter().map(|(_, count)| count).sum();
+        assert_eq!(counted, progress.scheduled, "every scheduled iteration has one outcome");
+        if matches!(self.scenario.action, Action::Produce { .. }) {
+            let RecordCounts { acknowledged, failed, .. } = *self.records.lock();
+            let due = (progress.scheduled - progress.dropped) * self.scenario.records;
+            assert_eq!(
+                acknowledged + failed,
+                due,
+                "every record of a started iteration has one outcome"
+            );
+        }
+    }
+
+    /// Counts the records that the consumers have not received, with their current age as the end-to-end latency.
+    fn record_missing_deliveries(&self) {
+        // Consumers do not drain the log if the run is stopped early.
+        let Some(deliveries) = self.deliveries.as_ref().filter(|_| !self.is_stopped.load(Relaxed))
+        else {
+            return;
+        };
+        let (deliveries, now) = (deliveries.lock(), self.now());
+        let undelivered = deliveries.total_undelivered();
+        self.records.lock().undelivered = undelivered;
+        let mut meter = self.meter.lock();
+        meter.increment_counter(Metric::Undelivered, now, undelivered);
+        deliveries
+            .for_each_missing(|due, count| meter.record_latency(Metric::EndToEnd, now, due, count));
     }
 
     /// Signals the workers to stop, and returns the worker and reader tasks. Dropping a returned set aborts its tasks.
@@ -182,7 +271,7 @@ impl ScenarioRunner {
 
     fn dispatch_due_iterations(
         self: &Arc<Self>,
-        DispatchState { pacer, inboxes, workers, .. }: &mut DispatchState,
+        DispatchState { pacer, outcomes, inboxes, workers, .. }: &mut DispatchState,
     ) -> Option<Duration> {
         let (producers, dropped) = (self.shared_producer_count(), pacer.counts.dropped);
         let next = pacer.advance(self.scenario_time(), &mut |command| match command {
@@ -199,6 +288,11 @@ impl ScenarioRunner {
                 *grow_and_get_slot(inboxes, vu) = None
             }
             PacerCommand::Retire(_) => {}
+            PacerCommand::Interrupt { iteration, is_ramp_down } => self.record_interruption(
+                iteration.due + self.scenario.start,
+                is_ramp_down,
+                outcomes,
+            ),
         });
         if dropped < pacer.counts.dropped {
             self.meter.lock().increment_counter(
@@ -210,15 +304,43 @@ impl ScenarioRunner {
         next
     }
 
-    /// Records finished iterations, then starts any that are due, now that their VUs are idle.
-    pub(crate) fn finish_iterations(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
-        let (mut state, mut complete) = (self.state.lock(), 0);
+    fn record_interruption(&self, due: Duration, is_ramp_down: bool, outcomes: &mut Outcomes) {
+        let now = self.now();
+        // A consumer that ramps down may just be waiting for records.
+        if now < due + OVERDUE_AFTER || (is_ramp_down && self.scenario.waits_for_records()) {
+            outcomes.cancelled += 1;
+            return;
+        }
+        outcomes.unfinished += 1;
         let mut meter = self.meter.lock();
-        for iteration in iterations.iter().filter(|iteration| state.pacer.complete(**iteration)) {
+        meter.add((Metric::IterationFailed, None), now, 1.0, 1);
+        for metric in [Metric::IterationDuration, Metric::Transaction, Metric::Admin, Metric::Join]
+        {
+            if self.scenario.has_metric(metric) {
+                meter.record_latency(metric, now, due, 1);
+            }
+        }
+    }
+
+    /// Records finished iterations, each with whether it failed. Then starts any that are due, now that their VUs are
+    /// idle.
+    pub(crate) fn finish_iterations(
+        self: &Arc<Self>,
+        iterations: &[(Iteration, bool)],
+        now: Duration,
+    ) {
+        let (mut state, mut complete, mut failed) = (self.state.lock(), 0, 0);
+        let mut meter = self.meter.lock();
+        for (iteration, has_failed) in iterations.iter().filter(|it| state.pacer.complete(it.0)) {
             meter.record_latency(Metric::IterationDuration, now, iteration.due, 1);
             complete += 1;
+            failed += u64::from(*has_failed);
         }
+        state.outcomes.succeeded += complete - failed;
+        state.outcomes.failed += failed;
         meter.increment_counter(Metric::Iterations, now, complete);
+        meter.add((Metric::IterationFailed, None), now, 0.0, complete - failed);
+        meter.add((Metric::IterationFailed, None), now, 1.0, failed);
         drop(meter);
         if 0 < complete && self.dispatch_due_iterations(&mut state).is_none() {
             self.timer_wakeup.notify_one();
@@ -227,6 +349,27 @@ impl ScenarioRunner {
 
     pub(crate) fn is_ending(&self) -> bool {
         self.state.lock().pacer.is_ending(self.scenario_time())
+    }
+
+    /// Acknowledged records that the consumers have yet to receive, summed over the subscriptions.
+    pub(crate) fn backlog(&self) -> u64 {
+        let subscriptions = self.scenario.readers().map_or(0, |it| it.subscriptions as u64);
+        let records = self.records.lock();
+        (subscriptions * records.acknowledged).saturating_sub(records.received)
+    }
+
+    /// Advances the scenario's backlog cycle, if it has one, and postpones the end until the backlog is drained.
+    pub(crate) fn advance_backlog_cycle(&self) {
+        let Some(cycle) = &self.scenario.backlog_cycle else { return };
+        let (now, backlog, mut phase) =
+            (self.scenario_time(), self.backlog(), self.backlog_phase.lock());
+        let was_drained = *phase == BacklogPhase::Drained;
+        *phase = cycle.next_phase(*phase, now, backlog);
+        let mut state = self.state.lock();
+        // After a failure the backlog may never be drained.
+        if !was_drained && state.outcomes.failed == 0 && !state.pacer.is_ending(now) {
+            state.pacer.extend(now + cycle.tail);
+        }
     }
 
     pub(crate) fn stop(&self) {
@@ -242,13 +385,16 @@ impl ScenarioRunner {
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        let pacer = &self.state.lock().pacer;
+        let DispatchState { pacer, outcomes, .. } = &*self.state.lock();
         Progress {
             name: self.scenario.name.clone(),
             fraction: pacer.progress(self.scenario_time()),
             vus: pacer.counts.running(),
-            complete: pacer.counts.complete,
-            interrupted: pacer.counts.interrupted,
+            scheduled: pacer.counts.scheduled,
+            complete: outcomes.succeeded + outcomes.failed,
+            failed: outcomes.failed,
+            interrupted: outcomes.unfinished + outcomes.cancelled,
+            unfinished: outcomes.unfinished,
             dropped: pacer.counts.dropped,
         }
     }
@@ -278,4 +424,6 @@ fn grow_and_get_slot<T>(all: &mut Vec<Option<T>>, index: usize) -> &mut Option<T
 const MIN_SLEEP: Duration = Duration::from_micros(20);
 /// Time that running iterations get to finish when the run is stopped early.
 const STOP_GRACE: Duration = Duration::from_secs(1);
+/// An iteration that is interrupted at a lower age is no sign of a stall: `gracefulStop` may be 0s.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 const MAX_CONCURRENT_PREPARES: usize = 32;

@@ -36,8 +36,10 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn add(&mut self, key: SeriesKey, time: Duration, value: f64, times: u64) {
-        self.add_unsampled(key, value, times);
-        self.buffer_sample(Sample { key, time, value, times });
+        if 0 < times {
+            self.add_unsampled(key, value, times);
+            self.buffer_sample(Sample { key, time, value, times });
+        }
     }
 
     pub(crate) fn add_unsampled(&mut self, key: SeriesKey, value: f64, times: u64) {
@@ -114,6 +116,12 @@ impl Measurements {
 
     pub(crate) fn seconds(&self) -> f64 {
         self.to.saturating_sub(self.from).as_secs_f64()
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        [Metric::IterationFailed, Metric::ProduceFailed, Metric::Undelivered]
+            .iter()
+            .any(|metric| 0.0 < self.total(*metric).sum)
     }
 
     pub(crate) fn total(&self, metric: Metric) -> Aggregate {

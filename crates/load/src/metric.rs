@@ -46,6 +46,7 @@ macro_rules! metrics {
 // Listed in the order in which the summary shows them.
 metrics! {
     Checks "checks" Rate,
+    Ack "kafka_ack_duration" Trend,
     Admin "kafka_admin_duration" Trend,
     Lag "kafka_consumer_lag" Gauge,
     EndToEnd "kafka_e2e_latency" Trend,
@@ -57,10 +58,13 @@ metrics! {
     Rebalances "kafka_rebalances" Counter,
     Received "kafka_records_received" Counter,
     Sent "kafka_records_sent" Counter,
+    Undelivered "kafka_records_undelivered" Counter,
+    Redeliveries "kafka_redeliveries" Counter,
     SendDelay "kafka_send_delay" Trend,
     Transaction "kafka_txn_duration" Trend,
     Dropped "dropped_iterations" Counter,
     IterationDuration "iteration_duration" Trend,
+    IterationFailed "iteration_failed" Rate,
     Iterations "iterations" Counter,
     Vus "vus" Gauge,
     VusMax "vus_max" Gauge,

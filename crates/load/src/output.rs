@@ -1,33 +1,36 @@
-//! Result outputs. Files are created before the run, so that a bad path does not waste a run.
+//! Result outputs: parsing `--out`, and writing each output during and after the run.
 
 mod chart;
 mod html;
 mod omb;
+mod otlp;
 mod sample_writer;
 mod series;
+mod sink;
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-
-use flate2::write::GzEncoder;
 
 use crate::dispatch::ScenarioRunner;
 use crate::error::unknown_name_error;
 use crate::plan::Plan;
 use crate::run::RunOptions;
 use crate::summary::{RunOutcome, Summary};
-use sample_writer::{LineOutput, SampleWriter};
+use crate::units::parse_duration;
+pub(crate) use omb::OmbSeries;
+use sample_writer::{LineOutput, SampleWriter, TimeFormat};
 use series::SeriesExporter;
+use sink::{Sink, is_same_file};
 
 /// An output, as specified by `--out KIND=TARGET`.
 #[derive(Clone)]
 pub struct Output {
     format: OutputFormat,
     target: String,
+    time_format: TimeFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +42,9 @@ enum OutputFormat {
     Summary,
     Prometheus,
     RemoteWrite,
+    /// OTLP with the series of both `OpenTelemetry` and `RemoteWrite`.
     Otlp,
+    OpenTelemetry,
 }
 
 /// Each output's name, format and default target.
@@ -53,8 +58,10 @@ const FORMATS: [(&str, OutputFormat, &str); 10] = [
     ("prometheus-rw", OutputFormat::RemoteWrite, "http://localhost:9090/api/v1/write"),
     ("experimental-prometheus-rw", OutputFormat::RemoteWrite, "http://localhost:9090/api/v1/write"),
     ("otlp", OutputFormat::Otlp, "http://localhost:4318/v1/metrics"),
-    ("opentelemetry", OutputFormat::Otlp, "http://localhost:4318/v1/metrics"),
+    ("opentelemetry", OutputFormat::OpenTelemetry, "http://localhost:4318/v1/metrics"),
 ];
+
+const REMOTE_WRITE_URL_ENV_VAR: &str = "K6_PROMETHEUS_RW_SERVER_URL";
 
 impl FromStr for Output {
     type Err = String;
@@ -64,10 +71,22 @@ impl FromStr for Output {
         let found = FORMATS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
         let (_, format, default_target) =
             found.ok_or_else(|| unknown_name_error("output", name, FORMATS.map(|it| it.0)))?;
-        Ok(Self {
+        let from_environment = std::env::var(REMOTE_WRITE_URL_ENV_VAR).ok();
+        let from_environment =
+            from_environment.filter(|url| *format == OutputFormat::RemoteWrite && !url.is_empty());
+        let mut output = Self {
             format: *format,
-            target: (if target.is_empty() { default_target } else { target }).to_owned(),
-        })
+            target: from_environment.unwrap_or_else(|| (*default_target).to_owned()),
+            time_format: TimeFormat::default(),
+        };
+        // A path such as `out/day=1.csv` is not a list of options.
+        let has_options = target.split_once('=').is_some_and(|(key, _)| !key.contains(['/', '.']));
+        if *format == OutputFormat::Csv && has_options {
+            target.split(',').try_for_each(|option| output.set_csv_option(option))?;
+        } else if !target.is_empty() {
+            target.clone_into(&mut output.target);
+        }
+        Ok(output)
     }
 }
 
@@ -83,43 +102,31 @@ impl Output {
     pub fn is_stdout(&self) -> bool {
         self.target == "-"
     }
-}
 
-/// A file, gzipped if its name ends in `.gz`, or standard output.
-struct Sink {
-    name: String,
-    writer: SinkWriter,
-}
-
-enum SinkWriter {
-    Plain(BufWriter<Box<dyn Write + Send>>),
-    Gzip(Box<GzEncoder<File>>),
-}
-
-impl Sink {
-    fn create(name: &str) -> Result<Self, String> {
-        let file =
-            || File::create(name).map_err(|error| format!("failed to create {name}: {error}"));
-        let writer = match name {
-            "-" => SinkWriter::Plain(BufWriter::new(Box::new(io::stdout()))),
-            _ if name.to_lowercase().ends_with(".gz") => {
-                SinkWriter::Gzip(Box::new(GzEncoder::new(file()?, flate2::Compression::fast())))
+    fn set_csv_option(&mut self, option: &str) -> Result<(), String> {
+        let pair = option.split_once('=').filter(|(_, value)| !value.is_empty());
+        match pair.ok_or_else(|| format!("csv option `{option}` must have the form KEY=VALUE"))? {
+            ("fileName", name) => name.clone_into(&mut self.target),
+            ("timeFormat", name) => self.time_format = name.parse()?,
+            // Samples are saved at least as often as any accepted interval asks for.
+            ("saveInterval", text) if parse_duration(text) >= Some(sample_writer::INTERVAL) => {}
+            ("saveInterval", text) => {
+                return Err(format!("saveInterval `{text}` is not a time of at least 200ms"));
             }
-            _ => SinkWriter::Plain(BufWriter::new(Box::new(file()?))),
-        };
-        Ok(Self { name: name.to_owned(), writer })
+            (key, _) => {
+                return Err(unknown_name_error(
+                    "csv option",
+                    key,
+                    ["fileName", "saveInterval", "timeFormat"],
+                ));
+            }
+        }
+        Ok(())
     }
 
-    fn write(&mut self, text: &str, is_last: bool) -> Result<(), String> {
-        let written = match &mut self.writer {
-            SinkWriter::Plain(writer) => {
-                writer.write_all(text.as_bytes()).and_then(|()| writer.flush())
-            }
-            SinkWriter::Gzip(writer) => writer
-                .write_all(text.as_bytes())
-                .and_then(|()| if is_last { writer.try_finish() } else { Ok(()) }),
-        };
-        written.map_err(|error| format!("{} is incomplete: {error}", self.name))
+    fn is_file(&self) -> bool {
+        use OutputFormat::{Csv, Html, Json, Omb, Summary};
+        matches!(self.format, Json | Csv | Html | Omb | Summary) && !self.is_stdout()
     }
 }
 
@@ -138,22 +145,36 @@ impl Outputs {
             series: SeriesExporter::new(options.xk6_names),
             reports: Vec::new(),
         };
-        for (at, Output { format, target }) in options.outputs.iter().enumerate() {
-            if options.outputs.iter().take(at).any(|earlier| earlier.target == *target) {
+        for (at, output @ Output { format, target, .. }) in options.outputs.iter().enumerate() {
+            let is_target = |path: &Path| output.is_file() && is_same_file(target, path);
+            if let Some(input) =
+                plan.files.iter().chain(&options.protected_files).find(|it| is_target(it))
+            {
+                return Err(format!(
+                    "the output {target} would overwrite the input file {}",
+                    input.display()
+                ));
+            }
+            if options
+                .outputs
+                .iter()
+                .take(at)
+                .any(|it| it.target == *target || is_target(it.target.as_ref()))
+            {
                 return Err("two outputs write to the same file or address".to_owned());
             }
             match format {
                 OutputFormat::Json | OutputFormat::Csv => all.lines.push(LineOutput::new(
-                    *format,
-                    Sink::create(target)?,
+                    output,
+                    Sink::open(target)?,
                     plan,
                     options.xk6_names,
                 )),
                 OutputFormat::Html | OutputFormat::Omb | OutputFormat::Summary => {
-                    all.reports.push((*format, Sink::create(target)?))
+                    all.reports.push((*format, Sink::open(target)?))
                 }
                 OutputFormat::Prometheus => all.series.serve(target).await?,
-                OutputFormat::RemoteWrite | OutputFormat::Otlp => {
+                OutputFormat::RemoteWrite | OutputFormat::Otlp | OutputFormat::OpenTelemetry => {
                     all.series.push_to(*format, target)?
                 }
             }
@@ -163,6 +184,10 @@ impl Outputs {
 
     pub(crate) fn wants_samples(&self) -> bool {
         !self.lines.is_empty()
+    }
+
+    pub(crate) fn wants_omb_series(&self) -> bool {
+        self.reports.iter().any(|(format, _)| *format == OutputFormat::Omb)
     }
 
     pub(crate) fn start(&mut self, scenarios: &[Arc<ScenarioRunner>], started: Duration) {

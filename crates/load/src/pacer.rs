@@ -36,10 +36,16 @@ pub(crate) enum PacerCommand {
     Start(Iteration),
     /// Stops the VU, even in the middle of an iteration.
     Retire(usize),
+    /// The iteration will not be completed, because its VU ramped down or the scenario's grace period ended.
+    Interrupt {
+        iteration: Iteration,
+        is_ramp_down: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IterationCounts {
+    pub(crate) scheduled: u64,
     pub(crate) started: u64,
     pub(crate) complete: u64,
     pub(crate) interrupted: u64,
@@ -68,7 +74,7 @@ pub(crate) struct Pacer {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct VirtualUser {
-    running: Option<u64>,
+    running: Option<Iteration>,
     started: u64,
 }
 
@@ -136,6 +142,16 @@ impl Pacer {
         (self.end, self.grace, self.planned) = (self.end.min(now), self.grace.min(grace), None);
     }
 
+    /// Moves the end to a later time by lengthening the last ramp, which must be constant.
+    pub(crate) fn extend(&mut self, end: Duration) {
+        if let Executor::Vus { ramps, .. } | Executor::Arrivals { ramps, .. } = &mut self.executor
+            && let Some(last) = ramps.last_mut()
+        {
+            last.duration += end.saturating_sub(self.end);
+            self.end = self.end.max(end);
+        }
+    }
+
     /// Fraction completed, from 0 to 1.
     pub(crate) fn progress(&self, now: Duration) -> f64 {
         match self.planned {
@@ -152,7 +168,7 @@ impl Pacer {
     pub(crate) fn complete(&mut self, iteration: Iteration) -> bool {
         let vu = self.vus.get_mut(iteration.vu);
         let was_running =
-            vu.and_then(|vu| vu.running.take_if(|number| *number == iteration.number)).is_some();
+            vu.and_then(|vu| vu.running.take_if(|it| it.number == iteration.number)).is_some();
         if was_running {
             self.counts.complete += 1;
             self.idle.push_back(iteration.vu);
@@ -168,8 +184,17 @@ impl Pacer {
         emit: &mut impl FnMut(PacerCommand),
     ) -> Option<Duration> {
         let next = match &self.executor {
-            Executor::Arrivals { .. } => self.start_arrivals(now, emit),
-            _ if self.end <= now => self.end,
+            Executor::Arrivals { .. } => match self.start_arrivals(now, emit) {
+                Some(next) => return Some(next),
+                None => self.end,
+            },
+            _ if self.end <= now => {
+                // An idle group member would block the rebalance that the running ones wait for.
+                let is_idle =
+                    |index: &usize| self.vus.get(*index).is_some_and(|vu| vu.running.is_none());
+                self.idle.drain(..).filter(is_idle).for_each(|vu| emit(PacerCommand::Retire(vu)));
+                self.end
+            }
             Executor::Iterations { vus, iterations, .. } => {
                 let max_per_vu = *iterations;
                 self.set_target_vus(self.segment.share_of(*vus) as usize, now);
@@ -188,26 +213,32 @@ impl Pacer {
         if 0 < self.counts.running() && now < self.end + self.grace {
             return Some(self.end + self.grace);
         }
-        self.counts.interrupted += self.counts.running();
-        self.counts.dropped =
-            self.planned.map_or(self.counts.dropped, |all| all - self.counts.started);
-        self.vus.iter_mut().for_each(|vu| vu.running = None);
+        for iteration in self.vus.iter_mut().filter_map(|vu| vu.running.take()) {
+            self.counts.interrupted += 1;
+            emit(PacerCommand::Interrupt { iteration, is_ramp_down: false });
+        }
+        if let Some(planned) = self.planned {
+            (self.counts.scheduled, self.counts.dropped) = (planned, planned - self.counts.started);
+        }
         None
     }
 
-    fn start_arrivals(&mut self, now: Duration, emit: &mut impl FnMut(PacerCommand)) -> Duration {
+    /// Returns when the next arrival is due, or `None` after the last one.
+    fn start_arrivals(
+        &mut self,
+        now: Duration,
+        emit: &mut impl FnMut(PacerCommand),
+    ) -> Option<Duration> {
         let (_, max_vus) = self.executor.vu_limits(self.segment);
         // Bound the loop, so that a rate this machine cannot sustain does not starve the caller.
         for _ in 0..MAX_ARRIVALS_PER_CALL {
             let Executor::Arrivals { ramps, .. } = &self.executor else { break };
-            let Some(due) = arrival_time(ramps, self.next_arrival).filter(|due| *due < self.end)
-            else {
-                return self.end;
-            };
+            let due = arrival_time(ramps, self.next_arrival).filter(|due| *due < self.end)?;
             if self.segment.owns_iteration(self.next_arrival) {
                 if now < due {
-                    return due;
+                    return Some(due);
                 }
+                self.counts.scheduled += 1;
                 match self.idle.pop_back() {
                     Some(vu) => self.start_iteration(vu, due, emit),
                     None if (self.vus.len() as u64) < max_vus => {
@@ -219,7 +250,7 @@ impl Pacer {
             }
             self.next_arrival += 1;
         }
-        now
+        Some(now)
     }
 
     fn set_target_vus(&mut self, target_vus: usize, deadline: Duration) {
@@ -232,7 +263,7 @@ impl Pacer {
             .skip(target_vus.min(self.target_vus));
         for (index, vu) in changed {
             match vu.running {
-                Some(number) if target_vus <= index => {
+                Some(Iteration { number, .. }) if target_vus <= index => {
                     self.retiring.push_back((deadline, index, number))
                 }
                 Some(_) => {}
@@ -250,8 +281,10 @@ impl Pacer {
     ) {
         while let Some((_, index, number)) = self.retiring.pop_front_if(|(by, ..)| *by <= now) {
             let vu = self.vus.get_mut(index).filter(|_| self.target_vus <= index);
-            if vu.and_then(|vu| vu.running.take_if(|running| *running == number)).is_some() {
+            if let Some(iteration) = vu.and_then(|vu| vu.running.take_if(|it| it.number == number))
+            {
                 self.counts.interrupted += 1;
+                emit(PacerCommand::Interrupt { iteration, is_ramp_down: true });
                 emit(PacerCommand::Retire(index));
             }
         }
@@ -261,6 +294,7 @@ impl Pacer {
                 && vu.started < max_per_vu
                 && self.planned != Some(self.counts.started)
             {
+                self.counts.scheduled += 1;
                 self.start_iteration(index, now, emit);
             } else {
                 emit(PacerCommand::Retire(index));
@@ -275,10 +309,10 @@ impl Pacer {
         emit: &mut impl FnMut(PacerCommand),
     ) {
         let Some(vu) = self.vus.get_mut(index) else { return };
-        let number = self.counts.started;
-        *vu = VirtualUser { running: Some(number), started: vu.started + 1 };
+        let iteration = Iteration { vu: index, number: self.counts.started, due };
+        *vu = VirtualUser { running: Some(iteration), started: vu.started + 1 };
         self.counts.started += 1;
-        emit(PacerCommand::Start(Iteration { vu: index, number, due }));
+        emit(PacerCommand::Start(iteration));
     }
 }
 
@@ -347,7 +381,21 @@ mod tests {
                 pacer.complete(iteration);
             }
         }
-        ([pacer.counts.complete, pacer.counts.interrupted, pacer.counts.dropped], due)
+        let outcomes = [pacer.counts.complete, pacer.counts.interrupted, pacer.counts.dropped];
+        assert_eq!(outcomes.iter().sum::<u64>(), pacer.counts.scheduled);
+        (outcomes, due)
+    }
+
+    #[test]
+    fn arrivals_that_are_overdue_at_the_end_are_counted() {
+        let executor = Executor::Arrivals {
+            ramps: ramps(&[(1_100_000, 1_100_000, 1)]),
+            preallocated: 1,
+            max_vus: 1,
+        };
+        let mut pacer = Pacer::new(executor, SECOND, Segment::default());
+        while pacer.advance(SECOND * 9, &mut drop).is_some() {}
+        assert_eq!((pacer.counts.interrupted, pacer.counts.dropped), (1, 1_099_999));
     }
 
     #[test]

@@ -50,10 +50,17 @@ pub(crate) enum KeyDistribution {
     Zipf,
 }
 
+/// One producer's keys. A key depends only on the record's number, so the checks can find the key of a missing record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeySequence {
+    pub(crate) space: KeySpace,
+    pub(crate) seed: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct RecordGenerator {
     values: ValueSource,
-    keys: Option<KeySpace>,
+    keys: Option<KeySequence>,
     random: Rng,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -93,7 +100,7 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
 }
 
 impl RecordGenerator {
-    pub(crate) fn new(values: ValueSource, keys: Option<KeySpace>, seed: u64) -> Self {
+    pub(crate) fn new(values: ValueSource, keys: Option<KeySequence>, seed: u64) -> Self {
         Self { values, keys, random: Rng::with_seed(seed), key: Vec::new(), value: Vec::new() }
     }
 
@@ -103,7 +110,7 @@ impl RecordGenerator {
         key.clear();
         value.clear();
         // Writing to a Vec cannot fail.
-        let _ = keys.map(|keys| write!(key, "{}", keys.sample(number, random)));
+        let _ = keys.map(|keys| write!(key, "{}", keys.key(number)));
         let value = match values {
             ValueSource::Fixed(all) => all.get(random.usize(..all.len())).unwrap_or(value),
             ValueSource::Generated { size, compressibility } => {
@@ -151,6 +158,14 @@ impl SizeDistribution {
     }
 }
 
+impl KeySequence {
+    pub(crate) fn key(self, number: u64) -> u64 {
+        // The multiplier keeps the seeds of neighbouring records and producers apart.
+        let seed = self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.space.sample(number, &mut Rng::with_seed(seed))
+    }
+}
+
 impl KeySpace {
     fn sample(self, number: u64, random: &mut Rng) -> u64 {
         match self.distribution {
@@ -191,11 +206,10 @@ mod tests {
 
     #[test]
     fn zipf_key_frequency_is_inverse_to_rank() {
-        let (mut random, mut counts) = (Rng::with_seed(1), [0_u32; 4]);
-        (0..25_000).for_each(|_| {
-            counts[KeySpace { count: 4, distribution: KeyDistribution::Zipf }.sample(0, &mut random)
-                as usize] += 1
-        });
+        let space = KeySpace { count: 4, distribution: KeyDistribution::Zipf };
+        let mut counts = [0_u32; 4];
+        (0..25_000)
+            .for_each(|number| counts[KeySequence { space, seed: 1 }.key(number) as usize] += 1);
         assert!(
             counts.iter().zip(1..).all(|(count, rank)| count.abs_diff(12_000 / rank) < 300),
             "{counts:?}"
@@ -210,7 +224,10 @@ mod tests {
         );
         let mut generator = RecordGenerator::new(
             values,
-            Some(KeySpace { count: 4, distribution: KeyDistribution::Sequential }),
+            Some(KeySequence {
+                space: KeySpace { count: 4, distribution: KeyDistribution::Sequential },
+                seed: 1,
+            }),
             1,
         );
         assert_eq!(generator.next(6, 9), (Some(&b"2"[..]), &br#"{"k":2,"n":6,"at":9,"i":5}"#[..]));

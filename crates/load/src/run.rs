@@ -1,27 +1,29 @@
 //! Executes a run: setup, load, checks, teardown and reporting.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_client::{Admin, Client, ClientError, ClientOptions, OffsetSpec, Settings};
-use tokio::sync::watch;
+use ottla_client::{Admin, AlterOp, Client, ClientError, ClientOptions, OffsetSpec, Settings};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::action::RunContext;
+use crate::action::{RunContext, configure_share_group};
 use crate::check::{CheckResults, read_back};
 use crate::dispatch::{Progress, ScenarioRunner};
 use crate::error::LoadError;
 use crate::measurements::{Measurements, Sample};
 use crate::metric::Metric;
-use crate::output::{Output, Outputs};
+use crate::output::{OmbSeries, Output, Outputs};
 use crate::plan::{Action, Plan, Scenario};
 use crate::segment::Segment;
 use crate::summary::{RunOutcome, Summary};
+use crate::topics::CreatedTopics;
 use crate::units::{format_duration, millis};
-use crate::{faults, topics};
+use crate::{faults, topics, verdict};
 
 /// Options for a run that are not part of its plan.
 #[derive(Debug)]
@@ -37,6 +39,10 @@ pub struct RunOptions {
     pub faults: Option<String>,
     /// Whether outputs also report metrics under their xk6-kafka names.
     pub xk6_names: bool,
+    /// Files that no output may overwrite, in addition to those that the plan was read from.
+    pub protected_files: Vec<PathBuf>,
+    /// After `notify_one`, the run skips or abandons its log checks. It still reverts its faults and tears down.
+    pub skip_checks: Arc<Notify>,
 }
 
 /// A progress event during a run, for display to the user.
@@ -55,8 +61,7 @@ struct Run<'a> {
     options: RunOptions,
     admin: Admin,
     outputs: Outputs,
-    /// Topics created during setup.
-    created: Vec<String>,
+    created: CreatedTopics,
     scenarios: Vec<Arc<ScenarioRunner>>,
     /// Measurements since the last timeline point.
     period: Measurements,
@@ -74,6 +79,8 @@ impl RunOptions {
             segment: Segment::default(),
             faults: None,
             xk6_names: false,
+            protected_files: Vec::new(),
+            skip_checks: Arc::default(),
         }
     }
 }
@@ -99,12 +106,13 @@ pub async fn run(
         outputs: Outputs::open(&options, &plan).await.map_err(LoadError::Invalid)?,
         summary: Summary::new(plan, &options.client.bootstrap),
         options,
-        created: Vec::new(),
+        created: CreatedTopics::default(),
         scenarios: Vec::new(),
         period: Measurements::default(),
         reported_warnings: 0,
         on_event: &mut on_event,
     };
+    run.summary.omb_series = run.outputs.wants_omb_series().then(OmbSeries::default);
     let mut interrupt = pin!(interrupt);
     let prepared = tokio::select! {
         prepared = timeout(setup_timeout, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(format_duration(millis(setup_timeout))))),
@@ -112,9 +120,19 @@ pub async fn run(
     };
     if let Ok(shared) = &prepared {
         run.generate_load(shared, interrupt).await;
-        run.run_checks(shared).await;
+        run.judge_scenarios();
+        let skip_checks = Arc::clone(&run.options.skip_checks);
+        tokio::select! {
+            biased;
+            () = skip_checks.notified() => {
+                run.summary.early_ending = Some(RunOutcome::Interrupted);
+                run.summary.warnings.push("the log was not verified".to_owned());
+            }
+            () = run.run_checks(shared) => {}
+        }
     }
     run.scenarios.iter().for_each(|scenario| drop(scenario.shut_down()));
+    run.reset_share_groups().await;
     run.tear_down().await;
     if prepared.is_ok() {
         run.outputs.finish(&mut run.summary).await;
@@ -156,7 +174,7 @@ impl Run<'_> {
                 .await
                 .map_err(LoadError::Invalid)?;
         }
-        topics::create(&self.admin, plan, &mut self.created, warnings).await?;
+        self.created.create(&self.admin, plan, warnings).await?;
         let id = ottla_cli_support::random_uuid()
             .map_err(|error| ClientError::Invalid(error.to_string()))?;
         let shared = Arc::new(RunContext {
@@ -176,6 +194,7 @@ impl Run<'_> {
                 self.outputs.wants_samples(),
             );
             self.scenarios.push(Arc::clone(&runner));
+            configure_share_group(&self.admin, &shared, scenario, AlterOp::Set).await?;
             runner.prepare().await?;
         }
         Ok(shared)
@@ -205,14 +224,25 @@ impl Run<'_> {
         let mut end = Duration::ZERO;
         while !tasks.is_empty() {
             tokio::select! {
-                Some(end_time) = tasks.join_next() => end = end.max(end_time.unwrap_or_else(|_| shared.clock.elapsed())),
+                Some(joined) = tasks.join_next() => end = end.max(joined.unwrap_or_else(|error| {
+                    self.summary.fail(RunOutcome::Failed, format!("internal error, the results are incomplete: {error}"));
+                    shared.clock.elapsed()
+                })),
                 _ = ticks.tick() => self.tick(shared.clock.elapsed()),
                 () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(RunOutcome::Interrupted),
             }
         }
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
         self.collect_measurements(end);
-        // Omit a final period shorter than half a second, which would show as a dip in every rate chart.
+        self.summary
+            .omb_series
+            .iter_mut()
+            .for_each(|series| series.finish(total_backlog(&self.scenarios)));
+        // Omit a final period shorter than half a second, which would show as a dip in every rate chart, unless it has
+        // the records that never got a response.
+        if self.period.has_failures() {
+            self.period.advance_to(end.max(self.period.from + Duration::from_secs(1)));
+        }
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
             self.summary.timeline.push(self.period.to_timeline_point());
         }
@@ -231,6 +261,7 @@ impl Run<'_> {
     }
 
     fn tick(&mut self, now: Duration) {
+        self.scenarios.iter().for_each(|scenario| scenario.advance_backlog_cycle());
         let Summary { plan, totals, timeline, .. } = &self.summary;
         let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
         let is_new_second = totals.to.as_secs() < now.as_secs();
@@ -247,7 +278,13 @@ impl Run<'_> {
                 );
             }
             self.outputs.publish(&self.summary);
-            let Summary { plan, totals, .. } = &mut self.summary;
+            let Summary { plan, totals, omb_series, .. } = &mut self.summary;
+            if let Some(series) = omb_series {
+                if warmup_ends {
+                    *series = OmbSeries::starting_at(now);
+                }
+                series.close_period_if_due(total_backlog(&self.scenarios));
+            }
             if warmup_ends {
                 *totals = Measurements::starting_at(now);
             } else if let Some(crossed) =
@@ -270,14 +307,31 @@ impl Run<'_> {
     }
 
     fn collect_measurements(&mut self, now: Duration) {
-        for scenario in &self.scenarios {
-            let values = std::mem::take(&mut scenario.meter.lock().values);
-            for measurements in [&mut self.summary.totals, &mut self.period] {
-                measurements.append(scenario.index, &values);
+        let take = |it: &Arc<ScenarioRunner>| std::mem::take(&mut it.meter.lock().values);
+        for (index, values) in
+            Vec::from_iter(self.scenarios.iter().map(take)).into_iter().enumerate()
+        {
+            self.measurements().for_each(|it| it.append(index, &values));
+        }
+        self.measurements().for_each(|it| it.advance_to(now));
+    }
+
+    fn measurements(&mut self) -> impl Iterator<Item = &mut Measurements> {
+        let omb_period = self.summary.omb_series.as_mut().map(|series| &mut series.period);
+        [&mut self.summary.totals, &mut self.period].into_iter().chain(omb_period)
+    }
+
+    fn judge_scenarios(&mut self) {
+        for runner in &self.scenarios {
+            let (progress, records) = (runner.progress(), *runner.records.lock());
+            let named = |text| format!("scenario {}: {text}", runner.scenario.name);
+            let warnings = verdict::warnings(&runner.scenario, &progress, records);
+            self.summary.warnings.extend(warnings.into_iter().map(named));
+            for reason in verdict::failures(&self.summary.plan, runner.index, &progress, records) {
+                self.summary.fail(RunOutcome::Failed, named(reason));
             }
         }
-        self.summary.totals.advance_to(now);
-        self.period.advance_to(now);
+        self.report_warnings();
     }
 
     fn report_progress(&mut self, now: Duration) {
@@ -329,12 +383,30 @@ impl Run<'_> {
         self.summary.examples = examples;
         self.summary.warnings.extend(warnings);
         self.collect_measurements(end);
-        let nothing_acked = self.summary.plan.scenarios.iter().any(Scenario::produces_records)
-            && self.summary.totals.total(Metric::Sent).count == 0;
-        if nothing_acked && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted)
-        {
+        if !self.summary.examples.is_empty() && self.summary.failed_thresholds().is_empty() {
+            self.summary.warnings.push(
+                "some checks failed, but the file's thresholds on `checks` allow it".to_owned(),
+            );
+        }
+    }
+
+    async fn reset_share_groups(&mut self) {
+        for runner in &self.scenarios {
+            let reset = configure_share_group(
+                &self.admin,
+                &runner.shared,
+                &runner.scenario,
+                AlterOp::Delete,
+            );
+            let reason = match timeout(self.summary.plan.teardown_timeout, reset).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "timed out".to_owned(),
+            };
+            let group = runner.shared.group_id(&runner.scenario);
             self.summary
-                .fail(RunOutcome::Failed, "the cluster did not acknowledge any records".to_owned());
+                .warnings
+                .push(format!("failed to delete the config of share group {group}: {reason}"));
         }
     }
 
@@ -352,12 +424,7 @@ impl Run<'_> {
                 "not deleting the topics, so that the failed checks can be investigated".to_owned(),
             );
         }
-        match timeout(
-            self.summary.plan.teardown_timeout,
-            topics::delete(&self.admin, &self.created),
-        )
-        .await
-        {
+        match timeout(self.summary.plan.teardown_timeout, self.created.delete(&self.admin)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 self.summary.fail(RunOutcome::Failed, format!("teardown failed: {error}"))
@@ -368,6 +435,10 @@ impl Run<'_> {
             ),
         }
     }
+}
+
+fn total_backlog(scenarios: &[Arc<ScenarioRunner>]) -> u64 {
+    scenarios.iter().map(|it| it.backlog()).sum()
 }
 
 const TICK: Duration = Duration::from_millis(200);

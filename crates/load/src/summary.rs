@@ -12,6 +12,7 @@ use crate::dispatch::Progress;
 use crate::faults::Fault;
 use crate::measurements::{Measurements, TimelinePoint};
 use crate::metric::{Metric, MetricKind};
+use crate::output::OmbSeries;
 use crate::plan::Plan;
 use crate::units::{format_duration, format_number, format_percent, format_size};
 
@@ -19,7 +20,7 @@ use crate::units::{format_duration, format_number, format_percent, format_size};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RunOutcome {
-    /// All thresholds passed.
+    /// All thresholds passed, and nothing else went wrong.
     Passed,
     /// At least one threshold failed (was "crossed", in k6's terms).
     Crossed,
@@ -27,7 +28,8 @@ pub enum RunOutcome {
     Interrupted,
     /// The topics were not deleted within the teardown timeout.
     TeardownTimeout,
-    /// A fault, an output or the teardown failed, or no record was acknowledged. A warning gives the reason.
+    /// Iterations failed or did not finish, records were not delivered, or a fault, an output or the teardown failed.
+    /// [`Summary::failures`] gives the reasons.
     Failed,
 }
 
@@ -39,6 +41,8 @@ pub struct Summary {
     pub(crate) started: Duration,
     pub(crate) totals: Measurements,
     pub(crate) timeline: Vec<TimelinePoint>,
+    /// `None` unless an output needs it.
+    pub(crate) omb_series: Option<OmbSeries>,
     pub(crate) scenarios: Vec<Progress>,
     /// The injected faults, with their actual timing.
     pub(crate) faults: Vec<Fault>,
@@ -46,6 +50,7 @@ pub struct Summary {
     pub(crate) warnings: Vec<String>,
     pub(crate) early_ending: Option<RunOutcome>,
     failure: Option<RunOutcome>,
+    failure_reasons: Vec<String>,
 }
 
 /// A summary row: a metric or a submetric.
@@ -76,12 +81,20 @@ impl Summary {
             examples: BTreeMap::new(),
             early_ending: None,
             failure: None,
+            failure_reasons: Vec::new(),
+            omb_series: None,
         }
     }
 
     pub(crate) fn fail(&mut self, ending: RunOutcome, reason: String) {
         self.failure.get_or_insert(ending);
+        self.failure_reasons.push(reason.clone());
         self.warnings.push(reason);
+    }
+
+    /// What went wrong, apart from crossed thresholds. Each reason was also reported as a warning.
+    pub fn failures(&self) -> &[String] {
+        &self.failure_reasons
     }
 
     /// The outcome of the run.
@@ -193,7 +206,9 @@ impl Summary {
         };
         let thresholds = self.threshold_results();
         let mut text =
-            String::from(if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" });
+            String::from(if self.failures().is_empty() { "" } else { "\n  █ FAILURES\n\n" });
+        text.extend(self.failures().iter().map(|it| format!("    {} {it}\n", mark(false))));
+        text += if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" };
         for group in thresholds.chunk_by(|one, next| one.name == next.name) {
             text.extend(group.first().map(|it| format!("\n    {}\n", it.name)));
             text.extend(
@@ -326,10 +341,16 @@ impl Summary {
                 json!({"name": name, "path": format!("::{name}"), "passes": passes, "fails": fails, "examples": examples}),
             )
         };
+        let scenario = |progress: &Progress| {
+            let counts = [("scheduled", progress.scheduled)].into_iter().chain(progress.outcomes());
+            (progress.name.clone(), counts.collect::<Value>())
+        };
         json!({
             "root_group": {"name": "", "path": "", "groups": {}, "checks": self.checks().map(check).collect::<Value>()},
             "metrics": self.rows().into_iter().map(metric).collect::<Value>(),
             "state": {"testRunDurationMs": self.totals.seconds() * 1e3},
+            "scenarios": self.scenarios.iter().map(scenario).collect::<Value>(),
+            "failures": self.failure_reasons,
             "warnings": self.warnings,
         })
     }

@@ -26,7 +26,7 @@ pub(crate) struct Condition {
     pub(crate) text: String,
     pub(crate) stat: Stat,
     holds_if: &'static [Ordering],
-    limit: f64,
+    pub(crate) limit: f64,
     /// If set, crossing the threshold after this time aborts the run.
     pub(crate) abort_after: Option<Duration>,
 }
@@ -85,6 +85,35 @@ impl Threshold {
             return Err("cannot evaluate the threshold: no scenario reports this metric".to_owned());
         }
         Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
+    }
+
+    /// The default threshold on `checks`, for all scenarios or for the one with this index.
+    pub(crate) fn all_checks_pass(scenarios: &[Scenario], only: Option<usize>) -> Self {
+        let scenario = only.and_then(|index| scenarios.get(index)).map(|it| it.name.clone());
+        let text = "rate==1".to_owned();
+        Self {
+            name: scenario
+                .as_ref()
+                .map_or_else(|| "checks".to_owned(), |it| format!("checks{{scenario:{it}}}")),
+            metric: Metric::Checks,
+            tags: scenario.map(|name| ("scenario".to_owned(), name)).into_iter().collect(),
+            conditions: vec![Condition {
+                text,
+                stat: Stat::Rate,
+                holds_if: &[Equal],
+                limit: 1.0,
+                abort_after: None,
+            }],
+            scenarios: only.map_or_else(|| (0..scenarios.len()).collect(), |index| vec![index]),
+        }
+    }
+
+    /// Whether this threshold replaces the default verdict on a scenario's metric. One on a single error code does not.
+    pub(crate) fn judges(&self, metric: Metric, scenario: usize) -> bool {
+        self.metric == metric
+            && !self.conditions.is_empty()
+            && self.scenarios.contains(&scenario)
+            && !(metric == Metric::Errors && self.tags.contains_key("code"))
     }
 
     pub(crate) fn matching_aggregate(&self, measurements: &Measurements) -> Aggregate {

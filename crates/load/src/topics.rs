@@ -6,31 +6,64 @@ use std::time::Duration;
 use ottla_client::{Admin, ClientError, OffsetSpec};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 
+use tokio::task::JoinSet;
+
 use crate::plan::Plan;
 
 pub(crate) type Offsets = BTreeMap<PartitionIndex, Offset>;
 
-/// Creates those of the plan's `setup.topics` that do not exist yet, and adds their names to `created`.
-pub(crate) async fn create(
-    admin: &Admin,
-    plan: &Plan,
-    created: &mut Vec<String>,
-    warnings: &mut Vec<String>,
-) -> Result<(), ClientError> {
-    // Create one topic per request, because the controller limits the number of partitions per request.
-    for topic in &plan.topics {
-        match admin.create_topics(std::slice::from_ref(topic), false).await?.pop() {
-            Some(Err(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists => {
-                warnings.push(format!(
-                    "topic {} already exists; it is used unchanged and will not be deleted",
-                    topic.name
-                ));
+/// The topics that a run has created.
+#[derive(Default)]
+pub(crate) struct CreatedTopics {
+    names: Vec<String>,
+    /// The pending request, which returns its topic. It outlives an interrupted setup, because it may still succeed.
+    request: JoinSet<Result<String, ClientError>>,
+}
+
+impl CreatedTopics {
+    /// Creates those of the plan's `setup.topics` that do not exist yet.
+    pub(crate) async fn create(
+        &mut self,
+        admin: &Admin,
+        plan: &Plan,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ClientError> {
+        // Create one topic per request, because the controller limits the number of partitions per request.
+        for topic in &plan.topics {
+            let (admin, new) = (Admin::new(admin.client().clone()), topic.clone());
+            self.request.spawn(async move {
+                admin.create_topics(std::slice::from_ref(&new), false).await?.pop().transpose()?;
+                Ok(new.name)
+            });
+            match self.finish_request().await {
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    warnings.push(format!(
+                        "topic {} already exists; it is used unchanged and will not be deleted",
+                        topic.name
+                    ));
+                }
+                created => created?,
             }
-            Some(Err(rejection)) => return Err(rejection.into()),
-            _ => created.push(topic.name.clone()),
         }
+        Ok(())
     }
-    Ok(())
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.request.is_empty()
+    }
+
+    pub(crate) async fn delete(&mut self, admin: &Admin) -> Result<(), ClientError> {
+        // If the request fails, there is nothing to delete.
+        let _ = self.finish_request().await;
+        delete(admin, &self.names).await
+    }
+
+    async fn finish_request(&mut self) -> Result<(), ClientError> {
+        if let Some(joined) = self.request.join_next().await {
+            self.names.push(joined.map_err(|error| ClientError::Invalid(error.to_string()))??);
+        }
+        Ok(())
+    }
 }
 
 /// The current end offsets of all scenarios' topics. Waits indefinitely for new topics to get leaders, so the caller

@@ -1,26 +1,27 @@
 //! `ottla load`: runs load scenarios, and provides equivalents of Kafka's three performance tools.
 
+mod progress;
+mod stop_signals;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
-use clap::{Args, Subcommand};
-use indicatif::{MultiProgress, ProgressBar};
-use ottla_cli_support::Signals;
+use clap::{Args, Subcommand, ValueEnum};
 use ottla_kafka_tools::PerfTool;
-use ottla_load::{
-    Event, LoadError, Output, Plan, Progress, RunOptions, RunOutcome, Segment, Summary,
-};
+use ottla_load::{LoadError, Output, Overrides, Plan, RunOptions, RunOutcome, Segment, Summary};
 use serde::Serialize;
 
-use crate::args::ConnectionArgs;
+use crate::args::{ConnectionArgs, OutputFormat};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
+use progress::{Messages, ProgressDisplay};
+use stop_signals::StopSignals;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LoadCommand {
-    /// Run the load scenarios in a file, check for lost or duplicated records, and print a k6-style report
+    /// Run the load scenarios in a file, check for lost, duplicated or changed records, and print a k6-style report
     #[command(after_help = RUN_HELP)]
     Run(Box<RunArgs>),
     /// Run Ottla's version of kafka-producer-perf-test
@@ -39,7 +40,7 @@ Example file:
   thresholds:
     kafka_e2e_latency: [p(99)<200]
 
-Exit codes, as in k6: 99 threshold crossed, 100 setup timed out, 101 teardown timed out, 104 invalid file, 105 interrupted, 107 other failure.";
+Exit codes, as in k6: 99 threshold crossed, 100 setup timed out, 101 teardown timed out, 104 invalid file, 105 interrupted, 107 failed or unfinished iterations, undelivered records, or another failure.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
@@ -51,9 +52,18 @@ pub(crate) struct RunArgs {
     )]
     file: Option<PathBuf>,
     /// Metrics output: json=FILE, csv=FILE, html=FILE, omb=FILE, prometheus=:PORT, prometheus-rw=URL or otlp=URL
-    /// (repeatable)
+    /// (repeatable); `-o KIND=TARGET` also works
     #[arg(long, value_name = "KIND=TARGET")]
     out: Vec<String>,
+    /// Run every scenario with this many VUs instead of its executor
+    #[arg(short = 'u', long, value_name = "N", conflicts_with = "omb_workload")]
+    vus: Option<u64>,
+    /// Run every scenario's VUs for this long, such as 30s, instead of its executor
+    #[arg(short, long, value_name = "TIME", conflicts_with = "omb_workload")]
+    duration: Option<String>,
+    /// Run this many iterations of every scenario, shared by its VUs, instead of its executor
+    #[arg(short, long, value_name = "N", conflicts_with = "omb_workload")]
+    iterations: Option<u64>,
     /// Also write the summary to this file as JSON
     #[arg(long, value_name = "FILE")]
     summary_export: Option<String>,
@@ -93,11 +103,36 @@ fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
         .ok_or("expected NAME=VALUE")
 }
 
-/// Inserts `--` so that flags of Kafka's tools, such as `--timeout`, are not parsed as global options.
+/// Inserts `--` so that flags of Kafka's tools, such as `--timeout`, are not parsed as global options. For
+/// `load run`, turns k6's `-o OUTPUT` into `--out`, unless the value is a format of the global `-o`.
 pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
     let is_tool = |word: &OsString| ["producer", "consumer", "e2e"].iter().any(|tool| word == tool);
     if matches!(&arguments[..], [_, load, tool, ..] if load == "load" && is_tool(tool)) {
         arguments.insert(3, "--".into());
+    }
+    let is_load = arguments
+        .get(1)
+        .is_some_and(|first| first == "load" || first.as_encoded_bytes().starts_with(b"-"));
+    let Some(start) = arguments.windows(2).position(|pair| is_load && pair == ["load", "run"])
+    else {
+        return;
+    };
+    let is_output = |value: &str| OutputFormat::from_str(value, false).is_err();
+    let mut words = arguments.iter_mut().skip(start).take_while(|word| *word != "--").peekable();
+    while let Some(word) = words.next() {
+        match word
+            .to_str()
+            .and_then(|word| word.strip_prefix("-o"))
+            .map(|it| it.trim_start_matches('='))
+        {
+            Some("") if words.peek().and_then(|next| next.to_str()).is_some_and(is_output) => {
+                *word = "--out".into()
+            }
+            Some(value) if !value.is_empty() && is_output(value) => {
+                *word = format!("--out={value}").into()
+            }
+            _ => {}
+        }
     }
 }
 
@@ -108,7 +143,10 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let (tool, ToolArgs { mut words }) = match command {
         LoadCommand::Run(args) => {
-            return Box::pin(run_scenarios(*args, connection.clone(), terminal)).await;
+            let messages = Messages::new(terminal, connection.quiet);
+            let result =
+                Box::pin(run_scenarios(*args, connection.clone(), terminal, messages)).await;
+            return Ok(result.unwrap_or_else(|failure| messages.report_failure(&failure)));
         }
         LoadCommand::Producer(args) => (PerfTool::Producer, args),
         LoadCommand::Consumer(args) => (PerfTool::Consumer, args),
@@ -136,11 +174,14 @@ async fn run_scenarios(
     args: RunArgs,
     mut connection: ConnectionArgs,
     terminal: Terminal,
+    messages: Messages,
 ) -> Result<Exit, Failure> {
-    let tags = args.tag.into_iter().collect();
+    let (tags, mut overrides) = (args.tag.into_iter().collect(), Overrides::default());
+    (overrides.vus, overrides.duration, overrides.iterations) =
+        (args.vus, args.duration, args.iterations);
     let plan = match args.omb_workload.zip(args.omb_driver) {
         Some((workload, driver)) => Plan::read_omb(&workload, &driver, &tags),
-        None => Plan::read(&args.file.unwrap_or_default(), &tags),
+        None => Plan::read_with_overrides(&args.file.unwrap_or_default(), &tags, &overrides),
     };
     let plan = plan.map_err(to_failure)?;
     if let Some(brokers) = plan.bootstrap_servers().filter(|_| !connection.brokers_given) {
@@ -155,51 +196,52 @@ async fn run_scenarios(
         .map_err(|reason| to_failure(LoadError::Invalid(reason)))?;
     (options.segment, options.faults) = (args.execution_segment.unwrap_or_default(), args.faults);
     options.xk6_names = args.xk6_names;
+    options.protected_files.extend(connection.command_config.clone());
     let is_stdout_taken = options.outputs.iter().any(Output::is_stdout);
     let verb = if args.dry_run { "Would run" } else { "Running" };
-    terminal.info(format!("{verb} load against {}:", connection.brokers));
+    messages.info(format!("{verb} load against {}:", connection.brokers));
     plan.describe()
-        .for_each(|(name, description)| terminal.info(format!("  * {name}: {description}")));
+        .for_each(|(name, description)| messages.info(format!("  * {name}: {description}")));
     if args.dry_run {
+        plan.warnings().iter().for_each(|warning| messages.warn(warning));
         return Ok(Exit::Ok);
     }
     // Raise the open file limit if possible, because every simulated client opens its own connections.
     let _ = ottla_sys::raise_open_files_max();
     let (mut signals, (interrupt, interrupted)) =
-        (Signals::new()?, tokio::sync::oneshot::channel());
-    let mut display = ProgressDisplay {
-        terminal,
-        multi: MultiProgress::new(),
-        bars: Vec::new(),
-        verify_bar: None,
-        next_line_at: Duration::ZERO,
-    };
-    let second_signal = async {
+        (StopSignals::new()?, tokio::sync::oneshot::channel());
+    let (mut display, skip_checks) =
+        (ProgressDisplay::new(terminal, messages), Arc::clone(&options.skip_checks));
+    let third_signal = async {
         signals.next().await;
-        terminal.info(
-            "Stopping the load and verifying the log; press Ctrl-C again to exit immediately.",
+        messages.info(
+            "Stopping the load and verifying the log; press Ctrl-C again to skip the verification.",
         );
         let _ = interrupt.send(());
-        signals.next().await
+        signals.next().await;
+        messages.info("Reverting faults and tearing down; press Ctrl-C again to exit immediately.");
+        skip_checks.notify_one();
+        signals.next().await;
     };
     let summary = tokio::select! {
         summary = ottla_load::run(plan, options, async { drop(interrupted.await) }, |event| display.show(&event)) => summary,
-        _ = second_signal => return Ok(Exit::LoadInterrupted),
+        () = third_signal => return Ok(Exit::LoadInterrupted),
     };
     drop(display);
-    print_summary(&summary.map_err(to_failure)?, is_stdout_taken, terminal)
+    print_summary(&summary.map_err(to_failure)?, is_stdout_taken, terminal, messages)
 }
 
 fn print_summary(
     summary: &Summary,
     is_stdout_taken: bool,
     terminal: Terminal,
+    messages: Messages,
 ) -> Result<Exit, Failure> {
     let results =
         LoadResults { text: summary.text(terminal.colors_stdout()), json: summary.json() };
     let printed = if is_stdout_taken { Ok(()) } else { terminal.print(&results) };
     if is_stdout_taken {
-        terminal.info(&results.text);
+        messages.info(&results.text);
     }
     match summary.outcome() {
         RunOutcome::Passed => printed.map(|()| Exit::Ok),
@@ -212,7 +254,10 @@ fn print_summary(
         }
         RunOutcome::Interrupted => Ok(Exit::LoadInterrupted),
         RunOutcome::TeardownTimeout => Ok(Exit::TeardownTimeout),
-        _ => Err(Failure::new(Exit::LoadFailed, "part of the run failed; see the warnings above")),
+        _ => Err(Failure::new(
+            Exit::LoadFailed,
+            format!("the run failed: {}", summary.failures().first().map_or("", String::as_str)),
+        )),
     }
 }
 
@@ -238,84 +283,3 @@ impl Render for LoadResults {
         text.line(&self.text);
     }
 }
-
-/// Shows progress: one bar per scenario on a terminal, otherwise a periodic log line.
-struct ProgressDisplay {
-    terminal: Terminal,
-    multi: MultiProgress,
-    bars: Vec<ProgressBar>,
-    verify_bar: Option<ProgressBar>,
-    next_line_at: Duration,
-}
-
-impl ProgressDisplay {
-    fn show(&mut self, event: &Event<'_>) {
-        match *event {
-            Event::Warning(text) => self.multi.suspend(|| self.terminal.warn(text)),
-            Event::Running(time, scenarios) if self.terminal.shows_progress() => {
-                self.draw(time, scenarios)
-            }
-            Event::Running(time, scenarios) if self.next_line_at <= time => {
-                self.next_line_at += PROGRESS_LINE_INTERVAL;
-                scenarios.iter().for_each(|it| {
-                    self.terminal.info(format!(
-                        "{} [{:3.0}%] {}",
-                        it.name,
-                        it.fraction * 100.0,
-                        status_line(time, it)
-                    ))
-                });
-            }
-            Event::Checking(_, 0) => {
-                self.multi.suspend(|| self.terminal.info("Verifying the log."))
-            }
-            Event::Checking(read, sent) if self.terminal.shows_progress() => {
-                let bar = || {
-                    self.multi.add(self.terminal.progress_bar(
-                        sent,
-                        "reading back {bar:24} {human_pos}/{human_len} records",
-                    ))
-                };
-                self.verify_bar.get_or_insert_with(bar).set_position(read);
-            }
-            _ => {}
-        }
-    }
-
-    fn draw(&mut self, time: Duration, scenarios: &[Progress]) {
-        let width = scenarios.iter().map(|it| it.name.chars().count()).max().unwrap_or_default();
-        self.bars.resize_with(scenarios.len(), || {
-            self.multi
-                .add(self.terminal.progress_bar(1000, "{prefix} {bar:16} {percent:>3}% {wide_msg}"))
-        });
-        for (bar, scenario) in self.bars.iter().zip(scenarios) {
-            bar.set_prefix(format!("{:<width$}", scenario.name));
-            bar.set_message(status_line(time, scenario));
-            #[allow(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "the fraction is between 0 and 1"
-            )]
-            bar.set_position((scenario.fraction * 1000.0) as u64);
-        }
-    }
-}
-
-fn status_line(
-    time: Duration,
-    Progress { vus, complete, interrupted, dropped, .. }: &Progress,
-) -> String {
-    let problems = [(dropped, "dropped"), (interrupted, "interrupted")];
-    let problems: String = problems
-        .iter()
-        .filter(|it| 0 < *it.0)
-        .map(|(count, label)| format!(", {count} {label}"))
-        .collect();
-    format!(
-        "{}m{:02}s, {vus} VUs, {complete} iterations{problems}",
-        time.as_secs() / 60,
-        time.as_secs() % 60
-    )
-}
-
-const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,14 +1,16 @@
 //! `ottla load run`: its actions, its checks, its faults and its exit codes.
 
 mod files;
+mod omb;
 mod outputs;
+mod teardown;
 mod tools;
+mod verdicts;
 
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Bug, Proxy};
+use anyhow::{Result, ensure};
 use ottla_testkit::{
     Cluster, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, ottla_binary,
     run_ottla_at, run_with_timeout, wait_until,
@@ -61,7 +63,15 @@ impl LoadFixture {
 
     fn run_and_read_summary(&self, code: i32, args: &str) -> Result<Value> {
         self.run_expecting(code, &format!("run plan.yaml --summary-export s.json {args}"))?;
-        Ok(serde_json::from_str(&self.read("s.json")?)?)
+        let summary: Value = serde_json::from_str(&self.read("s.json")?)?;
+        for counts in summary["scenarios"].as_object().into_iter().flat_map(|all| all.values()) {
+            let outcomes = ["succeeded", "failed", "unfinished", "cancelled", "dropped"];
+            let counted: Option<u64> =
+                outcomes.iter().map(|outcome| counts[outcome].as_u64()).sum();
+            ensure!(counted == counts["scheduled"].as_u64(), "{counts}");
+        }
+        ensure!(!summary["failures"].to_string().contains("internal error"), "{summary}");
+        Ok(summary)
     }
 }
 
@@ -80,36 +90,20 @@ pub(crate) fn check_every_action(brokers: &str) -> Result<()> {
 }
 
 #[test]
-fn injected_broker_bugs_are_detected() -> Result<()> {
-    let node = start_node()?;
-    for (bug, failed, example) in [
-        (
-            Bug::Drops,
-            "nothing lost",
-            "the record at offset 5 of Drops-0 was acknowledged or consumed, but is not in the log",
-        ),
-        (
-            Bug::Doubles,
-            "nothing twice",
-            "the record at offset 6 of Doubles-0 is duplicated in the log",
-        ),
-        (
-            Bug::Swaps,
-            "order by key, offsets only grow",
-            "the record at offset 5 of Swaps-0 precedes a record that its producer sent earlier",
-        ),
-    ] {
-        let proxy = Proxy::start(node.bootstrap())?;
-        proxy.inject_bug(bug, 5);
-        let plan = format!(
-            "{{setup: {{topics: {{{bug:?}: {{}}}}}}, client: {{enable.idempotence: false}}, scenarios: {{a: {{topic: {bug:?}, iterations: 20}}}}}}"
-        );
-        let summary = LoadFixture::new(proxy.bootstrap(), &plan)?.run_and_read_summary(99, "")?;
-        let checks = summary["root_group"]["checks"].as_object().context("no checks")?;
-        let found: Vec<_> = checks.iter().filter(|(_, it)| it["fails"] != 0).collect();
-        assert_eq!(found.iter().map(|it| it.0.as_str()).collect::<Vec<_>>().join(", "), failed);
-        assert_eq!(found[0].1["examples"], serde_json::json!([example]));
-    }
+fn share_group_accepts_every_record_once_and_redelivers_released_ones() -> Result<()> {
+    let options = NodeOptions::default()
+        .with_property("share.coordinator.state.topic.replication.factor", "1")
+        .with_property("share.coordinator.state.topic.min.isr", "1")
+        .with_property("group.share.min.heartbeat.interval.ms", "100")
+        .with_property("group.share.heartbeat.interval.ms", "100");
+    let node = Node::start(NodeKind::Ottla, options)?;
+    let plan = "{setup: {topics: {t: {partitions: 2}}}, scenarios: {write: {topic: t, iterations: 10, records: 10}, \
+        read: {action: share, topic: t, iterations: 100, maxDuration: 1m, releaseRate: 0.25}}}";
+    let summary = LoadFixture::new(node.bootstrap(), plan)?.run_and_read_summary(0, "")?;
+    let counts = ["kafka_records_received", "kafka_redeliveries"]
+        .map(|it| summary["metrics"][it]["count"].as_u64());
+    assert_eq!(counts, [Some(125), Some(25)]);
+    assert_eq!(summary["warnings"], serde_json::json!([]));
     Ok(())
 }
 

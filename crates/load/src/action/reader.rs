@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_client::{
-    Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerStats, GroupConsumer,
+    Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerStats, GroupConsumer, OffsetSpec,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -14,13 +14,16 @@ use super::CLOSE_TIMEOUT;
 use crate::check::RecordStamp;
 use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
-use crate::plan::{Action, ReaderSettings};
-use crate::topics::POLL_INTERVAL;
+use crate::plan::{Action, BacklogPhase, ReaderSettings};
+use crate::topics::{POLL_INTERVAL, list_offsets};
 use crate::units::millis;
 
 pub(super) struct Reader {
     runner: Arc<ScenarioRunner>,
+    client: Client,
     source: ConsumerKind,
+    /// The index of the consumer's subscription in an `e2e` scenario.
+    subscription: Option<usize>,
     /// The consumer's statistics at the previous poll, for computing deltas.
     stats: ConsumerStats,
     rebalances: u64,
@@ -43,10 +46,12 @@ macro_rules! either {
 }
 
 impl Reader {
-    fn new(runner: &Arc<ScenarioRunner>, source: ConsumerKind) -> Self {
+    fn new(runner: &Arc<ScenarioRunner>, client: Client, source: ConsumerKind) -> Self {
         Self {
             runner: Arc::clone(runner),
+            client,
             source,
+            subscription: None,
             stats: ConsumerStats::default(),
             rebalances: 0,
             lag: 0,
@@ -59,14 +64,15 @@ impl Reader {
         topics: &[String],
     ) -> Self {
         let settings = runner.settings.clone();
+        let client = Client::new(settings.client);
         let member = GroupConsumer::new(
-            Client::new(settings.client),
+            client.clone(),
             group,
             topics.to_vec(),
             settings.consumer,
             settings.group,
         );
-        Self::new(runner, ConsumerKind::Member(Box::new(member)))
+        Self::new(runner, client, ConsumerKind::Member(Box::new(member)))
     }
 
     pub(super) fn group_consumer(&mut self) -> Option<&mut GroupConsumer> {
@@ -77,6 +83,26 @@ impl Reader {
         0 < self.rebalances || matches!(self.source, ConsumerKind::Standalone(_))
     }
 
+    /// Whether the scenario is ending and this consumer has nothing left to read.
+    pub(super) async fn is_done(&mut self) -> Result<bool, ClientError> {
+        Ok(self.runner.is_ending() && self.has_joined() && self.is_at_log_end().await?)
+    }
+
+    /// Asks the leaders, because an empty poll does not tell an idle topic from a stalled one.
+    async fn is_at_log_end(&mut self) -> Result<bool, ClientError> {
+        let admin = Admin::new(self.client.clone());
+        let scenario = &self.runner.scenario;
+        for topic in scenario.source_topic().map_or(&scenario.topics[..], std::slice::from_ref) {
+            let ends = list_offsets(&admin, topic, OffsetSpec::Latest).await?;
+            let is_behind =
+                |(name, index, next): (&str, _, _)| name == topic && Some(&next) < ends.get(&index);
+            if either!(&self.source, it => it.positions().any(is_behind)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let records = either!(&mut self.source, it => it.poll(POLL_INTERVAL).await)?;
         let rebalances = self.group_consumer().map_or(0, |member| member.rebalances());
@@ -84,45 +110,16 @@ impl Reader {
         let (stats, lag) = either!(&self.source, it => (it.stats(), it.lag().cast_signed()));
         let before = std::mem::replace(&mut self.stats, stats);
         runner.lag.fetch_add(lag - std::mem::replace(&mut self.lag, lag), Relaxed);
-        let stamps: Vec<RecordStamp> =
-            records.iter().filter_map(RecordStamp::from_record).collect();
+        record_received(runner, records.iter(), self.subscription);
         let mut meter = runner.meter.lock();
         meter.increment_counter(
             Metric::Rebalances,
             now,
             rebalances - std::mem::replace(&mut self.rebalances, rebalances),
         );
-        meter.increment_counter(Metric::Received, now, records.len() as u64);
         meter.increment_counter(Metric::DataReceived, now, stats.bytes - before.bytes);
         if !records.is_empty() {
             meter.add((Metric::Fetch, None), now, millis(stats.fetch_time - before.fetch_time), 1);
-        }
-        let start = runner.shared.clock.to_unix_time(Duration::ZERO);
-        for chunk in stamps
-            .chunk_by(|one, next| one.due == next.due)
-            .filter(|_| runner.scenario.has_metric(Metric::EndToEnd))
-        {
-            // Skip records sent before this run started. Always keep this run's own records: their send time is
-            // truncated to microseconds, so it can appear to precede the start.
-            let due = chunk
-                .first()
-                .filter(|stamp| stamp.run_id == runner.shared.run_id || start <= stamp.due);
-            due.iter().for_each(|stamp| {
-                meter.record_latency(
-                    Metric::EndToEnd,
-                    now,
-                    stamp.due.saturating_sub(start),
-                    chunk.len() as u64,
-                )
-            });
-        }
-        drop(meter);
-        if runner.scenario.is_checked && runner.settings.consumer.read_committed {
-            let mut journal = runner.shared.journal.lock();
-            stamps
-                .iter()
-                .filter(|stamp| stamp.run_id == runner.shared.run_id)
-                .for_each(|stamp| journal.record_consumed(*stamp));
         }
         Ok(records)
     }
@@ -150,7 +147,9 @@ impl Reader {
     async fn run(mut self, backlog: u64, assigned: Arc<AtomicUsize>) {
         let runner = Arc::clone(&self.runner);
         while !runner.is_finished.load(Relaxed) {
-            if runner.acknowledged_bytes.load(Relaxed) < backlog {
+            if runner.acknowledged_bytes.load(Relaxed) < backlog
+                || *runner.backlog_phase.lock() == BacklogPhase::Building
+            {
                 sleep(POLL_INTERVAL).await;
             } else {
                 self.poll_and_check_empty().await;
@@ -159,17 +158,92 @@ impl Reader {
                 assigned.store(either!(&self.source, it => it.positions().count()), Relaxed);
             }
         }
-        let drain = async {
-            while !runner.is_stopped.load(Relaxed) {
-                if self.poll_and_check_empty().await
-                    && either!(&self.source, it => it.fetch_end_offsets().await.is_ok_and(|ends| it.has_read_up_to(&ends)))
+        let is_drained =
+            timeout(runner.scenario.grace.max(MIN_DRAIN_TIME), self.drain()).await.is_ok();
+        if !is_drained && runner.deliveries.is_none() {
+            runner.records.lock().lagging_consumers += 1;
+        }
+        let _ = timeout(CLOSE_TIMEOUT, self.close()).await;
+    }
+
+    async fn drain(&mut self) {
+        let mut first_at_end = None;
+        while !self.runner.is_stopped.load(Relaxed) {
+            if self.poll_and_check_empty().await
+                && either!(&self.source, it => it.fetch_end_offsets().await.is_ok_and(|ends| it.has_read_up_to(&ends)))
+            {
+                let tracked = self.runner.deliveries.as_ref().zip(self.subscription);
+                let missing = tracked.map(|(all, index)| all.lock().undelivered(index));
+                let now = self.runner.now();
+                // The consumer knows only the high watermark of its last fetch, so a stalled or lagging leader looks
+                // like the end of the log. Stop without all records only when the leaders confirm the end.
+                let has_settled =
+                    missing.is_none() || *first_at_end.get_or_insert(now) + SETTLE_TIME <= now;
+                if missing == Some(0)
+                    || (has_settled && self.is_at_log_end().await.unwrap_or(false))
                 {
-                    break;
+                    return;
                 }
             }
+        }
+    }
+}
+
+/// Updates the metrics, the journal and the deliveries for consumed records.
+pub(super) fn record_received<'a>(
+    runner: &ScenarioRunner,
+    records: impl ExactSizeIterator<Item = &'a ConsumedRecord>,
+    subscription: Option<usize>,
+) {
+    let ScenarioRunner { scenario, shared, settings, .. } = runner;
+    let (now, count) = (runner.now(), records.len() as u64);
+    let start = shared.clock.to_unix_time(Duration::ZERO);
+    // Skip records sent before this run started. Always keep this run's own records: their send time is truncated to
+    // microseconds, so it can appear to precede the start.
+    let mut stamped: Vec<_> = records
+        .filter_map(|record| Some((RecordStamp::from_record(record)?, record)))
+        .filter(|(stamp, _)| stamp.run_id == shared.run_id || start <= stamp.due)
+        .collect();
+    runner.records.lock().received += count;
+    let mut meter = runner.meter.lock();
+    meter.increment_counter(Metric::Received, now, count);
+    if scenario.has_metric(Metric::EndToEnd) {
+        for chunk in stamped.chunk_by(|one, next| one.0.due == next.0.due) {
+            let Some((stamp, _)) = chunk.first() else { continue };
+            meter.record_latency(
+                Metric::EndToEnd,
+                now,
+                stamp.due.saturating_sub(start),
+                chunk.len() as u64,
+            );
+        }
+    }
+    drop(meter);
+    stamped.retain(|(stamp, _)| stamp.run_id == shared.run_id && !stamp.is_copy);
+    if let Some((deliveries, subscription)) = runner.deliveries.as_ref().zip(subscription) {
+        let mut deliveries = deliveries.lock();
+        let is_next = |one: &RecordStamp, next: &RecordStamp| {
+            one.writer == next.writer && one.number.checked_add(1) == Some(next.number)
         };
-        let _ = timeout(runner.scenario.grace, drain).await;
-        let _ = timeout(CLOSE_TIMEOUT, self.close()).await;
+        for chunk in stamped.chunk_by(|one, next| is_next(&one.0, &next.0)) {
+            let Some((stamp, _)) = chunk.first() else { continue };
+            let first = u64::from(stamp.number);
+            deliveries.record_received(
+                subscription,
+                stamp.writer,
+                first..first + chunk.len() as u64,
+            );
+        }
+    }
+    if scenario.is_checked {
+        let changed: Vec<_> =
+            stamped.iter().filter(|(stamp, record)| !stamp.matches(record)).collect();
+        let mut journal = shared.journal.lock();
+        changed.into_iter().for_each(|(stamp, _)| journal.record_changed(*stamp));
+        // A share group's isolation level is a group config, which this client does not know.
+        if settings.consumer.read_committed && !matches!(scenario.action, Action::Share { .. }) {
+            stamped.iter().for_each(|(stamp, _)| journal.record_consumed(*stamp));
+        }
     }
 }
 
@@ -177,48 +251,26 @@ impl Reader {
 pub(crate) async fn start_readers(
     runner: &Arc<ScenarioRunner>,
 ) -> Result<JoinSet<()>, ClientError> {
-    let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
+    let ScenarioRunner { scenario, shared, .. } = &**runner;
     let (mut tasks, mut assigned_counts) = (JoinSet::new(), Vec::new());
-    let Action::Produce {
-        readers: Some(ReaderSettings { subscriptions, consumers, backlog }), ..
-    } = scenario.action
-    else {
+    let Some(settings @ ReaderSettings { subscriptions, backlog, .. }) = scenario.readers() else {
         return Ok(tasks);
     };
-    let starts =
-        scenario.topics.iter().filter_map(|topic| shared.start_offsets.get_key_value(topic));
-    let starts: Vec<_> = starts
-        .flat_map(|(topic, all)| all.iter().map(|(index, at)| ((topic.clone(), *index), *at)))
-        .collect();
-    let segment_partitions = shared.segment.range(starts.len() as u64);
-    let segment_partitions = starts
-        .get(segment_partitions.start as usize..segment_partitions.end as usize)
-        .unwrap_or_default();
-    let consumers = shared.segment.share_of(consumers as u64).max(1) as usize;
+    let consumers = shared.segment.share_of(settings.consumers as u64).max(1) as usize;
     for subscription in 0..subscriptions {
-        let group = scenario.group.as_ref().map(|name| {
-            if subscriptions == 1 { name.clone() } else { format!("{name}-{subscription}") }
-        });
-        if let Some(group) = &group {
-            // Fail early if this client is not authorized for the group.
-            Admin::new(Client::new(settings.client.clone())).group_offsets(group).await?;
-        }
-        for consumer_index in 0..consumers {
-            let reader = match &group {
-                Some(group) => Reader::new_group_member(runner, group.clone(), &scenario.topics),
-                None => {
-                    let mut consumer = Consumer::new(
-                        Client::new(settings.client.clone()),
-                        settings.consumer.clone(),
-                    );
-                    segment_partitions
-                        .iter()
-                        .skip(consumer_index)
-                        .step_by(consumers)
-                        .for_each(|((topic, index), at)| consumer.assign(topic, *index, *at));
-                    Reader::new(runner, ConsumerKind::Standalone(Box::new(consumer)))
-                }
-            };
+        let readers = match &scenario.group {
+            None => standalone_readers(runner, consumers),
+            Some(name) => {
+                let name = if subscriptions == 1 {
+                    name.clone()
+                } else {
+                    format!("{name}-{subscription}")
+                };
+                group_readers(runner, &name, settings.has_group_per_topic, consumers).await?
+            }
+        };
+        for mut reader in readers {
+            reader.subscription = Some(subscription);
             let assigned = Arc::new(AtomicUsize::new(usize::MAX));
             tasks.spawn(reader.run(backlog, Arc::clone(&assigned)));
             assigned_counts.push(assigned);
@@ -226,15 +278,69 @@ pub(crate) async fn start_readers(
     }
     // Wait until every consumer has joined (`usize::MAX` means not yet) and all partitions are assigned, or until the
     // setup timeout. If the load is split into segments, skip the partition count: other machines own some partitions.
+    let partitions: usize =
+        scenario.topics.iter().filter_map(|it| Some(shared.start_offsets.get(it)?.len())).sum();
     let assigned = || {
         assigned_counts
             .iter()
             .fold(0_usize, |sum, assigned| sum.saturating_add(assigned.load(Relaxed)))
     };
     while assigned() == usize::MAX
-        || (shared.segment.is_full() && assigned() != starts.len() * subscriptions)
+        || (shared.segment.is_full() && assigned() != partitions * subscriptions)
     {
         sleep(POLL_INTERVAL / 5).await;
     }
     Ok(tasks)
 }
+
+/// Creates `count` members of the group `name`, or as many for each topic in the groups `name-TOPIC`.
+async fn group_readers(
+    runner: &Arc<ScenarioRunner>,
+    name: &str,
+    has_group_per_topic: bool,
+    count: usize,
+) -> Result<Vec<Reader>, ClientError> {
+    let topics = &runner.scenario.topics;
+    let groups: Vec<_> = if has_group_per_topic {
+        topics
+            .iter()
+            .map(|topic| (format!("{name}-{topic}"), std::slice::from_ref(topic)))
+            .collect()
+    } else {
+        vec![(name.to_owned(), &topics[..])]
+    };
+    let (admin, mut readers) =
+        (Admin::new(Client::new(runner.settings.client.clone())), Vec::new());
+    for (group, topics) in groups {
+        // Fail early if this client is not authorized for the group.
+        admin.group_offsets(&group).await?;
+        readers.extend((0..count).map(|_| Reader::new_group_member(runner, group.clone(), topics)));
+    }
+    Ok(readers)
+}
+
+/// Creates `count` consumers that share this execution segment's partitions by manual assignment.
+fn standalone_readers(runner: &Arc<ScenarioRunner>, count: usize) -> Vec<Reader> {
+    let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
+    let starts =
+        scenario.topics.iter().filter_map(|topic| shared.start_offsets.get_key_value(topic));
+    let starts: Vec<_> = starts
+        .flat_map(|(topic, all)| all.iter().map(move |(index, at)| (topic, *index, *at)))
+        .collect();
+    let range = shared.segment.range(starts.len() as u64);
+    let starts = starts.get(range.start as usize..range.end as usize).unwrap_or_default();
+    let reader = |number| {
+        let client = Client::new(settings.client.clone());
+        let mut consumer = Consumer::new(client.clone(), settings.consumer.clone());
+        for (topic, index, at) in starts.iter().skip(number).step_by(count) {
+            consumer.assign(topic, *index, *at);
+        }
+        Reader::new(runner, client, ConsumerKind::Standalone(Box::new(consumer)))
+    };
+    (0..count).map(reader).collect()
+}
+
+/// Even with a `gracefulStop` of 0s, the last records need time to reach the consumers.
+const MIN_DRAIN_TIME: Duration = Duration::from_secs(1);
+/// With acks=1, the last records become visible shortly after they are acknowledged.
+const SETTLE_TIME: Duration = Duration::from_secs(3);

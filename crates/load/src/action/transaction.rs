@@ -51,7 +51,7 @@ impl TransactionWorker {
             Some(reader) => {
                 let mut records = Vec::new();
                 while records.is_empty() {
-                    if self.runner.is_ending() {
+                    if reader.is_done().await? {
                         return Ok(());
                     }
                     records = reader.poll().await?;
@@ -104,6 +104,7 @@ impl TransactionWorker {
 
     /// Ends an interrupted transaction. Left open, it would hold back the last stable offset and block the read-back.
     pub(super) async fn close(mut self) {
+        self.writer.tracker.abandon();
         if self.writer.producer.abort().await.is_err() {
             let _ = self.writer.producer.commit().await;
         }

@@ -1,8 +1,10 @@
 //! A producer that adds a `RecordStamp` header to each record, and reports results to the metrics and the journal.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use ottla_client::{Acks, Client, ClientError, ConsumedRecord, Producer, Receipt};
 use ottla_history::Outcome;
@@ -13,9 +15,10 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::check::RecordStamp;
 use crate::dispatch::ScenarioRunner;
+use crate::measurements::Meter;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
-use crate::payload::RecordGenerator;
+use crate::payload::{KeySequence, RecordGenerator};
 use crate::topics::POLL_INTERVAL;
 
 pub(super) struct Writer {
@@ -40,9 +43,36 @@ pub(super) struct ReceiptTracker {
 /// An iteration with records in flight.
 struct PendingIteration {
     iteration: Iteration,
-    /// One past the number of its last record.
-    end: u64,
+    /// When the producer began to send it.
+    sent: Duration,
+    numbers: Range<u64>,
     in_flight: u64,
+    has_failed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ProduceResult {
+    /// With the size of the batch in bytes.
+    Acknowledged(u64),
+    Rejected,
+    NoResponse,
+}
+
+impl ProduceResult {
+    fn from_error(error: &ClientError, is_in_doubt: bool) -> Self {
+        let is_timeout = matches!(error, ClientError::TimedOut { .. });
+        if is_in_doubt || is_timeout || error.is_connection_failure() {
+            Self::NoResponse
+        } else {
+            Self::Rejected
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.tracker.abandon();
+    }
 }
 
 impl Writer {
@@ -52,7 +82,12 @@ impl Writer {
         transactional_id: Option<String>,
     ) -> Self {
         let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
-        let writer = shared.journal.lock().add_writer(runner.index);
+        let (writer, keys) = {
+            let mut journal = shared.journal.lock();
+            let seed = u64::from(shared.run_id) << 32 | u64::from(journal.next_writer());
+            let keys = scenario.keys.map(|space| KeySequence { space, seed });
+            (journal.add_writer(runner.index, keys), keys)
+        };
         let is_transactional = transactional_id.is_some();
         let tracker = Arc::new(ReceiptTracker {
             runner: Arc::clone(runner),
@@ -73,7 +108,7 @@ impl Writer {
             client,
             generator: RecordGenerator::new(
                 scenario.values.clone(),
-                scenario.keys,
+                keys,
                 u64::from(shared.run_id) << 32 | u64::from(writer),
             ),
             topics: scenario.topics.iter().skip(index % shares).step_by(shares).cloned().collect(),
@@ -97,8 +132,9 @@ impl Writer {
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Iteration>) {
         let mut iterations = Vec::new();
         while 0 < inbox.recv_many(&mut iterations, 256).await && !inbox.is_closed() {
+            iterations.reverse();
             let send_all = async {
-                for iteration in iterations.drain(..) {
+                while let Some(iteration) = iterations.pop() {
                     if let Err(error) = self.send_generated_records(iteration).await {
                         self.tracker.runner.record_error(&error);
                     }
@@ -114,13 +150,23 @@ impl Writer {
             tokio::select! {
                 biased;
                 () = send_all => {}
-                () = inbox_closed => return,
+                () = inbox_closed => break,
             }
         }
+        // The records of iterations that were still queued also have no response.
+        for iteration in iterations.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok()))
+        {
+            self.begin_iteration(iteration, self.tracker.runner.scenario.records);
+        }
+        self.tracker.abandon();
         if self.tracker.runner.settings.producer.acks == Acks::None {
-            for topic in &self.topics {
-                ottla_cli_support::wait_until_sent(&self.client, topic).await;
-            }
+            let wait = async {
+                for topic in &self.topics {
+                    ottla_cli_support::wait_until_sent(&self.client, topic).await;
+                }
+            };
+            // The consumers and the checks report an unresponsive cluster.
+            let _ = tokio::time::timeout(super::CLOSE_TIMEOUT, wait).await;
         }
     }
 
@@ -139,15 +185,20 @@ impl Writer {
         let topic = self.topics.front().map_or("", String::as_str);
         for number in numbers.clone() {
             let stamp_number = u32::try_from(number).unwrap_or(u32::MAX);
+            let (key, value) = self.generator.next(number, timestamp.0);
             let stamp = RecordStamp {
                 run_id: shared.run_id,
                 writer: self.tracker.writer,
                 number: stamp_number,
                 due,
                 is_copy: false,
+                checksum: if scenario.is_checked {
+                    RecordStamp::checksum(key, Some(value))
+                } else {
+                    0
+                },
             }
             .encode();
-            let (key, value) = self.generator.next(number, timestamp.0);
             let record = NewRecord {
                 timestamp,
                 key,
@@ -155,7 +206,7 @@ impl Writer {
                 headers: &[(RecordStamp::HEADER, Some(stamp.as_flattened()))],
             };
             let pushed = self.producer.push(topic, None, &record, number).await;
-            pushed.inspect_err(|_| self.tracker.complete_records(number..numbers.end, None))?;
+            pushed.inspect_err(|error| self.tracker.fail_unsent(number..numbers.end, error))?;
         }
         Ok(())
     }
@@ -179,22 +230,28 @@ impl Writer {
             let record =
                 NewRecord { timestamp: source.timestamp, key, value, headers: header.as_slice() };
             let pushed = self.producer.push(topic, None, &record, number).await;
-            pushed.inspect_err(|_| self.tracker.complete_records(number..numbers.end, None))?;
+            pushed.inspect_err(|error| self.tracker.fail_unsent(number..numbers.end, error))?;
         }
         Ok(())
     }
 
-    fn begin_iteration(&mut self, iteration: Iteration, records: u64) -> std::ops::Range<u64> {
+    fn begin_iteration(&mut self, iteration: Iteration, records: u64) -> Range<u64> {
         let runner = &self.tracker.runner;
-        runner.meter.lock().record_latency(Metric::SendDelay, runner.now(), iteration.due, 1);
+        let (sent, numbers) = (runner.now(), self.next_number..self.next_number + records);
+        runner.meter.lock().record_latency(Metric::SendDelay, sent, iteration.due, 1);
+        if let Some(deliveries) = &runner.deliveries {
+            deliveries.lock().record_sent(self.tracker.writer, numbers.clone(), iteration.due);
+        }
         self.topics.rotate_left(1);
-        self.next_number += records;
+        self.next_number = numbers.end;
         self.tracker.pending.lock().push_back(PendingIteration {
             iteration,
-            end: self.next_number,
+            sent,
+            numbers: numbers.clone(),
             in_flight: records,
+            has_failed: false,
         });
-        self.next_number - records..self.next_number
+        numbers
     }
 }
 
@@ -219,40 +276,86 @@ impl ReceiptTracker {
             );
             journal.record_batch_result(self.writer, &receipt.tags, position, outcome);
         }
-        self.complete_records(
-            receipt.tags.iter().copied(),
-            receipt.result.is_ok().then_some(receipt.bytes as u64),
-        );
+        let result = match &receipt.result {
+            Ok(_) => ProduceResult::Acknowledged(receipt.bytes as u64),
+            Err(error) => ProduceResult::from_error(error, receipt.is_in_doubt),
+        };
+        if receipt.result.is_err() {
+            receipt.tags.iter().for_each(|tag| self.excuse_delivery(*tag..tag + 1, result));
+        }
+        self.complete_records(receipt.tags.iter().copied(), result);
     }
 
-    /// Updates the metrics for completed records. `numbers` must be ascending; `acked_bytes` is `None` if the records
-    /// failed.
-    fn complete_records(&self, numbers: impl Iterator<Item = u64>, acked_bytes: Option<u64>) {
+    fn fail_unsent(&self, numbers: Range<u64>, error: &ClientError) {
+        let result = ProduceResult::from_error(error, false);
+        self.excuse_delivery(numbers.clone(), result);
+        self.complete_records(numbers, result);
+    }
+
+    fn excuse_delivery(&self, numbers: Range<u64>, result: ProduceResult) {
+        if let Some(deliveries) = &self.runner.deliveries {
+            deliveries.lock().record_failed(
+                self.writer,
+                numbers,
+                result == ProduceResult::Rejected,
+            );
+        }
+    }
+
+    /// Counts the records that are still in flight as failed, with their age as the latency. A later response only
+    /// reaches the journal.
+    pub(super) fn abandon(&self) {
+        let (mut pending, now) = (self.pending.lock(), self.runner.now());
+        for entry in pending.drain(..).filter(|it| 0 < it.in_flight) {
+            self.excuse_delivery(entry.numbers.clone(), ProduceResult::NoResponse);
+            self.runner.records.lock().failed += entry.in_flight;
+            let mut meter = self.runner.meter.lock();
+            entry.record_latencies(&mut meter, now, entry.in_flight);
+            meter.add((Metric::ProduceFailed, None), now, 1.0, entry.in_flight);
+        }
+    }
+
+    /// Updates the metrics for completed records. `numbers` must be ascending.
+    fn complete_records(&self, numbers: impl Iterator<Item = u64>, result: ProduceResult) {
         let (runner, mut numbers) = (&self.runner, numbers.peekable());
         let (now, mut ended, mut total) = (runner.now(), Vec::new(), 0);
+        let has_failed = !matches!(result, ProduceResult::Acknowledged(_));
         let (mut pending, mut meter) = (self.pending.lock(), runner.meter.lock());
         while let Some(first) = numbers.peek() {
-            let at = pending.partition_point(|it| it.end <= *first);
+            let at = pending.partition_point(|it| it.numbers.end <= *first);
             let Some(entry) = pending.get_mut(at) else { break };
+            let end = entry.numbers.end;
             let count =
-                std::iter::from_fn(|| numbers.next_if(|number| *number < entry.end)).count() as u64;
-            if acked_bytes.is_some() {
-                meter.record_latency(Metric::Produce, now, entry.iteration.due, count);
+                std::iter::from_fn(|| numbers.next_if(|number| *number < end)).count() as u64;
+            if result != ProduceResult::Rejected {
+                entry.record_latencies(&mut meter, now, count);
             }
             total += count;
             entry.in_flight -= count;
-            ended.extend((entry.in_flight == 0).then_some(entry.iteration));
+            entry.has_failed |= has_failed;
+            ended.extend((entry.in_flight == 0).then_some((entry.iteration, entry.has_failed)));
         }
         while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
-        meter.add((Metric::ProduceFailed, None), now, f64::from(acked_bytes.is_none()), total);
-        if let Some(bytes) = acked_bytes {
-            meter.increment_counter(Metric::Sent, now, total);
-            meter.increment_counter(Metric::DataSent, now, bytes);
-            runner.acknowledged_bytes.fetch_add(bytes, Relaxed);
+        meter.add((Metric::ProduceFailed, None), now, f64::from(has_failed), total);
+        match result {
+            ProduceResult::Acknowledged(bytes) if 0 < total => {
+                meter.increment_counter(Metric::Sent, now, total);
+                meter.increment_counter(Metric::DataSent, now, bytes);
+                runner.acknowledged_bytes.fetch_add(bytes, Relaxed);
+                runner.records.lock().acknowledged += total;
+            }
+            _ => runner.records.lock().failed += total,
         }
         drop((pending, meter));
         if !self.is_transactional && !ended.is_empty() {
             runner.finish_iterations(&ended, now);
         }
+    }
+}
+
+impl PendingIteration {
+    fn record_latencies(&self, meter: &mut Meter, now: Duration, records: u64) {
+        meter.record_latency(Metric::Produce, now, self.iteration.due, records);
+        meter.record_latency(Metric::Ack, now, self.sent, records);
     }
 }

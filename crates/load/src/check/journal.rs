@@ -8,6 +8,8 @@ use ottla_history::Outcome;
 use ottla_types::{Offset, PartitionIndex};
 
 use super::RecordStamp;
+use crate::payload::KeySequence;
+use crate::range_set::RangeSet;
 
 /// Where a record is: an index into `Journal::logs` (not a Kafka partition number), and the offset if it is known.
 pub(crate) type RecordPosition = (PartitionIndex, Option<Offset>);
@@ -26,7 +28,10 @@ pub(crate) struct Journal {
 #[derive(Debug, Default)]
 pub(super) struct WriterState {
     pub(super) scenario: usize,
+    pub(super) keys: Option<KeySequence>,
     pub(super) entries: Vec<RecordEntry>,
+    /// The records that were read with another key, value or timestamp.
+    pub(super) changed: RangeSet,
     /// For each duplicated record, by record number: the position at which its last duplicate was read.
     pub(super) duplicates: BTreeMap<u32, (PartitionIndex, Offset)>,
     pub(super) transactions: Vec<Range<usize>>,
@@ -42,6 +47,8 @@ pub(super) struct PartitionState {
     /// Records below this offset may legitimately be missing: because of retention or compaction, or because the log
     /// could not be read.
     pub(super) verifiable_from: Offset,
+    /// If the topic is compacted: the highest offset at which each generated key was read back.
+    pub(super) last_offsets: Option<HashMap<u64, Offset>>,
     /// If a `txn` scenario copies from this partition: the scenario's index and its group's committed offset.
     pub(super) copied_by: Option<(usize, Offset)>,
 }
@@ -96,8 +103,13 @@ impl RecordEntry {
 }
 
 impl Journal {
-    pub(crate) fn add_writer(&mut self, scenario: usize) -> u32 {
-        self.writers.push(WriterState { scenario, ..WriterState::default() });
+    /// The id that [`Self::add_writer`] returns next.
+    pub(crate) fn next_writer(&self) -> u32 {
+        self.writers.len() as u32
+    }
+
+    pub(crate) fn add_writer(&mut self, scenario: usize, keys: Option<KeySequence>) -> u32 {
+        self.writers.push(WriterState { scenario, keys, ..WriterState::default() });
         self.writers.len() as u32 - 1
     }
 
@@ -163,6 +175,12 @@ impl Journal {
             self.entry(stamp.writer, stamp.number.into()).filter(|_| !stamp.is_copy)
         {
             entry.observation = entry.observation.max(ReadStatus::Consumed);
+        }
+    }
+
+    pub(crate) fn record_changed(&mut self, stamp: RecordStamp) {
+        if let Some(writer) = self.writers.get_mut(stamp.writer as usize) {
+            writer.changed.insert(stamp.number.into()..u64::from(stamp.number) + 1);
         }
     }
 

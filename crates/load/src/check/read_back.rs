@@ -1,14 +1,15 @@
 //! Reads back the records written during the run. This happens afterwards, so that the checks do not affect the
 //! measurements.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{
-    Admin, ClientError, ConfigResource, Consumer, ConsumerOptions, OffsetSpec, ResourceType,
+    Admin, ClientError, ConfigResource, ConsumedRecord, Consumer, ConsumerOptions, OffsetSpec,
+    ResourceType,
 };
-use ottla_types::Offset;
+use ottla_types::{Offset, PartitionIndex};
 use tokio::time::{Instant, sleep};
 
 use super::journal::{Journal, PartitionState};
@@ -95,8 +96,6 @@ impl TopicReader<'_> {
             ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
         }
         let starts = self.shared.start_offsets.get(&**topic).cloned().unwrap_or_default();
-        self.read_records(topic, &starts, &ends).await?;
-        let log_starts = self.list_offsets(topic, OffsetSpec::Earliest).await?;
         let policy = self
             .admin
             .describe_configs(
@@ -109,7 +108,17 @@ impl TopicReader<'_> {
             .iter()
             .flatten()
             .any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
-        let verifiable_from = if is_compacted { &ends } else { &log_starts };
+        for log in self.partition_states(topic) {
+            log.last_offsets = is_compacted.then(HashMap::new);
+        }
+        self.read_records(topic, &starts, &ends).await?;
+        let mut verifiable_from = self.list_offsets(topic, OffsetSpec::Earliest).await?;
+        if is_compacted {
+            // Records that another client has appended meanwhile were not read, but may have superseded ours.
+            let new_ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
+            verifiable_from
+                .extend(ends.iter().filter(|(index, end)| Some(*end) < new_ends.get(index)));
+        }
         let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
         for log in self.partition_states(topic) {
             log.verifiable_from = verifiable_from
@@ -118,7 +127,28 @@ impl TopicReader<'_> {
                 .filter(|it| start_has_advanced(log.index, it))
                 .unwrap_or_default();
         }
-        Ok(!verifiable_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
+        Ok(!is_compacted
+            && !verifiable_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
+    }
+
+    fn record_read(&mut self, log: PartitionIndex, record: &ConsumedRecord) {
+        let last_offsets =
+            self.journal.logs.get_mut(log.0 as usize).and_then(|it| it.last_offsets.as_mut());
+        if let Some(last_offsets) = last_offsets {
+            let key =
+                record.key.as_deref().and_then(|key| str::from_utf8(key).ok()?.parse::<u64>().ok());
+            last_offsets.extend(key.map(|key| (key, record.offset)));
+        }
+        let Some(stamp) =
+            RecordStamp::from_record(record).filter(|it| it.run_id == self.shared.run_id)
+        else {
+            return;
+        };
+        self.journal.record_read_back(stamp, log, record.offset);
+        if !stamp.matches(record) {
+            self.journal.record_changed(stamp);
+        }
+        self.read += u64::from(!stamp.is_copy);
     }
 
     async fn list_offsets(&self, topic: &str, spec: OffsetSpec) -> Result<Offsets, ClientError> {
@@ -159,16 +189,7 @@ impl TopicReader<'_> {
                     topic,
                     batch.first().map(|it| it.partition).unwrap_or_default(),
                 );
-                for (stamp, record) in batch.iter().filter_map(|it| {
-                    Some((
-                        RecordStamp::from_record(it)
-                            .filter(|it| it.run_id == self.shared.run_id)?,
-                        it,
-                    ))
-                }) {
-                    self.journal.record_read_back(stamp, log, record.offset);
-                    self.read += u64::from(!stamp.is_copy);
-                }
+                batch.iter().for_each(|record| self.record_read(log, record));
             }
             (self.progress)(self.read, sent);
             let reached = consumer

@@ -47,11 +47,15 @@ impl Journal {
         for writer in &self.writers {
             let mut last_reads = BTreeMap::new();
             for (chunk, first) in writer.entries.chunks(CHUNK_SIZE).zip((0..).step_by(CHUNK_SIZE)) {
-                let checked: Vec<_> =
-                    (first..).zip(chunk).filter(|(_, entry)| !self.may_be_missing(entry)).collect();
+                let mut checked: Vec<_> = (first..)
+                    .zip(chunk)
+                    .filter(|(_, entry)| !self.is_unverifiable(entry))
+                    .collect();
                 skipped += chunk.len() - checked.len();
+                checked.retain(|(number, entry)| !self.is_superseded(writer, *number, entry));
                 self.verify_chunk(writer, &checked, &mut last_reads, verdict);
             }
+            self.verify_unchanged(writer, verdict);
             self.verify_exactly_once(writer, verdict);
         }
         if 0 < skipped {
@@ -66,7 +70,37 @@ impl Journal {
         }
     }
 
-    fn may_be_missing(&self, entry: &RecordEntry) -> bool {
+    fn may_be_missing(&self, writer: &WriterState, number: u32, entry: &RecordEntry) -> bool {
+        self.is_unverifiable(entry) || self.is_superseded(writer, number, entry)
+    }
+
+    /// Whether compaction explains that the record was not read back: the log has a later record with its key.
+    fn is_superseded(&self, writer: &WriterState, number: u32, entry: &RecordEntry) -> bool {
+        let last_offsets =
+            self.logs.get(entry.log.0 as usize).and_then(|log| log.last_offsets.as_ref());
+        entry.observation != ReadStatus::ReadBack
+            && last_offsets.zip(writer.keys).is_some_and(|(last_offsets, keys)| {
+                entry.offset() < last_offsets.get(&keys.key(number.into())).copied()
+            })
+    }
+
+    fn verify_unchanged(&self, writer: &WriterState, verdict: &mut CheckResults) {
+        for (entry, number) in writer.entries.iter().zip(0..) {
+            let is_changed = writer.changed.contains(number);
+            if is_changed {
+                let problem =
+                    "was read or copied with another key, value or timestamp than was sent";
+                verdict.add_example(Check::Unchanged, || {
+                    self.describe_failure((entry.log, entry.offset()), problem)
+                });
+            }
+            if is_changed || entry.observation != ReadStatus::None {
+                verdict.add_counts(writer.scenario, Check::Unchanged, 1, is_changed.into());
+            }
+        }
+    }
+
+    fn is_unverifiable(&self, entry: &RecordEntry) -> bool {
         let from = self.logs.get(entry.log.0 as usize).map(|log| log.verifiable_from);
         entry.observation != ReadStatus::ReadBack && Some(entry.offset().unwrap_or_default()) < from
     }
@@ -199,8 +233,10 @@ impl Journal {
             };
         for numbers in &writer.transactions {
             let entries = writer.entries.get(numbers.clone()).unwrap_or_default();
-            let Some(first) =
-                entries.first().filter(|_| !entries.iter().any(|it| self.may_be_missing(it)))
+            let mut numbered = (numbers.start as u32..).zip(entries);
+            let Some(first) = entries
+                .first()
+                .filter(|_| !numbered.any(|(number, it)| self.may_be_missing(writer, number, it)))
             else {
                 continue;
             };
@@ -219,7 +255,9 @@ impl Journal {
             };
             record_result(writer.scenario, first, is_complete || is_absent, &problem);
         }
-        for entry in writer.entries.iter().filter(|entry| !self.may_be_missing(entry)) {
+        let numbered = (0..).zip(&writer.entries);
+        for (_, entry) in numbered.filter(|(number, it)| !self.may_be_missing(writer, *number, it))
+        {
             let Some((scenario, end)) =
                 self.logs.get(entry.log.0 as usize).and_then(|log| log.copied_by)
             else {
@@ -258,11 +296,19 @@ mod tests {
 
     use super::super::RecordStamp;
     use super::*;
+    use crate::payload::{KeyDistribution, KeySequence, KeySpace};
 
     const LOG: PartitionIndex = PartitionIndex(0);
 
     fn stamp(number: u32) -> RecordStamp {
-        RecordStamp { run_id: 0, writer: 0, number, due: Duration::ZERO, is_copy: false }
+        RecordStamp {
+            run_id: 0,
+            writer: 0,
+            number,
+            due: Duration::ZERO,
+            is_copy: false,
+            checksum: 0,
+        }
     }
 
     /// Acknowledges `records` records in order, reads back the record numbers in `read`, and applies `change`. Returns
@@ -273,7 +319,8 @@ mod tests {
         change: impl FnOnce(&mut Journal),
     ) -> String {
         let mut journal = Journal::default();
-        journal.add_writer(0);
+        let space = KeySpace { count: 2, distribution: KeyDistribution::Sequential };
+        journal.add_writer(0, Some(KeySequence { space, seed: 0 }));
         journal.get_or_add_partition(&"t".into(), LOG);
         journal.track_records(0, records);
         journal.record_batch_result(
@@ -311,6 +358,26 @@ mod tests {
             failed_checks_after(9000, &across_chunks, |_| {}),
             "Order 1/9000, Offsets 2/9000"
         );
+    }
+
+    #[test]
+    fn changed_record_fails_once() {
+        let read_twice = |it: &mut Journal| (0..2).for_each(|_| it.record_changed(stamp(1)));
+        assert_eq!(failed_checks_after(3, &[0, 1, 2], read_twice), "Unchanged 1/3");
+    }
+
+    #[test]
+    fn compaction_excuses_only_records_with_a_later_one_of_their_key() {
+        for (read, failed) in [(&[2, 3][..], ""), (&[1, 2], "NoLoss 1/3"), (&[3], "NoLoss 2/3")] {
+            let compact = |it: &mut Journal| {
+                let offsets =
+                    read.iter().map(|number| (u64::from(number % 2), Offset(u64::from(*number))));
+                it.logs[0].last_offsets = Some(offsets.collect());
+                read.iter()
+                    .for_each(|at| it.record_read_back(stamp(*at), LOG, Offset(u64::from(*at))));
+            };
+            assert_eq!(failed_checks_after(4, &[], compact), failed);
+        }
     }
 
     #[test]

@@ -11,8 +11,16 @@ pub(super) struct Chart {
     /// Shaded x ranges, each with a label.
     pub(super) spans: Vec<(f64, f64, String)>,
     pub(super) lines: Vec<(String, Vec<Option<f64>>)>,
+    pub(super) limits: Vec<Limit>,
     pub(super) format_value: fn(f64) -> String,
     pub(super) is_logarithmic: bool,
+}
+
+/// A threshold, drawn as a horizontal line.
+pub(super) struct Limit {
+    pub(super) value: f64,
+    pub(super) label: String,
+    pub(super) is_crossed: bool,
 }
 
 /// The tick interval: 1, 2 or 5 times a power of ten, so that about four intervals cover the range.
@@ -64,25 +72,19 @@ impl Chart {
         html.extend(self.ticks.iter().map(|(position, name)| {
             format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*position))
         }));
+        html.extend(self.limits.iter().map(|it| it.render_html(y(it.value))));
         html += &format!(
             "<svg viewBox='0 0 100 100' preserveAspectRatio=none role=img aria-label='{}'>",
             self.title
         );
-        for ((_, values), at) in self.lines.iter().zip(0..) {
-            let mut is_drawing = false;
-            html += &format!("<path class=c{at} d='");
-            for ((position, _), value) in self.positions.iter().zip(values) {
-                // Start each line with a zero-length stroke (`h0`), so that an isolated value shows as a dot.
-                let (command, dot) = if std::mem::replace(&mut is_drawing, value.is_some()) {
-                    ("L", "")
-                } else {
-                    ("M", "h0")
-                };
-                html.extend(
-                    value.map(|value| format!("{command}{:.2} {:.2}{dot}", x(*position), y(value))),
-                );
-            }
-            html += "'/>";
+        // The maximum goes below the other lines, which it would hide wherever they are equal.
+        let mut lines: Vec<_> = self.lines.iter().zip(0..).collect();
+        lines.sort_by_key(|((name, _), _)| name != "max");
+        for ((name, values), at) in lines {
+            let class = if name == "max" { " max" } else { "" };
+            let points = self.positions.iter().zip(values);
+            let points = points.map(|((position, _), value)| Some((x(*position), y((*value)?))));
+            html += &format!("<path class='c{at}{class}' d='{}'/>", path_data(points));
         }
         let width = 100.0 / self.positions.len() as f64;
         for (at, (position, name)) in self.positions.iter().enumerate() {
@@ -102,7 +104,8 @@ impl Chart {
 
     /// The values of the horizontal grid lines, ascending; at least two.
     fn grid_lines(&self) -> Vec<f64> {
-        let values = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
+        let lines = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
+        let values = || lines().chain(self.limits.iter().map(|it| it.value));
         let max_value = values().fold(1e-3, f64::max);
         if !self.is_logarithmic {
             return (0..=(max_value / tick_interval(max_value)).ceil() as u32)
@@ -114,4 +117,29 @@ impl Chart {
             .map(|power| 10_f64.powi(power))
             .collect()
     }
+}
+
+impl Limit {
+    fn render_html(&self, top: f64) -> String {
+        let (class, mark) = if self.is_crossed { ("bad", "✗") } else { ("good", "✓") };
+        let label = escape_html(&self.label);
+        format!(
+            "<div class='limit {class}' style='top:{top:.2}%'><span>{mark} {label}</span></div>"
+        )
+    }
+}
+
+/// The `d` attribute of an SVG path through the points, with a gap for each missing one.
+fn path_data(points: impl Iterator<Item = Option<(f64, f64)>>) -> String {
+    let mut is_drawing = false;
+    let commands = points.filter_map(|point| {
+        // Start each line with a zero-length stroke (`h0`), so that an isolated value shows as a dot.
+        let (command, dot) = if std::mem::replace(&mut is_drawing, point.is_some()) {
+            ("L", "")
+        } else {
+            ("M", "h0")
+        };
+        point.map(|(x, y)| format!("{command}{x:.2} {y:.2}{dot}"))
+    });
+    commands.collect()
 }

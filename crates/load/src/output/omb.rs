@@ -1,9 +1,11 @@
 //! The OpenMessaging Benchmark's result file, which its scripts use to draw charts.
 
+use std::time::Duration;
+
 use serde_json::{Map, Value, json};
 
 use crate::aggregate::Stat;
-use crate::measurements::TimelinePoint;
+use crate::measurements::{Measurements, TimelinePoint};
 use crate::metric::Metric;
 use crate::payload::{SizeDistribution, ValueSource};
 use crate::plan::Action;
@@ -13,20 +15,59 @@ use crate::summary::Summary;
 const STAT_SUFFIXES: [&str; 8] =
     ["Avg", "50pct", "75pct", "95pct", "99pct", "999pct", "9999pct", "Max"];
 
+/// The benchmark's charts place the values of a series this far apart.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// The measurements since the warm-up, on the benchmark's time axis.
+#[derive(Default)]
+pub(crate) struct OmbSeries {
+    start: Duration,
+    pub(crate) period: Measurements,
+    /// Each finished period, with the backlog at its end.
+    points: Vec<(TimelinePoint, u64)>,
+}
+
+impl OmbSeries {
+    pub(crate) fn starting_at(start: Duration) -> Self {
+        Self { start, period: Measurements::starting_at(start), points: Vec::new() }
+    }
+
+    pub(crate) fn close_period_if_due(&mut self, backlog: u64) {
+        // Measurements are collected just after each full second.
+        let due = self.start.as_secs() + PERIOD.as_secs() * (self.points.len() as u64 + 1);
+        if due <= self.period.to.as_secs() {
+            self.close_period(backlog);
+        }
+    }
+
+    /// Keeps the last period if it is at least half complete, the only one, or has failures.
+    pub(crate) fn finish(&mut self, backlog: u64) {
+        if self.period.has_failures() {
+            self.period.advance_to(self.period.to.max(self.period.from + PERIOD));
+        }
+        if self.points.is_empty() || PERIOD.as_secs_f64() / 2.0 <= self.period.seconds() {
+            self.close_period(backlog);
+        }
+    }
+
+    fn close_period(&mut self, backlog: u64) {
+        self.points.push((self.period.to_timeline_point(), backlog));
+        self.period = Measurements::starting_at(self.period.to);
+    }
+}
+
 pub(super) fn build_result_json(summary: &Summary) -> Value {
-    let periods = || summary.timeline.iter().filter(|period| summary.totals.from < period.end);
+    let points = || summary.omb_series.iter().flat_map(|series| &series.points);
+    let periods = || points().map(|(period, _)| period);
     let over_time =
         |metric, stat| periods().map(move |period| period.get(metric, stat).unwrap_or_default());
     let mut fields = workload_fields(summary);
     fields.insert("publishRate".into(), over_time(Metric::Sent, Stat::Rate).collect());
     fields.insert("publishErrorRate".into(), periods().map(|period| period.failed_rate).collect());
     fields.insert("consumeRate".into(), over_time(Metric::Received, Stat::Rate).collect());
-    fields.insert(
-        "backlog".into(),
-        over_time(Metric::Lag, Stat::Value).map(|lag| lag as u64).collect(),
-    );
+    fields.insert("backlog".into(), points().map(|(_, backlog)| *backlog).collect());
     for (metric, name, total) in [
-        (Metric::Produce, "publishLatency", "aggregatedPublishLatency"),
+        (Metric::Ack, "publishLatency", "aggregatedPublishLatency"),
         (Metric::SendDelay, "publishDelayLatency", "aggregatedPublishDelayLatency"),
         (Metric::EndToEnd, "endToEndLatency", "aggregatedEndToEndLatency"),
     ] {
@@ -74,7 +115,9 @@ fn workload_fields(Summary { plan, .. }: &Summary) -> Map<String, Value> {
             topics,
             partitions,
             producers.div_ceil(topics),
-            readers.map_or(0, |it| it.consumers.div_ceil(topics)),
+            readers.map_or(0, |it| {
+                it.consumers.div_ceil(if it.has_group_per_topic { 1 } else { topics })
+            }),
         ])
     });
     let counts = ["messageSize", "topics", "partitions", "producersPerTopic", "consumersPerTopic"]

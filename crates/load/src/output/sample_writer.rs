@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -9,8 +10,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::{OutputFormat, Sink, format_date};
+use super::{Output, OutputFormat, Sink, format_date};
 use crate::dispatch::ScenarioRunner;
+use crate::error::unknown_name_error;
 use crate::measurements::{Sample, SeriesKey, Tags};
 use crate::metric::Metric;
 use crate::plan::Plan;
@@ -18,11 +20,45 @@ use crate::threshold::Threshold;
 
 /// k6's default system tags, each of which has its own CSV column.
 const COLUMNS: &str = "check,error,error_code,expected_response,group,method,name,proto,scenario,service,status,subproto,tls_version,url";
-const INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 const FLUSH_BYTES: usize = 256 << 10;
+
+/// The format of the CSV column `timestamp`.
+#[derive(Clone, Copy)]
+pub(super) enum TimeFormat {
+    /// The time since the Unix epoch, in units of this many nanoseconds.
+    Unix(u128),
+    /// A chrono format string.
+    Date(&'static str),
+}
+
+const TIME_FORMATS: [(&str, TimeFormat); 6] = [
+    ("unix", TimeFormat::Unix(1_000_000_000)),
+    ("unix_milli", TimeFormat::Unix(1_000_000)),
+    ("unix_micro", TimeFormat::Unix(1_000)),
+    ("unix_nano", TimeFormat::Unix(1)),
+    ("rfc3339", TimeFormat::Date("%Y-%m-%dT%H:%M:%SZ")),
+    ("rfc3339_nano", TimeFormat::Date("%Y-%m-%dT%H:%M:%S%.9fZ")),
+];
+
+impl Default for TimeFormat {
+    fn default() -> Self {
+        TIME_FORMATS[0].1
+    }
+}
+
+impl FromStr for TimeFormat {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = TIME_FORMATS.iter().find(|it| it.0 == name).map(|it| it.1);
+        found.ok_or_else(|| unknown_name_error("timeFormat", name, TIME_FORMATS.map(|it| it.0)))
+    }
+}
 
 pub(super) struct LineOutput {
     format: OutputFormat,
+    time_format: TimeFormat,
     sink: Sink,
     thresholds: Vec<Threshold>,
     xk6_names: bool,
@@ -81,12 +117,18 @@ impl SampleWriter {
 }
 
 impl LineOutput {
-    pub(super) fn new(format: OutputFormat, sink: Sink, plan: &Plan, xk6_names: bool) -> Self {
+    pub(super) fn new(
+        &Output { format, time_format, .. }: &Output,
+        sink: Sink,
+        plan: &Plan,
+        xk6_names: bool,
+    ) -> Self {
         let header = (format == OutputFormat::Csv)
             .then(|| format!("metric_name,timestamp,metric_value,{COLUMNS},extra_tags,metadata\n"));
         let (thresholds, buffer) = (plan.thresholds.clone(), header.unwrap_or_default());
         Self {
             format,
+            time_format,
             sink,
             thresholds,
             xk6_names,
@@ -119,19 +161,33 @@ impl LineOutput {
                     csv_tag_columns(tags)
                 }
             });
-            let ((second, timestamp), nanos, from) =
+            let ((_, timestamp), nanos, from) =
                 (&self.second, time.subsec_nanos(), self.buffer.len());
             // Writing to a String cannot fail.
-            let _ = match self.format {
-                OutputFormat::Json => writeln!(
+            let _ = match (self.format, self.time_format) {
+                (OutputFormat::Json, _) => writeln!(
                     self.buffer,
                     r#"{{"metric":"{name}","type":"Point","data":{{"time":"{timestamp}.{nanos:09}Z","value":{value},"tags":{tags}}}}}"#
                 ),
-                _ => writeln!(self.buffer, "{name},{second},{value:.6},{tags},"),
+                (_, TimeFormat::Unix(unit)) => {
+                    writeln!(self.buffer, "{name},{},{value:.6},{tags},", time.as_nanos() / unit)
+                }
+                (_, TimeFormat::Date(format)) => {
+                    writeln!(self.buffer, "{name},{},{value:.6},{tags},", format_date(time, format))
+                }
             };
-            let line = from..self.buffer.len();
-            (1..times).for_each(|_| self.buffer.extend_from_within(line.clone()));
+            if 1 < times {
+                let line = self.buffer.split_off(from);
+                for _ in 0..times {
+                    self.buffer += &line;
+                    self.flush_if_full()?;
+                }
+            }
         }
+        self.flush_if_full()
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), String> {
         if FLUSH_BYTES <= self.buffer.len() { self.flush(false) } else { Ok(()) }
     }
 

@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::OutputFormat;
+use super::{OutputFormat, REMOTE_WRITE_URL_ENV_VAR, otlp};
 use crate::aggregate::Stat;
 use crate::clock::unix_time;
 use crate::measurements::{SeriesKey, Tags};
@@ -28,6 +28,8 @@ const AUTHORIZATION_ENV_VAR: &str = "OTTLA_LOAD_AUTHORIZATION";
 #[derive(Clone, Default)]
 struct Snapshot {
     points: Arc<[Point]>,
+    /// The totals as an OTLP request with k6's OpenTelemetry names.
+    otlp: Arc<[u8]>,
     /// The Unix time at which the counters started from zero.
     since: Duration,
     is_last: bool,
@@ -36,6 +38,7 @@ struct Snapshot {
 pub(super) struct SeriesExporter {
     latest: watch::Sender<Snapshot>,
     xk6_names: bool,
+    has_otlp: bool,
     listeners: JoinSet<std::io::Result<()>>,
     pushers: JoinSet<Result<(), String>>,
     warnings: Arc<Mutex<Vec<String>>>,
@@ -46,6 +49,7 @@ impl SeriesExporter {
         Self {
             latest: watch::Sender::default(),
             xk6_names,
+            has_otlp: false,
             listeners: JoinSet::new(),
             pushers: JoinSet::new(),
             warnings: Arc::default(),
@@ -80,6 +84,8 @@ impl SeriesExporter {
         )
         .map_err(|error| error.to_string())?;
         (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
+        self.has_otlp |= format != OutputFormat::RemoteWrite;
+        self.warnings.lock().extend(unsupported_variables(format));
         let (mut latest, warnings) = (self.latest.subscribe(), Arc::clone(&self.warnings));
         self.pushers.spawn(async move {
             let mut has_warned = false;
@@ -111,6 +117,11 @@ impl SeriesExporter {
             let since = summary.started + summary.totals.from;
             self.latest.send_replace(Snapshot {
                 points: collect_points(summary, self.xk6_names).into(),
+                otlp: if self.has_otlp {
+                    otlp::encode(summary, self.xk6_names).into()
+                } else {
+                    Arc::default()
+                },
                 since,
                 is_last: false,
             });
@@ -128,6 +139,16 @@ impl SeriesExporter {
             .filter_map(Result::err)
             .collect()
     }
+}
+
+/// A warning for each environment variable that configures this output in k6 but not here.
+fn unsupported_variables(format: OutputFormat) -> impl Iterator<Item = String> {
+    let prefix = if format == OutputFormat::RemoteWrite { "K6_PROMETHEUS_RW_" } else { "K6_OTEL_" };
+    let supported = [REMOTE_WRITE_URL_ENV_VAR, otlp::PREFIX_ENV_VAR, otlp::SERVICE_ENV_VAR];
+    std::env::vars_os()
+        .filter_map(|(name, _)| name.into_string().ok())
+        .filter(move |name| name.starts_with(prefix) && !supported.contains(&name.as_str()))
+        .map(|name| format!("the environment variable {name} is not supported and has no effect"))
 }
 
 pub(super) fn series_tags(scenario: &Scenario, (metric, specific): SeriesKey) -> Tags {
@@ -188,8 +209,14 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
     let mut headers =
         vec![("content-type", "application/x-protobuf"), ("user-agent", "ottla-load")];
     headers.extend(authorization.as_deref().map(|it| ("authorization", it)));
-    let body = if format == OutputFormat::Otlp {
-        write_points(&latest.points, &[("service.name", "ottla-load")], (latest.since, unix_time()))
+    // With k6's usual prefix `k6_`, the two sets of names would collide in Prometheus.
+    let body = if format == OutputFormat::Otlp && std::env::var_os(otlp::PREFIX_ENV_VAR).is_none() {
+        let times = (latest.since, unix_time());
+        // Concatenated protobuf messages decode as one merged message.
+        [&latest.otlp[..], &write_points(&latest.points, &[("service.name", "ottla-load")], times)]
+            .concat()
+    } else if format != OutputFormat::RemoteWrite {
+        latest.otlp.to_vec()
     } else {
         headers.extend([
             ("content-encoding", "snappy"),
@@ -204,7 +231,7 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
         .await
         .map_err(|error| ottla_types::format_with_causes(&error))?;
     let is_success = (200..300).contains(&response.status);
-    match (format == OutputFormat::Otlp)
+    match (format != OutputFormat::RemoteWrite)
         .then(|| collector_error(is_success, &response.body))
         .flatten()
     {

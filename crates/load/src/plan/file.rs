@@ -17,6 +17,7 @@ use crate::metric::{Metric, MetricKind};
 use crate::threshold::{Condition, Threshold};
 
 const KEYS: &str = "name scenarios thresholds setup teardown client tags checks warmup setupTimeout teardownTimeout summaryTrendStats";
+const DURATION_KEYS: &str = "duration maxDuration startTime gracefulStop gracefulRampDown timeUnit stay warmup setupTimeout teardownTimeout delayAbortEval";
 const SCENARIOS_MAX: usize = 1000;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -53,6 +54,7 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
             "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
         ));
     }
+    mark_shared_groups(&mut scenarios);
     let warmup = root.child("warmup").parse_or(Duration::ZERO, Node::duration)?;
     if scenarios.iter().all(|it| it.start + it.executor.duration() <= warmup) {
         return Err("warmup: must end before the last scenario does, or nothing would be measured"
@@ -78,11 +80,40 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         warmup,
         client,
         thresholds: parse_thresholds(&root.child("thresholds"), &scenarios)?,
+        files: scenarios.iter().filter_map(|it| it.value_file.clone()).collect(),
         scenarios,
         faults,
         trend_stats: parse_trend_stats(&root.child("summaryTrendStats"))?,
-        warnings: Vec::new(),
+        warnings: unitless_durations(&root),
     })
+}
+
+fn mark_shared_groups(scenarios: &mut [Scenario]) {
+    let groups: Vec<_> = scenarios.iter().filter_map(|it| it.group.clone()).collect();
+    for scenario in scenarios {
+        scenario.shares_group =
+            1 < groups.iter().filter(|it| scenario.group.as_ref() == Some(it)).count();
+    }
+}
+
+/// A warning for each duration without a unit. k6 reads it as milliseconds, but the author usually means seconds.
+fn unitless_durations(node: &Node<'_>) -> Vec<String> {
+    if node.value.is_array() {
+        return node.items().iter().flat_map(unitless_durations).collect();
+    }
+    let mut warnings = Vec::new();
+    for (key, child) in node.entries().unwrap_or_default() {
+        let number = child.text().ok().and_then(|text| text.trim().parse::<f64>().ok());
+        match number.filter(|number| *number != 0.0 && DURATION_KEYS.split(' ').any(|it| it == key))
+        {
+            Some(number) => warnings.push(child.error(format!(
+                "{number} has no unit, so it means {number}ms; write {number}s for seconds"
+            ))),
+            None if key != "tags" => warnings.extend(unitless_durations(&child)),
+            None => {}
+        }
+    }
+    warnings
 }
 
 /// Adds the client configs under `node` to the inherited `configs`, overriding them, and validates the result.
@@ -136,11 +167,15 @@ fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<
         all.push(threshold);
     }
     // Add a default threshold, so that a run that loses records fails even if the file has no threshold on `checks`.
-    if all.iter().all(|it| it.metric != Metric::Checks)
-        && let Ok(mut checks) = Threshold::new("checks", scenarios)
-    {
-        checks.conditions.push(Condition::parse("rate==1", MetricKind::Rate)?);
-        all.insert(0, checks);
+    let is_judged = |index: &usize| all.iter().any(|it| it.judges(Metric::Checks, *index));
+    let checked = scenarios.iter().enumerate().filter(|(_, it)| it.has_metric(Metric::Checks));
+    let (judged, others): (Vec<_>, Vec<_>) = checked.map(|(index, _)| index).partition(is_judged);
+    if judged.is_empty() && !others.is_empty() {
+        all.insert(0, Threshold::all_checks_pass(scenarios, None));
+    } else {
+        all.extend(
+            others.into_iter().map(|index| Threshold::all_checks_pass(scenarios, Some(index))),
+        );
     }
     Ok(all)
 }

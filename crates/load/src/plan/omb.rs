@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use ottla_client::{ClientOptions, Settings};
 use serde_json::{Map, Value, json};
 
 use super::Plan;
+use super::backlog::BacklogCycle;
 use super::tree::{Node, ParseResult};
 use crate::measurements::Tags;
 
@@ -15,6 +17,8 @@ const WORKLOAD_KEYS: &str = "name topics partitionsPerTopic keyDistributor messa
     consumerBacklogSizeGB backlogDrainRatio testDurationMinutes warmupDurationMinutes";
 /// The rate that the benchmark's workloads use to mean "as fast as possible".
 const UNLIMITED_RATE: f64 = 1e7;
+/// The benchmark counts a backlog of this many records as drained, whatever `backlogDrainRatio` is.
+const DRAINED_BACKLOG_MIN: u64 = 1000;
 
 pub(super) struct Driver {
     name: String,
@@ -67,17 +71,25 @@ impl Driver {
         let partitions = root.child("partitionsPerTopic").integer(1..=1_000_000)?;
         let topic = json!({"partitions": partitions, "replicationFactor": self.replication_factor, "configs": self.topic});
         let warmup = root.child("warmupDurationMinutes").parse_or(1.0, |it| it.number(1e5))? * 60.0;
+        let cycle = parse_backlog_cycle(&root, warmup)?;
+        // With a partial drain, the workload accepts that this much of the backlog remains.
+        let is_partial = root.child("backlogDrainRatio").number(1.0).is_ok_and(|ratio| ratio < 1.0);
+        let allowed = cycle
+            .filter(|_| is_partial)
+            .map(|it| json!({"kafka_records_undelivered": format!("count<={}", it.drained)}));
         let file = json!({
+            "thresholds": allowed,
             "name": root.child("name").text()?,
             "client": self.client,
             "setup": {"topics": names.iter().map(|name| (name.clone(), topic.clone())).collect::<Map<_, _>>()},
             "setupTimeout": "10m",
             "teardown": {"deleteTopics": true},
             "warmup": format!("{warmup}s"),
-            "scenarios": {"workload": translate_workload(&root, path, &names, warmup)?},
+            "scenarios": {"workload": translate_workload(&root, path, &names, warmup, cycle)?},
         });
         let mut plan = super::file::parse_plan(&file, Path::new(""), tags)?;
         plan.driver = self.name;
+        plan.scenarios.iter_mut().for_each(|scenario| scenario.backlog_cycle = cycle);
         if !self.ignored.is_empty() {
             plan.warnings.push(format!(
                 "these driver configs have no effect here: {}",
@@ -88,11 +100,35 @@ impl Driver {
     }
 }
 
+fn parse_backlog_cycle(root: &Node<'_>, warmup: f64) -> ParseResult<Option<BacklogCycle>> {
+    let (size, ratio) = (root.child("consumerBacklogSizeGB"), root.child("backlogDrainRatio"));
+    let bytes = size.parse_or(0.0, |it| it.number(1e6))? * f64::from(1 << 30);
+    let ratio = ratio.parse_or(1.0, |it| it.number(1.0))?;
+    if bytes == 0.0 {
+        return Ok(None);
+    }
+    for key in ["producerRate", "subscriptionsPerTopic", "consumerPerSubscription"] {
+        if root.child(key).number(1e12)? == 0.0 {
+            return Err(size.error(format!("a backlog needs a `{key}` greater than 0")));
+        }
+    }
+    let full = bytes / root.child("messageSize").integer(1..=100 << 20)? as f64;
+    let tail = Duration::from_secs_f64(root.child("testDurationMinutes").number(1e5)? * 60.0);
+    Ok(Some(BacklogCycle {
+        start: Duration::from_secs_f64(warmup),
+        full: full as u64,
+        drained: (((1.0 - ratio) * full) as u64).max(DRAINED_BACKLOG_MIN),
+        // The end is postponed a few times per second, so it must always be further away than that.
+        tail: tail.max(Duration::from_secs(1)),
+    }))
+}
+
 fn translate_workload(
     root: &Node<'_>,
     path: &Path,
     topics: &[String],
     warmup: f64,
+    cycle: Option<BacklogCycle>,
 ) -> ParseResult<Value> {
     let total_for_topics = |key| {
         root.child(key)
@@ -106,10 +142,7 @@ fn translate_workload(
         root.child("producerRate").number(1e12)?,
         root.child("messageSize").integer(1..=100 << 20)?,
     );
-    let backlog = root.child("consumerBacklogSizeGB").parse_or(0.0, |it| it.number(1e6))?
-        * f64::from(1 << 30)
-        / subscriptions.max(1) as f64;
-    let backlog_fill_seconds = if rate == 0.0 { 0.0 } else { backlog / (rate * size as f64) };
+    let backlog_fill_seconds = cycle.map_or(0.0, |it| it.full as f64 / subscriptions as f64 / rate);
     let seconds =
         warmup + backlog_fill_seconds + root.child("testDurationMinutes").number(1e5)? * 60.0;
     let keys = [
@@ -131,8 +164,12 @@ fn translate_workload(
         false => json!({"rate": rate, "maxVUs": 1_000_000}),
     });
     if 0 < subscriptions * consumers {
-        let group = topics.first().filter(|_| backlog == 0.0);
-        parts.push(json!({"action": "e2e", "subscriptions": subscriptions, "consumers": consumers, "group": group, "backlog": backlog as u64}));
+        // Paused members would be removed from their groups, so a backlog test assigns the partitions manually.
+        parts.push(match cycle {
+            Some(_) => json!({"consumers": consumers}),
+            None => json!({"consumers": root.child("consumerPerSubscription").value, "group": "sub", "groupPerTopic": true}),
+        });
+        parts.push(json!({"action": "e2e", "subscriptions": subscriptions}));
     }
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())
 }

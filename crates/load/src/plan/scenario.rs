@@ -1,7 +1,7 @@
 //! Parses one scenario: its executor, action and records.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::tree::{Node, ParseResult, read_file};
@@ -24,7 +24,7 @@ pub(super) struct ScenarioDefaults<'a> {
 }
 
 /// Each executor's name and the keys it accepts.
-const EXECUTORS: [(&str, &str); 6] = [
+pub(super) const EXECUTORS: [(&str, &str); 6] = [
     ("constant-arrival-rate", "rate timeUnit duration preAllocatedVUs maxVUs"),
     ("ramping-arrival-rate", "startRate timeUnit stages preAllocatedVUs maxVUs"),
     ("constant-vus", "vus duration"),
@@ -32,10 +32,11 @@ const EXECUTORS: [(&str, &str); 6] = [
     ("shared-iterations", "vus iterations maxDuration"),
     ("per-vu-iterations", "vus iterations maxDuration"),
 ];
-const ACTIONS: [(&str, &str); 7] = [
+const ACTIONS: [(&str, &str); 8] = [
     ("produce", "records value key producers"),
-    ("e2e", "records value key producers consumers subscriptions group backlog"),
+    ("e2e", "records value key producers consumers subscriptions group groupPerTopic backlog"),
     ("consume", "records group"),
+    ("share", "records group releaseRate"),
     ("txn", "records value key abortRate from group"),
     ("admin", "call"),
     ("churn", "group stay"),
@@ -73,14 +74,15 @@ pub(super) fn parse_scenario(
     let action = parse_action(action_name, node)?;
     let shares_clients = matches!(action, Action::Produce { .. });
     if kind.ends_with("rate")
-        && matches!(action, Action::Consume | Action::Transaction { from: Some(_), .. })
+        && matches!(
+            action,
+            Action::Consume | Action::Share { .. } | Action::Transaction { from: Some(_), .. }
+        )
     {
         return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
     let executor = parse_executor_settings(kind, node, shares_clients)?;
-    if executor.duration().is_zero() {
-        return Err(node.error("`duration` or `stages` must be longer than 0s"));
-    }
+    check_has_iterations(&executor, node)?;
     let topics =
         node.child("topic").items().iter().map(Node::text).collect::<ParseResult<Vec<_>>>()?;
     if topics.is_empty() && !matches!(action, Action::Admin(call) if call != AdminCall::ListOffsets)
@@ -109,12 +111,33 @@ pub(super) fn parse_scenario(
         client,
         topics,
         group: node.child("group").parse_optional(Node::text)?,
+        shares_group: false,
+        backlog_cycle: None,
         records,
         values: parse_value_source(&node.child("value"), inherited.dir)?,
+        value_file: value_file(&node.child("value"), inherited.dir),
         keys: node.child("key").parse_optional(parse_key_space)?,
         is_checked: inherited.is_checked,
         action,
     })
+}
+
+fn check_has_iterations(executor: &Executor, node: &Node<'_>) -> ParseResult<()> {
+    if executor.duration().is_zero() {
+        return Err(node.error("`duration` or `stages` must be longer than 0s"));
+    }
+    let (Executor::Vus { ramps, .. } | Executor::Arrivals { ramps, .. }) = executor else {
+        return Ok(());
+    };
+    match (ramps.iter().any(|it| 0.0 < it.from.max(it.to)), node.child("rate")) {
+        (true, _) => Ok(()),
+        (false, rate) if rate.is_set() => {
+            Err(rate.error("must be greater than 0; for an unthrottled load, set `vus` instead"))
+        }
+        (false, _) => {
+            Err(node.child("stages").error("at least one `target` must be greater than 0"))
+        }
+    }
 }
 
 pub(super) fn parse_fault(name: &str, node: &Node<'_>) -> ParseResult<Fault> {
@@ -134,6 +157,9 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
     };
     Ok(match name {
         "consume" => Action::Consume,
+        "share" => Action::Share {
+            release_rate: node.child("releaseRate").parse_or(0.0, |it| it.number(1.0))?,
+        },
         "churn" => {
             Action::Churn { stay: node.child("stay").parse_or(Duration::ZERO, Node::duration)? }
         }
@@ -154,11 +180,23 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
             )
         }
         _ => {
+            let has_group_per_topic = node.child("groupPerTopic").parse_or(false, Node::boolean)?;
+            if has_group_per_topic && !node.child("group").is_set() {
+                return Err(node.error("`groupPerTopic` needs `group`"));
+            }
+            let groups =
+                if has_group_per_topic { node.child("topic").items().len().max(1) } else { 1 };
             let subscriptions = count("subscriptions", CLIENTS_MAX)?;
-            let consumers = count("consumers", CLIENTS_MAX / subscriptions as u64)?;
+            let consumers = count("consumers", CLIENTS_MAX)?;
+            if CLIENTS_MAX < (subscriptions * groups * consumers) as u64 {
+                return Err(
+                    node.error(format!("a scenario can have at most {CLIENTS_MAX} consumers"))
+                );
+            }
             let readers = ReaderSettings {
                 subscriptions,
                 consumers,
+                has_group_per_topic,
                 backlog: node.child("backlog").parse_or(0, Node::size)?,
             };
             if 0 < readers.backlog && node.child("group").is_set() {
@@ -252,6 +290,10 @@ fn parse_stages(
         })
     };
     node.child("stages").items().iter().map(ramp).collect()
+}
+
+fn value_file(node: &Node<'_>, dir: &Path) -> Option<PathBuf> {
+    ["file", "lines"].iter().find_map(|key| Some(dir.join(node.child(key).text().ok()?)))
 }
 
 fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {

@@ -48,6 +48,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
             format!("line {}: {}", 1 + before.matches('\n').count(), error.message())
         });
     }
+    super::nesting::check_depth(&text)?;
     // Parse into the YAML value type first, because it rejects duplicate keys.
     let mut yaml: serde_norway::Value = serde_norway::from_str(&text).map_err(|error| {
         let has_tabs = text.lines().any(|line| line.trim_start_matches(' ').starts_with('\t'));

@@ -1,9 +1,8 @@
-//! Plan files with typical mistakes and encodings, and OpenMessaging Benchmark files.
+//! Plan files with typical mistakes and encodings, and the options that override them.
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
 
-use super::{LoadFixture, start_node};
+use super::LoadFixture;
 
 /// The bootstrap address for dry runs, which never connect to it.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
@@ -37,6 +36,14 @@ fn invalid_plans_are_explained_before_the_run() -> Result<()> {
             "did you mean `nothing lost`?",
         ),
         ("", "thresholds: {iterations: [count=1]}", "is not a comparison"),
+        ("}, b: {topic: t, rate: 0, duration: 1s", "", "scenarios.b.rate: must be greater than 0"),
+        ("}, b: {topic: t, stages: [{duration: 1s, target: 0}]", "", "at least one `target`"),
+        ("action: e2e, groupPerTopic: true", "", "needs `group`"),
+        (
+            "",
+            &format!("tags: {}", "[".repeat(1 << 20)),
+            "line 2: collections are nested more than 128",
+        ),
     ] {
         let plan = format!(
             "scenarios: {{a: {{topic: t, rate: 1, duration: 1s, {scenario_part}}}}}\n{top_level_part}"
@@ -76,36 +83,22 @@ fn encoding_and_line_endings_do_not_change_a_plan() -> Result<()> {
 }
 
 #[test]
-fn open_messaging_workloads_run() -> Result<()> {
-    let node = start_node()?;
-    let workload = "{name: w, topics: 2, partitionsPerTopic: 2, messageSize: 4, payloadFile: p.data, keyDistributor: RANDOM_NANO, \
-        subscriptionsPerTopic: 2, consumerPerSubscription: 1, producersPerTopic: 1, producerRate: 100, consumerBacklogSizeGB: 0, \
-        warmupDurationMinutes: 0, testDurationMinutes: 0.025}";
-    let load = LoadFixture::new(node.bootstrap(), workload)?;
-    load.write("p.data", "four")?;
-    load.write(
-        "d.yaml",
-        "name: d\ndriverClass: io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver\nreplicationFactor: 1\n\
-         producerConfig: |\n  acks=all\n  retries=5\nconsumerConfig: |\n  heartbeat.interval.ms=100\n",
-    )?;
-    let output =
-        load.run_expecting(0, "run --omb-workload plan.yaml --omb-driver d.yaml --out omb --json")?;
-    ensure!(output.stderr.contains("no effect here: retries"), output.stderr);
-    assert_eq!(
-        serde_json::from_str::<Value>(&output.stdout)?["metrics"]["kafka_records_received"]["count"],
-        300
-    );
-    let result: Value = serde_json::from_str(&load.read("result.json")?)?;
-    assert_eq!(
-        ["workload", "driver", "messageSize", "topics"]
-            .map(|key| result[key].to_string())
-            .join(" "),
-        r#""w" "d" 4 2"#
-    );
-    assert_eq!(
-        result["aggregatedEndToEndLatencyQuantiles"]["100.0"],
-        result["aggregatedEndToEndLatencyMax"]
-    );
-    ensure!(result["publishRate"][0].is_number() && result["publishDelayLatency99pct"][0].is_u64());
+fn k6_options_replace_the_executors() -> Result<()> {
+    let plan = "scenarios: {a: {topic: t, rate: 5, duration: 30, maxVUs: 9}, b: {topic: t, vus: 2, iterations: 8}}";
+    let load = LoadFixture::new(UNUSED_ADDRESS, plan)?;
+    for (args, expected) in [
+        ("", ["5 iterations/s for 30ms", "scenarios.a.duration: 30 has no unit, so it means 30ms"]),
+        ("--vus 3", ["a: produce, 3 VUs for 30ms", "b: produce, 8 iterations shared by 3 VUs"]),
+        ("--duration 1m", ["b: produce, 2 VUs for 1m0s", "the command line replaces its `rate`"]),
+        (
+            "-u 4 -i 7 -o csv=x -ohtml -o json",
+            ["a: produce, 7 iterations", "b: produce, 7 iterations shared by 4"],
+        ),
+    ] {
+        let output = load.run_expecting(0, &format!("run plan.yaml --dry-run {args}"))?;
+        ensure!(expected.iter().all(|it| output.stderr.contains(it)), output.stderr);
+    }
+    let output = load.run_expecting(104, "run plan.yaml --dry-run -o csv=filename=x")?;
+    ensure!(output.stderr.contains("did you mean `fileName`?"), output.stderr);
     Ok(())
 }

@@ -28,9 +28,17 @@ thresholds:
 fn samples_use_the_k6_format_and_match_the_summary() -> Result<()> {
     let node = start_node()?;
     let load = LoadFixture::new(node.bootstrap(), PLAN)?;
-    let summary =
-        load.run_and_read_summary(99, "--out json=l.json.gz --out csv --out html --xk6-names")?;
-    let (csv, page) = (load.read("file.csv")?, load.read("report.html")?);
+    let summary = load.run_and_read_summary(
+        99,
+        "--out json=l.json.gz -o csv=fileName=c.csv,timeFormat=rfc3339 --out html --xk6-names",
+    )?;
+    let (csv, page) = (load.read("c.csv")?, load.read("report.html")?);
+    chrono::DateTime::parse_from_rfc3339(
+        csv.lines().nth(1).and_then(|it| it.split(',').nth(1)).context("no sample")?,
+    )?;
+    ensure!(
+        page.contains("<div class='limit good'") && page.contains("<b class=bad>count=201</b>")
+    );
     let latencies = csv.lines().filter(|line| line.starts_with("kafka_e2e_latency,"));
     assert_eq!(
         latencies.filter(|line| line.ends_with(r#",,,,,,,,,'=1+1,,,,,,"my tag=a""b","#)).count(),
@@ -143,9 +151,11 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
     std::thread::spawn(move || while sender.send(receive_post(&collector)).is_ok() {});
 
     let args = format!(
-        "run plan.yaml --out prometheus=:{port} --out prometheus-rw=http://{address}/api/v1/write --out otlp=http://{otlp}/v1/metrics"
+        "run plan.yaml --out prometheus=:{port} --out prometheus-rw --out otlp=http://{otlp}/v1/metrics"
     );
-    let mut running = Process::start(&mut load.command(&args)?, &load.dir.path().join("log"))?;
+    let mut command = load.command(&args)?;
+    command.env("K6_PROMETHEUS_RW_SERVER_URL", format!("http://{address}/api/v1/write"));
+    let mut running = Process::start(&mut command, &load.dir.path().join("log"))?;
     let series = r#"k6_vus_max{my_tag="a\"b",scenario="=1+1"} 100000"#;
     wait_until("a scrape", TIMEOUT, || {
         http_request(&format!("127.0.0.1:{port}"), "GET", "/metrics", "")
@@ -163,11 +173,17 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
         "{response} {}",
         running.output_tail()
     );
-    let is_final = |it: &ottla_metrics::Point| {
-        it.name.starts_with("k6_kafka_records_sent") && it.is_counter && it.value == 201.0
+    let is_complete = |points: &[ottla_metrics::Point]| {
+        let names = [
+            "k6_kafka_records_sent_total",
+            "kafka_records_sent",
+            "kafka_e2e_latency_count",
+            "kafka_produce_failed_total",
+        ];
+        names.iter().all(|name| {
+            points.iter().any(|it| it.name == *name && it.is_counter && it.value == 201.0)
+        })
     };
-    while !ottla_metrics::read_otlp(&pushes.recv_timeout(TIMEOUT)??, 1 << 20)?.iter().any(is_final)
-    {
-    }
+    while !is_complete(&ottla_metrics::read_otlp(&pushes.recv_timeout(TIMEOUT)??, 1 << 20)?) {}
     Ok(())
 }
