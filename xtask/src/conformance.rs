@@ -11,10 +11,11 @@ use crate::workspace::{self, Workspace};
 /// Options of `cargo xtask conformance`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run only this peer's tests: `java`, `kcat`, or a language from the client matrix.
+    /// Run only this peer's tests: `java`, `kcat`, a language from the client matrix, or an application.
     #[arg(long)]
     peer: Option<String>,
-    /// Run only test programs whose name contains this, for example `groups`.
+    /// Run only test programs whose name contains this, for example `groups`. `applications` fetches and runs
+    /// Debezium, Flink, Quix Streams, Spark and Spring, which are otherwise left out.
     #[arg(long)]
     only: Option<String>,
     /// Run the tests against Apache Kafka instead, to validate the tests themselves.
@@ -53,15 +54,46 @@ pub(crate) fn cluster_env_var() -> (&'static str, String) {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let applications = selected_applications(arguments);
+    if !applications.is_empty() {
+        return run_applications(arguments, &applications);
+    }
     if let Some(name) = &arguments.peer {
         peers::require(&workspace::load()?, name)?;
     }
     let setup = TestSetup::new(&["conformance"])?;
     let mut summary = Summary::default();
     setup.run(&mut summary, &environment(arguments), "", |p| {
-        p.package == "conformance" && is_selected(arguments, &p.name)
+        p.package == "conformance" && !p.is_application() && is_selected(arguments, &p.name)
     });
     setup.print_and_check_summary(&summary)
+}
+
+/// Returns the peers of the applications that `--only applications` or `--peer` asks for.
+fn selected_applications(arguments: &Arguments) -> Vec<&'static str> {
+    let (peer, only) = (arguments.peer.as_deref(), arguments.only.as_deref());
+    let is_requested = |name: &&str| {
+        // A fragment such as `--only s` must not start large downloads.
+        let is_named = |only: &str| only == *name || only.starts_with("applications");
+        peer.map_or_else(|| only.is_some_and(is_named), |peer| peer == *name)
+            && only.is_none_or(|only| test::application_program(name).contains(only))
+    };
+    peers::application_names().filter(is_requested).collect()
+}
+
+/// Fetches the applications and tests them one at a time, because each of them needs the whole machine.
+fn run_applications(arguments: &Arguments, names: &[&str]) -> Result<()> {
+    let workspace = workspace::load()?;
+    let broker = arguments.against_kafka.then_some(&"java");
+    names.iter().chain(broker).try_for_each(|name| peers::require(&workspace, name))?;
+    let artifacts = test::build(&workspace, &["conformance"])?;
+    let (mut summary, environment) = (Summary::default(), environment(arguments));
+    for program in names.iter().map(|name| test::application_program(name)) {
+        let is_chosen = |it: &TestProgram| it.name == program;
+        test::run_programs(&workspace, &artifacts, &mut summary, &environment, "", is_chosen);
+    }
+    println!("\n{}", summary.render());
+    check_summary(&summary)
 }
 
 /// Fuzzes a node over a socket, and every decoder directly.
@@ -164,11 +196,15 @@ impl TestSetup {
 
     fn print_and_check_summary(&self, summary: &Summary) -> Result<()> {
         println!("\n{}\n\n{}", peers::format_status_table(&self.statuses), summary.render());
-        match summary.totals() {
-            (0, 0) => bail!("no test program matches the selection"),
-            (_, 0) => Ok(()),
-            (_, failed) => bail!("{failed} tests failed"),
-        }
+        check_summary(summary)
+    }
+}
+
+fn check_summary(summary: &Summary) -> Result<()> {
+    match summary.totals() {
+        (0, 0) => bail!("no test program matches the selection"),
+        (_, 0) => Ok(()),
+        (_, failed) => bail!("{failed} tests failed"),
     }
 }
 
@@ -203,6 +239,32 @@ mod tests {
                 is_selected(&arguments(Some(peer)), &format!("conformance {module}"))
             };
             assert_eq!(modules().filter(is_run).count(), count, "{peer}");
+        }
+    }
+
+    #[test]
+    fn applications_run_only_on_request() {
+        for (peer, only, expected) in [
+            (None, None, ""),
+            (None, Some("s"), ""),
+            (Some("java"), None, ""),
+            (Some("spark"), Some("groups"), ""),
+            (None, Some("applications"), "debezium flink quix spark spring"),
+            (None, Some("applications::flink"), "flink"),
+            (None, Some("flink"), "flink"),
+            (Some("quix"), None, "quix"),
+            (Some("quix"), Some("applications"), "quix"),
+        ] {
+            let arguments = Arguments { only: only.map(String::from), ..arguments(peer) };
+            assert_eq!(selected_applications(&arguments).join(" "), expected, "{peer:?} {only:?}");
+        }
+    }
+
+    #[test]
+    fn every_application_has_a_test_module() {
+        let modules = include_str!("../../crates/conformance/tests/it/applications.rs");
+        for name in peers::application_names() {
+            assert!(modules.contains(&format!("\nmod {name};")), "{name}");
         }
     }
 

@@ -3,6 +3,7 @@
 //! Everything is downloaded from package registries into one directory (`target/peers`, or `OTTLA_PEERS`); only the
 //! lock files are committed. System packages are installed only on request.
 
+mod applications;
 mod clients;
 mod jars;
 
@@ -19,7 +20,7 @@ use crate::workspace::{self, Workspace};
 /// Options of `cargo xtask peers`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Names of the peers to fetch; all by default.
+    /// Names of the peers to fetch; by default, all that `cargo xtask test` uses.
     names: Vec<String>,
     /// Also install missing system packages (apt-get, as root).
     #[arg(long)]
@@ -193,26 +194,18 @@ const PEERS: &[Peer] = &[
 /// Fetches the peers and prints their status. Fails if an explicitly named peer is unavailable.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    if let Some(unknown) = arguments.names.iter().find(|n| PEERS.iter().all(|p| p.name != **n)) {
-        let peer_names: Vec<_> = PEERS.iter().map(|p| p.name).collect();
-        bail!("unknown peer `{unknown}`; available peers: {}", peer_names.join(", "));
-    }
+    let selected = select(&arguments.names)?;
     if arguments.install_system {
-        install_system(arguments)?;
+        install_system(&selected)?;
     }
     if arguments.update_lock {
-        for jars in [jars::KAFKA, jars::KAFKA_4_4, jars::CLIENTS] {
-            if arguments.names.is_empty()
-                || arguments.names.iter().any(|requested| requested == jars.name)
-            {
+        for jars in jars::ALL {
+            if selected.iter().any(|peer| peer.name == jars.name) {
                 jars.update_lock(&workspace)?;
             }
         }
     }
-    let is_selected =
-        |p: &&Peer| arguments.names.is_empty() || arguments.names.iter().any(|n| n == p.name);
-    let statuses: Vec<_> =
-        PEERS.iter().filter(is_selected).map(|p| (p, p.prepare(&workspace))).collect();
+    let statuses: Vec<_> = selected.into_iter().map(|p| (p, p.prepare(&workspace))).collect();
     println!("{}", format_status_table(&statuses));
     let missing = statuses.iter().any(|(_, s)| !matches!(s, PeerStatus::Ready));
     if missing && !arguments.names.is_empty() {
@@ -221,17 +214,35 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     check_statuses(&statuses, is_ci())
 }
 
-/// Fetches all peers for a test run.
+/// Returns the named peers, or those of the regular test run if there are no names.
+fn select(names: &[String]) -> Result<Vec<&'static Peer>> {
+    if names.is_empty() {
+        return Ok(PEERS.iter().collect());
+    }
+    names.iter().map(|name| find(name)).collect()
+}
+
+fn find(name: &str) -> Result<&'static Peer> {
+    let all = || PEERS.iter().chain(applications::PEERS);
+    all().find(|peer| peer.name == name).with_context(|| {
+        let names: Vec<_> = all().map(|peer| peer.name).collect();
+        format!("unknown peer `{name}`; available peers: {}", names.join(", "))
+    })
+}
+
+/// Returns the names of the peers that only the application tests use.
+pub(crate) fn application_names() -> impl Iterator<Item = &'static str> {
+    applications::PEERS.iter().map(|peer| peer.name)
+}
+
+/// Fetches all peers for a regular test run.
 pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, PeerStatus)> {
     PEERS.iter().map(|p| (p, p.prepare(workspace))).collect()
 }
 
 /// Fetches one peer, and fails if it is unavailable.
 pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
-    let peer = PEERS
-        .iter()
-        .find(|peer| peer.name == name)
-        .with_context(|| format!("unknown peer `{name}`"))?;
+    let peer = find(name)?;
     match peer.prepare(workspace) {
         PeerStatus::Ready => Ok(()),
         other => bail!("peer {name} is unavailable\n{}", format_status_table(&[(peer, other)])),
@@ -355,12 +366,9 @@ impl Peer {
     }
 }
 
-fn install_system(arguments: &Arguments) -> Result<()> {
-    let is_selected =
-        |p: &&Peer| arguments.names.is_empty() || arguments.names.iter().any(|n| n == p.name);
-    let mut packages: Vec<&str> = PEERS
+fn install_system(peers: &[&Peer]) -> Result<()> {
+    let mut packages: Vec<&str> = peers
         .iter()
-        .filter(is_selected)
         .flat_map(|p| p.required_programs)
         .filter(|(program, _)| !process::is_on_path(program))
         .map(|(_, package)| *package)
@@ -387,6 +395,17 @@ mod tests {
             required_in_ci,
             fetch: |_| Ok(()),
         }
+    }
+
+    #[test]
+    fn applications_are_fetched_only_by_name() -> Result<()> {
+        let by_default = select(&[])?;
+        for name in application_names() {
+            assert!(by_default.iter().all(|peer| peer.name != name), "{name}");
+            assert_eq!(select(&[name.to_owned()])?[0].name, name);
+        }
+        assert!(select(&["flnk".to_owned()]).is_err());
+        Ok(())
     }
 
     #[test]

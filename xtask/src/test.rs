@@ -53,6 +53,18 @@ pub(crate) struct TestProgram {
     tests: Vec<String>,
 }
 
+impl TestProgram {
+    /// Whether this is the test of an application, which is not part of a regular run.
+    pub(crate) fn is_application(&self) -> bool {
+        peers::application_names().any(|peer| self.name == application_program(peer))
+    }
+}
+
+/// Returns the name of the test program for an application's peer.
+pub(crate) fn application_program(peer: &str) -> String {
+    format!("conformance applications::{peer}")
+}
+
 pub(crate) struct BuildArtifacts {
     pub(crate) programs: Vec<TestProgram>,
     /// The `ottla` binary.
@@ -114,7 +126,7 @@ fn run_selected(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         let (built, environment) =
             (build(workspace, &packages)?, [peers::unreachable_env_var(&found)]);
         run_programs(workspace, &built, &mut summary, &environment, "", |program| {
-            packages.contains(&program.package.as_str())
+            packages.contains(&program.package.as_str()) && !program.is_application()
         });
     }
     println!("{}", summary.render());
@@ -173,7 +185,7 @@ fn run_all_programs(
     let unreachable = peers::unreachable_env_var(statuses);
     let with_conformance = !arguments.no_conformance;
     run_programs(workspace, artifacts, summary, std::slice::from_ref(&unreachable), "", |p| {
-        with_conformance || p.package != "conformance"
+        (with_conformance || p.package != "conformance") && !p.is_application()
     });
     if with_conformance {
         // Repeats a few tests with three replicas of every partition.
@@ -229,11 +241,13 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<BuildArt
     Ok(artifacts)
 }
 
-/// Splits a test program into its modules, based on its `--list` output.
+/// Splits a test program into its modules, based on its `--list` output. Each application is a separate part.
 fn split_by_module(program: &TestProgram, list: &str) -> Vec<TestProgram> {
     let mut modules: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for test in list.lines().filter_map(|line| line.strip_suffix(": test")) {
-        let module = test.split("::").next().unwrap_or(test);
+        let depth = if test.starts_with("applications::") { 2 } else { 1 };
+        let end = test.match_indices("::").nth(depth - 1).map_or(test.len(), |(at, _)| at);
+        let module = &test[..end];
         modules.entry(module).or_default().push(test.to_string());
     }
     let part = |(module, tests)| TestProgram {
@@ -390,6 +404,22 @@ mod tests {
             (artifacts.programs[0].name.as_str(), artifacts.programs[0].package.as_str()),
             ("log crash", "log")
         );
+    }
+
+    #[test]
+    fn each_application_is_a_separate_program() {
+        let program = TestProgram {
+            name: "conformance it".into(),
+            package: "conformance".into(),
+            executable: "/t/it-1".into(),
+            dir: "/r/crates/conformance".into(),
+            tests: Vec::new(),
+        };
+        let list = "applications::flink::a: test\napplications::pipeline::b: test\n\
+                    applications::spark::c: test\ngroups::d: test\n";
+        let parts = split_by_module(&program, list);
+        let found: Vec<_> = parts.iter().map(TestProgram::is_application).collect();
+        assert_eq!(found, [true, false, true, false]);
     }
 
     #[test]

@@ -39,6 +39,13 @@ pub(super) fn fetch_old_librdkafka(workspace: &Workspace) -> Result<(), FetchErr
         .prepare(workspace)
 }
 
+/// Fetches Quix Streams into its own virtual environment.
+pub(super) fn fetch_quix_streams(workspace: &Workspace) -> Result<(), FetchError> {
+    let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("requirements.txt"), dir);
+    let lock = "crates/conformance/clients/quix/requirements.txt";
+    PackageSet { name: "quix", lock, fetch }.prepare(workspace)
+}
+
 fn install_wheels(lock: &Path, dir: &Path) -> Result<()> {
     run_fetch_command(Command::new("python3").args(["-m", "venv"]).arg(dir))?;
     let mut pip = Command::new(dir.join("bin/python"));
@@ -139,6 +146,12 @@ pub(super) fn fetch_prometheus(workspace: &Workspace) -> Result<(), FetchError> 
 pub(super) fn fetch_kerberos(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/kerberos/packages.txt";
     PackageSet { name: "kerberos", lock, fetch: unpack_debs }.prepare(workspace)
+}
+
+/// Fetches Debian's PostgreSQL server and client.
+pub(super) fn fetch_postgresql(workspace: &Workspace) -> Result<(), FetchError> {
+    let lock = "crates/conformance/clients/postgresql/packages.txt";
+    PackageSet { name: "postgresql", lock, fetch: unpack_debs }.prepare(workspace)
 }
 
 /// Fetches `mkfs.xfs`, for the full-disk and power failure tests.

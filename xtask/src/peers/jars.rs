@@ -38,6 +38,41 @@ pub(super) const CLIENTS: JarSet = JarSet {
     versions: &["2.1.1", "3.9.2", "4.3.1"],
 };
 
+/// Debezium's PostgreSQL connector, which runs in the Connect of [`KAFKA`].
+pub(super) const DEBEZIUM: JarSet = JarSet {
+    name: "debezium",
+    pom: "crates/conformance/clients/debezium/pom.xml",
+    lock: "crates/conformance/clients/debezium/jars.lock",
+    versions: &[],
+};
+
+/// Apache Flink and its Kafka connector.
+pub(super) const FLINK: JarSet = JarSet {
+    name: "flink",
+    pom: "crates/conformance/clients/flink/pom.xml",
+    lock: "crates/conformance/clients/flink/jars.lock",
+    versions: &[],
+};
+
+/// Apache Spark SQL and its Kafka connector.
+pub(super) const SPARK: JarSet = JarSet {
+    name: "spark",
+    pom: "crates/conformance/clients/spark/pom.xml",
+    lock: "crates/conformance/clients/spark/jars.lock",
+    versions: &[],
+};
+
+/// Spring for Apache Kafka.
+pub(super) const SPRING: JarSet = JarSet {
+    name: "spring",
+    pom: "crates/conformance/clients/spring/pom.xml",
+    lock: "crates/conformance/clients/spring/jars.lock",
+    versions: &[],
+};
+
+/// Every jar set that has a lock file.
+pub(super) const ALL: [JarSet; 7] = [KAFKA, KAFKA_4_4, CLIENTS, DEBEZIUM, FLINK, SPARK, SPRING];
+
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
 

@@ -4,6 +4,7 @@
 #![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod admin;
+mod applications;
 mod authentication;
 mod authorization;
 mod client_behaviours;
